@@ -21,6 +21,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// this length means that the peer takes nothing, and old messages are of no use to it.
 pub(crate) const QUEUE_MESSAGES_MAX: usize = 64;
 
+/// About what one packet carries.
+const PACKET_BYTES: usize = 1400;
+
 /// A sign of life is sent after this share of the idle timeout without a message. Members speak at
 /// every heartbeat, a third of it: a sign of life sent as often would only run beside them.
 const ALIVE_SHARE: u32 = 2;
@@ -139,7 +142,7 @@ async fn write_all(
                 () = heard_after(heard, written + idle / ANSWER_SHARE) => Some(alive.clone()),
             }
         };
-        let frame = match timeout_at(written + idle / ALIVE_SHARE, next).await {
+        let mut frames = match timeout_at(written + idle / ALIVE_SHARE, next).await {
             Ok(Some(frame)) => frame,
             Ok(None) => {
                 // A farewell is a courtesy: the connection ends, whether it arrives or not.
@@ -148,8 +151,14 @@ async fn write_all(
             }
             Err(_) => alive.clone(),
         };
+        // A heartbeat and the request for the lease share a packet: TCP resends steadily only while few are under way.
+        while frames.len() < PACKET_BYTES
+            && let Ok(frame) = queue.try_recv()
+        {
+            frames.extend(frame);
+        }
         let write = async {
-            writer.write_all(&frame).await?;
+            writer.write_all(&frames).await?;
             writer.flush().await
         };
         match timeout(idle, write).await {

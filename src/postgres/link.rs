@@ -283,6 +283,7 @@ impl Connector {
             |key: &str| self.conninfo.get(key).and_then(|v| v.parse::<u32>().ok()).filter(|n| *n > 0);
         let secs = |key: &str| number(key).map_or(KEEPALIVE, |n| Duration::from_secs(u64::from(n)));
         stream.set_nodelay(true)?;
+        crate::os::resend_steadily(stream)?;
         if self.conninfo.get("keepalives") != Some("0") {
             sockopt::set_socket_keepalive(stream, true)?;
             sockopt::set_tcp_keepidle(stream, secs("keepalives_idle"))?;
