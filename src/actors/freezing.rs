@@ -87,6 +87,8 @@ impl Tools {
 
     /// Writes the settings beside the log, unless this process has written these very ones.
     pub(super) async fn save_upstream(&self, settings: &UpstreamSettings) -> Result<(), String> {
+        // The receiver's timeline is not saved, and goes with the primary: a failover must not wait for the disk over that.
+        let settings = &UpstreamSettings { received_timeline: None, ..settings.clone() };
         // Frozen already, or a primary: what was saved before is the only copy.
         if settings.are_untied() || self.saved.borrow().as_ref() == Some(settings) {
             return Ok(());

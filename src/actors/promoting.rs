@@ -8,10 +8,13 @@ use crate::core::Nanos;
 use crate::events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, seal};
-use crate::postgres::{CONFLICT_GRACE, CommandEnd, OperationError, Outcome, PostmasterStart, Promotion};
+use crate::postgres::{
+    CONFLICT_GRACE, CommandEnd, FirstSegment, OperationError, Outcome, PostmasterStart, Promotion,
+};
 use crate::restore_command::{end_asking, forget_question, give_up_partials, let_ask};
-use slog::{info, warn};
+use slog::{debug, info, warn};
 use std::convert::Infallible;
+use std::sync::mpsc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -68,6 +71,23 @@ impl Tools {
         if restore {
             self.restore_settings().await;
         }
+    }
+
+    /// Helps the promotion that is about to begin with its disk, until what is returned is dropped.
+    fn flush_first_segment(&self) -> mpsc::Sender<()> {
+        let (promoting, over) = mpsc::channel();
+        let (dir, logger) = (self.config.data_dir.clone(), self.logger.clone());
+        tokio::task::spawn_blocking(move || {
+            match FirstSegment::watch(&dir).and_then(|segment| segment.flush_while(&over)) {
+                Ok(bytes) => {
+                    debug!(logger, "flushed the new timeline's first segment ahead"; "bytes" => bytes)
+                }
+                Err(why) => {
+                    warn!(logger, "the new timeline's first segment was not flushed ahead"; "why" => %why)
+                }
+            }
+        });
+        promoting
     }
 
     /// The archive may tell the promotion that is about to begin which timelines exist.
@@ -207,6 +227,7 @@ impl Tools {
         } else {
             self.note_attempt(order.term).await;
         }
+        let _promoting = self.flush_first_segment();
         self.let_ask().await;
         let deadline = self.until(self.config.promote_timeout);
         let Some(template) = &self.config.promote_command else {

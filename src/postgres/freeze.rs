@@ -3,7 +3,7 @@
 
 use super::answer::StartupWait;
 use super::outcome::{OperationError, Outcome};
-use super::session::{LOOK_INTERVAL, Look, Session, alter_set, pause, since};
+use super::session::{LOOK_INTERVAL, Look, RELOAD, Session, alter_set, pause, since};
 use super::{archive, process};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
@@ -71,9 +71,6 @@ impl Session {
             ));
         }
         let mut changes = Vec::new();
-        if before.retry_interval != RETRY_INTERVAL {
-            changes.push(alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL));
-        }
         let restore_command = match archive::hides_other(&before.restore_command) {
             true => archive::frozen(
                 &self.command_of_files(deadline).await?.unwrap_or(before.restore_command.clone()),
@@ -86,7 +83,12 @@ impl Session {
         if !before.primary_conninfo.is_empty() {
             changes.push(alter_set("primary_conninfo", ""));
         }
-        self.alter(&changes, deadline).await?;
+        changes.push(RELOAD.to_owned());
+        // PostgreSQL stores this one while its processes read the others; the second reload puts it into force.
+        if before.retry_interval != RETRY_INTERVAL {
+            changes.push(alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL));
+        }
+        self.run(&changes, deadline).await?;
         let first = self.await_load(before.load_time, deadline).await?;
         // The postmaster signals this session before it signals the startup process. It handles one reload after
         // the other, so that when a second one is seen here, the startup process has had the first signal.

@@ -9,6 +9,7 @@ mod conflict;
 mod conninfo;
 mod death_watch;
 mod expand;
+mod first_segment;
 mod follow;
 mod foresight;
 mod freeze;
@@ -47,6 +48,7 @@ pub use conflict::CONFLICT_GRACE;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode};
 pub use death_watch::{DeathWatch, Receiver};
 pub use expand::{ExpandError, expand, shell_quote};
+pub use first_segment::FirstSegment;
 pub use follow::{DivergenceHint, FollowTarget, Followed};
 pub use foresight::{
     Look, Looker, Needs, Quorum, Refused, Stream, Streamed, clients_certificate, fixed_settings, no_room,

@@ -21,6 +21,8 @@ use tokio_postgres::{Row, Statement};
 /// against the quarter of a millisecond that a look costs.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
+pub(super) const RELOAD: &str = "SELECT pg_reload_conf()";
+
 /// What the control operations look at while they wait, in one round trip. The backend's own view of the
 /// settings, the process list rather than `pg_stat_wal_receiver` for the receiver (which hides one that is starting).
 const LOOK: &str = "\
@@ -196,13 +198,17 @@ impl Session {
         Ok(Look::decode(&self.row(LOOK, &[], deadline).await?)?)
     }
 
-    /// Runs `statements`, each alone, and a reload after them, all in one round trip.
+    /// Runs `statements`, and a reload after them.
     pub(super) async fn alter(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
+        self.run(&[statements, &[RELOAD.to_owned()]].concat(), deadline).await
+    }
+
+    /// Runs `statements` that change settings, each alone, all in one round trip.
+    pub(super) async fn run(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
         let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no session".to_owned()))?;
         // Each is sent when it is first polled, and the server takes them in this order: no waiting in between. It
         // refuses ALTER SYSTEM in the implicit transaction of a joint query.
-        let mut all: Vec<_> = statements.iter().map(|s| Box::pin(link.client.simple_query(s))).collect();
-        all.push(Box::pin(link.client.simple_query("SELECT pg_reload_conf()")));
+        let all = statements.iter().map(|s| Box::pin(link.client.simple_query(s))).collect();
         let together = async { answers(all).await.into_iter().collect::<Result<Vec<_>, _>>() };
         let result = link.within(together, deadline).await.map(drop);
         self.checked(result, "a change of settings")

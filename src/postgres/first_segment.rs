@@ -1,0 +1,97 @@
+//! Flushes the first WAL segment of a new timeline while PostgreSQL writes it. A promotion copies a whole segment, and only then
+//! waits for the disk, which is most of its time; so the disk works during the copy, too.
+//!
+//! Nothing depends on it: PostgreSQL flushes the file itself, and Linux tells a failed write to every descriptor that was open.
+
+use crate::os::if_there;
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::io::Errno;
+use std::fs::File;
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+/// PostgreSQL writes the segment under this name and its process's number, and renames it when it is flushed.
+const TEMPORARY: &str = "xlogtemp.";
+/// A copy takes ten times as long, or more.
+const LOOK_INTERVAL: Duration = Duration::from_micros(500);
+/// Less is not worth a flush: a timeline's history is written under the same name.
+const FLUSHED_BYTES_MIN: u64 = 256 * 1024;
+
+/// Watches for the segment.
+#[derive(Debug)]
+pub struct FirstSegment {
+    wal_dir: PathBuf,
+    created: OwnedFd,
+}
+
+impl FirstSegment {
+    /// Begins to watch the WAL of the PostgreSQL in `data_dir`.
+    pub fn watch(data_dir: &Path) -> io::Result<Self> {
+        let wal_dir = data_dir.join("pg_wal");
+        let created = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        inotify::add_watch(&created, &wal_dir, WatchFlags::CREATE)?;
+        Ok(Self { wal_dir, created })
+    }
+
+    /// Flushes the segment as it grows, until the sender of `promoting` is dropped; returns how many bytes. Blocks the thread.
+    pub fn flush_while(self, promoting: &Receiver<()>) -> io::Result<u64> {
+        let (mut segment, mut flushed_bytes) = (None, 0);
+        loop {
+            if segment.is_none() {
+                segment = self.open()?;
+            }
+            if let Some(segment) = &segment {
+                let written_bytes = segment.metadata()?.len();
+                if written_bytes >= flushed_bytes + FLUSHED_BYTES_MIN {
+                    segment.sync_data()?;
+                    flushed_bytes = written_bytes;
+                    continue;
+                }
+            }
+            if promoting.recv_timeout(LOOK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                return Ok(flushed_bytes);
+            }
+        }
+    }
+
+    fn open(&self) -> io::Result<Option<File>> {
+        let mut buffer = [MaybeUninit::uninit(); 1024];
+        let mut events = inotify::Reader::new(&self.created, &mut buffer);
+        loop {
+            let event = match events.next() {
+                Err(Errno::AGAIN) => return Ok(None),
+                event => event?,
+            };
+            let name = event.file_name().and_then(|name| name.to_str().ok());
+            if let Some(name) = name.filter(|name| name.starts_with(TEMPORARY)) {
+                return if_there(File::open(self.wal_dir.join(name)));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_segment_that_is_begun_during_the_promotion_is_flushed() {
+        let data = tempfile::tempdir().unwrap();
+        assert!(FirstSegment::watch(data.path()).is_err(), "there is no pg_wal");
+        let wal = data.path().join("pg_wal");
+        std::fs::create_dir(&wal).unwrap();
+        let flushed_of = |files: &[(&str, usize)]| {
+            let segment = FirstSegment::watch(data.path()).unwrap();
+            files.iter().for_each(|(name, bytes)| std::fs::write(wal.join(name), vec![0; *bytes]).unwrap());
+            let (_, over) = std::sync::mpsc::channel();
+            segment.flush_while(&over).unwrap()
+        };
+        assert_eq!(flushed_of(&[("RECOVERYXLOG", 2 << 20), ("xlogtemp.17", 1 << 20)]), 1 << 20);
+        assert_eq!(flushed_of(&[]), 0, "a crash left that one");
+        assert_eq!(flushed_of(&[("xlogtemp.18", 42)]), 0, "a history");
+    }
+}
