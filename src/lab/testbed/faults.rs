@@ -19,6 +19,11 @@ impl Node {
         Ok(postmaster.pid)
     }
 
+    /// Stops PostgreSQL in order, and returns when the postmaster is gone; `pg_ctl` would look only ten times a second.
+    pub(super) fn stop_postmaster(&self) -> Result<()> {
+        processes::end(self.require_postmaster()?.pid, Signal::INT)
+    }
+
     /// Stops the postmaster alone with SIGSTOP: old sessions are served, new ones hang.
     pub fn freeze_postmaster(&self) -> Result<()> {
         processes::send(self.require_postmaster()?.pid, Signal::STOP)

@@ -1,4 +1,4 @@
-//! The floor: how long a takeover lasts when nothing has to be found out. The postmaster is killed,
+//! The floor: how long a takeover lasts when nothing has to be found out. The postmaster is killed or stopped,
 //! and a standby promoted at once over a connection that was open already. No daemon is involved.
 
 use super::cluster::Cluster;
@@ -23,24 +23,15 @@ pub fn spread(mut values: Vec<Duration>) -> (Duration, Duration, Duration) {
     (at(0), at(values.len() / 2), at(values.len().saturating_sub(1)))
 }
 
-/// Measures the floor once, on a fresh cluster of so many data members. `retry`: its `wal_retrieve_retry_interval`;
-/// PostgreSQL's default (5 s) if not given.
-pub fn measure(
-    data: u8,
-    retry: Option<Duration>,
-    clients: u16,
-    sandbox: &SandboxOptions,
-) -> Result<Takeover> {
-    let mut builder = Cluster::builder().data(data).setting(room_for(clients)).sandbox(sandbox.clone());
-    if let Some(interval) = retry {
-        builder = builder.setting(format!("wal_retrieve_retry_interval = '{}ms'", interval.as_millis()));
-    }
+/// Measures the floor once, on a fresh cluster of three.
+pub fn measure(fault: Fault, clients: u16, sandbox: &SandboxOptions) -> Result<Takeover> {
+    let builder = Cluster::builder().data(3).setting(room_for(clients)).sandbox(sandbox.clone());
     let cluster = builder.build()?;
     let (old, new) = (cluster.node("node1"), cluster.node("node2"));
     takeover::prepare(&cluster, old)?;
     let mut promoter = new.session()?;
     promoter.query("SELECT 1", PROMOTED_WITHIN)?;
-    takeover::measure(&cluster, old, Fault::Postmaster, clients, PROMOTED_WITHIN, || {
+    takeover::measure(&cluster, old, fault, clients, PROMOTED_WITHIN, || {
         promoter.query("SELECT pg_promote(false)", PROMOTED_WITHIN).map(drop)
     })
 }

@@ -228,6 +228,20 @@ pub(crate) fn await_gone(pid: Pid) -> Result<()> {
     gone.map_err(|seen| DemoError::State(format!("process {number} is still there after SIGKILL: {seen}")))
 }
 
+/// Signals a process, and returns the instant that it has ended.
+pub(crate) fn end(pid: Pid, signal: Signal) -> Result<()> {
+    use rustix::event::{PollFd, PollFlags, Timespec};
+    let failed = |why| DemoError::State(format!("waiting for the end of process {pid}: {why}"));
+    let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()).map_err(failed)?;
+    send(pid, signal)?;
+    let within = Timespec { tv_sec: GONE_WITHIN.as_secs().cast_signed(), tv_nsec: 0 };
+    let ended = || rustix::event::poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&within));
+    match rustix::io::retry_on_intr(ended).map_err(failed)? {
+        0 => Err(failed(rustix::io::Errno::TIMEDOUT)),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

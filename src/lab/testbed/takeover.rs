@@ -31,6 +31,8 @@ pub enum Fault {
     Node,
     /// Nothing is killed: `pgfo switchover`, asked of a standby's daemon.
     Switchover,
+    /// Nothing is killed: a checkpoint, then a stop in order.
+    Stop,
 }
 
 /// A request for a switchover, and its end, take less.
@@ -122,6 +124,7 @@ pub fn measure(
         Fault::Postmaster => drop(old.signal_postmaster_kill()?),
         Fault::Node => old.kill_node()?,
         Fault::Switchover => switch_over(cluster, asked, &["--drain", "0"])?,
+        Fault::Stop => old.query("CHECKPOINT").and_then(|_| old.stop_postmaster())?,
     }
     at_the_kill()?;
     let deadline = Deadline::after(within);
@@ -137,7 +140,7 @@ pub fn measure(
     crowd.finish()?;
     // A busy backend outlives its postmaster and goes on acknowledging what nobody will find again:
     // that is no service, so the outage begins with the last commit before the kill.
-    let counts = |at: Instant| at <= killed_at || fault == Fault::Switchover;
+    let counts = |at: Instant| at <= killed_at || matches!(fault, Fault::Switchover | Fault::Stop);
     let last_ack = acked.iter().rev().find(|(_, at)| counts(*at)).map_or(killed_at, |(_, at)| *at);
     let rows = cluster.node(&new_primary).query("SELECT id FROM takeover")?;
     let present: BTreeSet<&str> = rows.iter().filter_map(|row| row.first()?.as_deref()).collect();

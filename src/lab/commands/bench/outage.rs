@@ -38,29 +38,38 @@ const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
 
 /// Measures all kinds in turns.
 pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) -> anyhow::Result<Measured> {
-    let mut floors = Vec::new();
+    let (mut floors, mut stops) = (Vec::new(), Vec::new());
     let mut all: Vec<Vec<(Takeover, Timeline)>> = kinds.iter().map(|_| Vec::new()).collect();
     for run in 1..=runs {
-        floors.push(floor::measure(3, None, clients, &bench.sandbox)?.outage);
+        floors.push(floor::measure(Fault::Postmaster, clients, &bench.sandbox)?.outage);
         let mut line = format!("run {run} of {runs}: floor {:.1} ms", ms(floors[floors.len() - 1]));
         for (kind, runs) in kinds.iter().zip(&mut all) {
+            if kind.fault == Fault::Switchover {
+                let stop = floor::measure(Fault::Stop, clients, &bench.sandbox)?.outage;
+                line += &format!(", stopped and promoted by hand {:.1} ms", ms(stop));
+                stops.push(stop);
+            }
             let run = one_run(bench, kind.fault, clients)?;
             line += &format!(", {} {:.1} ms", kind.name, ms(run.0.outage));
             runs.push(run);
         }
         bench.say(&line);
     }
-    let prompt: Vec<Duration> = floors.iter().copied().filter(|o| *o < STALLED).collect();
-    let stalled = floors.len() - prompt.len();
-    let floor = Spread::of(prompt);
+    let (floor, stalled) = without_stalled(&floors);
     let mut json = json!({
         "runs": runs, "floor": floor, "floors_stalled": stalled, "postmaster": null, "node": null,
-        "switchover": null, "clients": clients,
+        "switchover": null, "switchover_by_hand": null, "clients": clients,
         "floors_ms": floors.iter().map(|f| ms(*f)).collect::<Vec<_>>(),
     });
     let mut text = format!("write outage, {runs} runs each{:>20}{:>10}{:>10}\n", "min ms", "median", "max");
     let by_hand = row("pg_promote() by hand: the floor", floor);
     text += &format!("{by_hand}   {stalled} more stalled for 5 s\n");
+    if !stops.is_empty() {
+        let (stop, stalled) = without_stalled(&stops);
+        text +=
+            &format!("{}   {stalled} more stalled for 5 s\n", row("the same after a stop in order", stop));
+        json["switchover_by_hand"] = json!({ "outage": stop, "stalled": stalled });
+    }
     let (mut steps, mut reached) = (String::new(), true);
     for (kind, runs) in kinds.iter().zip(&all) {
         let outage = Spread::of(runs.iter().map(|(t, _)| t.outage));
@@ -68,7 +77,11 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         let is_reached = floor.median_ms > 0.0 && over <= over_max;
         reached &= is_reached;
         text += &row(kind.name, outage);
-        text += &format!("   floor {over:+.1} (at most {over_max:+.0}: {})\n", word(is_reached));
+        let times = outage.median_ms / floor.median_ms;
+        text += &format!(
+            "   {times:.2} times the floor, {over:+.1} (at most {over_max:+.0}: {})\n",
+            word(is_reached)
+        );
         let phases = breakdown(runs.iter().map(|(_, timeline)| timeline));
         let name = format!("{}: after the kill", kind.name);
         steps += &format!("\n{name:<36}{:>10}{:>10}{:>10}", "min ms", "median", "max");
@@ -78,12 +91,19 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         }
         json[kind.key] = json!({
             "outage": outage, "over_floor_ms": over, "over_floor_max_ms": over_max, "reached": is_reached,
+            "times_floor": times,
             "lost": runs.iter().map(|(t, _)| t.lost).collect::<Value>(),
             "outages_ms": runs.iter().map(|(t, _)| ms(t.outage)).collect::<Value>(),
             "phases": phases,
         });
     }
     Ok(Measured { json, text: text + &steps, reached })
+}
+
+/// Returns the spread of the promotions by hand that count, and how many don't.
+fn without_stalled(outages: &[Duration]) -> (Spread, usize) {
+    let (prompt, stalled): (Vec<Duration>, Vec<_>) = outages.iter().partition(|outage| **outage < STALLED);
+    (Spread::of(prompt), stalled.len())
 }
 
 fn ms(duration: Duration) -> f64 {

@@ -1,9 +1,10 @@
-//! How long an old primary takes to be a standby again, from the return of its host on: its daemon starts, and PostgreSQL has to be
-//! rewound, because it wrote what nobody had received.
+//! How long an old primary takes to be a standby again, from the return of its host on. It wrote what nobody had received, so it
+//! has to be rewound if another took over. The faults take turns.
 
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, row, word};
-use crate::lab::testbed::{Cluster, Deadline};
+use crate::lab::testbed::{Cluster, Deadline, Node, networks_possible};
+use anyhow::Context as _;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -12,16 +13,74 @@ const REJOINED_MAX: Duration = Duration::from_secs(30);
 const WITHIN_SECS: u64 = 600;
 const FILL_WITHIN: Duration = Duration::from_secs(3600);
 const ROW_BYTES: u64 = 1000;
+const FOLLOWED: &str =
+    "SELECT NOT pg_is_in_recovery() AND count(*) > 0 FROM pg_stat_replication WHERE state = 'streaming'";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Host,
+    Postmaster,
+    Frozen,
+    Isolated,
+    Network,
+}
+
+impl Fault {
+    const ALL: [Self; 5] = [Self::Host, Self::Postmaster, Self::Frozen, Self::Isolated, Self::Network];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Host => "host killed",
+            Self::Postmaster => "postmaster killed",
+            Self::Frozen => "host frozen",
+            Self::Isolated => "isolated",
+            Self::Network => "whole network gone",
+        }
+    }
+
+    /// Strikes the primary, and ends the fault once that has lost its place; returns when its host was back.
+    fn strike(self, cluster: &Cluster, old: &Node, standby: &Node) -> anyhow::Result<Instant> {
+        let struck = Instant::now();
+        let mut names = cluster.nodes().iter().map(Node::name);
+        match self {
+            Self::Host => old.kill_node()?,
+            Self::Postmaster => old.kill_postmaster()?,
+            Self::Frozen => old.freeze_node()?,
+            Self::Isolated => cluster.isolate(old.name())?,
+            Self::Network => names.clone().try_for_each(|name| cluster.isolate(name))?,
+        }
+        let writes = |node: &Node| matches!(node.is_in_recovery(), Ok(false));
+        cluster.wait_until("the primary to lose its place", Deadline::secs(WITHIN_SECS), || {
+            let lost = if self == Self::Network { !writes(old) } else { writes(standby) };
+            if lost { Ok(()) } else { Err("it has it still".to_owned()) }
+        })?;
+        let back = Instant::now();
+        match self {
+            Self::Host => old.start_daemon()?,
+            Self::Postmaster => return Ok(struck),
+            Self::Frozen => old.thaw_node()?,
+            Self::Isolated | Self::Network => names.try_for_each(|name| cluster.reconnect(name))?,
+        }
+        Ok(back)
+    }
+}
 
 pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Result<Measured> {
     bench.say(&format!("rejoin: a cluster of two with a database of {megabytes} MB"));
-    let cluster = Cluster::builder()
+    let mut builder = Cluster::builder()
         .data(2)
         .witness(1)
         .toml("[rejoin]\nmode = \"rewind\"\n")
         .pgfo(&bench.pgfo)
-        .sandbox(bench.sandbox.clone())
-        .build()?;
+        .sandbox(bench.sandbox.clone());
+    let mut faults = Fault::ALL.to_vec();
+    if networks_possible() {
+        builder = builder.networks();
+    } else {
+        bench.say("rejoin: no network is cut, for that takes root and iproute2");
+        faults.retain(|fault| !matches!(fault, Fault::Isolated | Fault::Network));
+    }
+    let cluster = builder.build()?;
     let first = cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?.primary.unwrap_or_default();
     let rows = megabytes * 1_000_000 / ROW_BYTES;
     let fill = format!("CREATE TABLE filled AS SELECT n, repeat('x', 960) FROM generate_series(1, {rows}) n");
@@ -29,38 +88,53 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
     // More than a second of writes, which is what nobody received as a rule.
     let change = format!("UPDATE filled SET n = n WHERE n <= {}", rows / 100);
     let mut took = Vec::new();
-    for run in 1..=runs {
+    for (run, fault) in (1..=runs).zip(faults.iter().cycle()) {
         let before = cluster.wait_healthy(Deadline::secs(WITHIN_SECS))?.primary.unwrap_or_default();
         let old = cluster.node(&before);
+        let standby =
+            cluster.data_nodes().find(|node| node.name() != before).context("there is no standby")?;
         // As if it had been filled long ago: a rewind begins at the last checkpoint before the fork.
         old.session()?.query("CHECKPOINT", FILL_WITHIN)?;
-        for standby in cluster.data_nodes().filter(|node| node.name() != before) {
-            standby.query("ALTER SYSTEM SET primary_conninfo = ''")?;
-            standby.query("SELECT pg_reload_conf()")?;
-        }
+        let written = old.query_one("SELECT pg_current_wal_flush_lsn()")?;
+        await_true(&cluster, &[standby], &format!("SELECT pg_last_wal_replay_lsn() >= '{written}'"))?;
+        standby.session()?.query("CHECKPOINT", FILL_WITHIN)?;
+        standby.query("ALTER SYSTEM SET primary_conninfo = ''")?;
+        standby.query("SELECT pg_reload_conf()")?;
         cluster.wait_streaming(old, 0, Deadline::secs(HEALTHY_WITHIN_SECS))?;
         old.session()?.query(&change, FILL_WITHIN)?;
-        old.kill_node()?;
-        let new = cluster.wait_primary(Some(&before), Deadline::secs(HEALTHY_WITHIN_SECS))?;
-        let back = Instant::now();
-        old.start_daemon()?;
-        cluster.wait_streaming(new, 1, Deadline::secs(WITHIN_SECS))?;
-        took.push(back.elapsed());
-        bench.say(&format!("rejoin {run} of {runs}: {:.1} s", back.elapsed().as_secs_f64()));
+        let back = fault.strike(&cluster, old, standby)?;
+        await_true(&cluster, &[old, standby], FOLLOWED)?;
+        cluster.wait_healthy(Deadline::secs(WITHIN_SECS))?;
+        took.push((*fault, back.elapsed()));
+        bench.say(&format!(
+            "rejoin {run} of {runs}, {}: {:.1} s",
+            fault.name(),
+            back.elapsed().as_secs_f64()
+        ));
     }
-    let reached = took.iter().all(|took| *took <= REJOINED_MAX);
-    let spread = Spread::of(took);
+    let reached = took.iter().all(|(_, took)| *took <= REJOINED_MAX);
     let name = format!("rejoin of {megabytes} MB");
-    let text = format!(
-        "{:<36}{:>10}{:>10}{:>10}\n{}\neach within {} s: {}\n",
-        "ms",
-        "min",
-        "median",
-        "max",
-        row(&name, spread),
-        REJOINED_MAX.as_secs(),
-        word(reached)
-    );
-    let json = json!({ "megabytes": megabytes, "runs": runs, "rejoined": spread, "reached": reached });
+    let mut text = format!("{name:<36}{:>10}{:>10}{:>10}\n", "min ms", "median", "max");
+    let all = Spread::of(took.iter().map(|(_, took)| *took));
+    let mut json = json!({ "megabytes": megabytes, "runs": runs, "rejoined": all, "reached": reached });
+    for fault in faults.iter().take(took.len()) {
+        let spread = Spread::of(took.iter().filter(|(of, _)| of == fault).map(|(_, took)| *took));
+        text += &format!("{}\n", row(fault.name(), spread));
+        json["faults"][fault.name()] = json!(spread);
+    }
+    text += &format!("each within {} s: {}\n", REJOINED_MAX.as_secs(), word(reached));
     Ok(Measured { json, text, reached })
+}
+
+/// Waits until one of the members answers a query with true.
+fn await_true(cluster: &Cluster, asked: &[&Node], sql: &str) -> anyhow::Result<()> {
+    Ok(cluster.wait_until(sql, Deadline::secs(WITHIN_SECS), || {
+        let answers: Vec<_> = asked.iter().map(|node| node.query_one(sql)).collect();
+        if answers.iter().flatten().any(|answer| answer == "t") {
+            return Ok(());
+        }
+        // Each question starts a backend: more of them would slow down what is measured.
+        std::thread::sleep(Duration::from_millis(100));
+        Err(format!("{answers:?}"))
+    })?)
 }
