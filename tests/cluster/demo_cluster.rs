@@ -4,6 +4,7 @@
 use crate::support;
 
 use pgfo::lab::testbed::floor::{measure, spread};
+use pgfo::lab::testbed::takeover::Fault;
 use pgfo::lab::testbed::{
     Auth, Client, ClientOptions, Cluster, Deadline, LogMark, Node, SandboxOptions, StopMode,
 };
@@ -204,7 +205,9 @@ fn daemons_are_started_asked_and_ended() {
 #[test]
 fn the_floor_is_measured() {
     let retry = Some(Duration::from_millis(100));
-    let runs: Vec<_> = (0..3).map(|_| measure(2, retry, 0, &SandboxOptions::default()).unwrap()).collect();
+    let runs: Vec<_> = (0..3)
+        .map(|_| measure(Fault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap())
+        .collect();
     let (min, median, max) = spread(runs.iter().map(|run| run.outage).collect());
     println!("floor {min:?} / {median:?} / {max:?}");
     assert!(max < Duration::from_secs(10), "{runs:?}");
@@ -216,7 +219,7 @@ fn the_floor_is_measured() {
 #[ignore = "a measurement of a minute or two"]
 fn the_floor_over_many_runs() {
     for interval in [None, Some(Duration::from_millis(100))] {
-        let run = |_| measure(2, interval, 0, &SandboxOptions::default()).unwrap();
+        let run = |_| measure(Fault::Postmaster, 2, interval, 0, &SandboxOptions::default()).unwrap();
         let runs: Vec<_> = (0..12).map(run).collect();
         let outages = spread(runs.iter().map(|run| run.outage).collect());
         let kills = spread(runs.iter().map(|run| run.kill_to_first_ack).collect());

@@ -23,9 +23,19 @@ pub fn spread(mut values: Vec<Duration>) -> (Duration, Duration, Duration) {
     (at(0), at(values.len() / 2), at(values.len().saturating_sub(1)))
 }
 
-/// Measures the floor once, on a fresh cluster of three.
-pub fn measure(fault: Fault, clients: u16, sandbox: &SandboxOptions) -> Result<Takeover> {
-    let builder = Cluster::builder().data(3).setting(room_for(clients)).sandbox(sandbox.clone());
+/// Measures the floor once, on a fresh cluster of so many data members. `retry`: its `wal_retrieve_retry_interval`;
+/// PostgreSQL's default (5 s) if not given.
+pub fn measure(
+    fault: Fault,
+    data: u8,
+    retry: Option<Duration>,
+    clients: u16,
+    sandbox: &SandboxOptions,
+) -> Result<Takeover> {
+    let mut builder = Cluster::builder().data(data).setting(room_for(clients)).sandbox(sandbox.clone());
+    if let Some(interval) = retry {
+        builder = builder.setting(format!("wal_retrieve_retry_interval = '{}ms'", interval.as_millis()));
+    }
     let cluster = builder.build()?;
     let (old, new) = (cluster.node("node1"), cluster.node("node2"));
     takeover::prepare(&cluster, old)?;

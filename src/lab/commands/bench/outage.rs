@@ -41,11 +41,11 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
     let (mut floors, mut stops) = (Vec::new(), Vec::new());
     let mut all: Vec<Vec<(Takeover, Timeline)>> = kinds.iter().map(|_| Vec::new()).collect();
     for run in 1..=runs {
-        floors.push(floor::measure(Fault::Postmaster, clients, &bench.sandbox)?.outage);
+        floors.push(floor::measure(Fault::Postmaster, 3, None, clients, &bench.sandbox)?.outage);
         let mut line = format!("run {run} of {runs}: floor {:.1} ms", ms(floors[floors.len() - 1]));
         for (kind, runs) in kinds.iter().zip(&mut all) {
             if kind.fault == Fault::Switchover {
-                let stop = floor::measure(Fault::Stop, clients, &bench.sandbox)?.outage;
+                let stop = floor::measure(Fault::Stop, 3, None, clients, &bench.sandbox)?.outage;
                 line += &format!(", stopped and promoted by hand {:.1} ms", ms(stop));
                 stops.push(stop);
             }
