@@ -26,9 +26,7 @@ pub(super) struct Counted {
     switches: u64,
     pub(super) threads: usize,
     pub(super) descriptors: usize,
-    resident_kib: u64,
-    /// Heap and stacks: what is resident, but for the program's code.
-    pub(super) anonymous_kib: u64,
+    pub(super) resident_kib: u64,
 }
 
 /// A process under watch.
@@ -116,7 +114,6 @@ pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let mut counted = Counted { cpu_ticks: field(14) + field(15), ..Counted::default() };
     let status = std::fs::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
-    counted.anonymous_kib = named(&status, "RssAnon:");
     counted.descriptors = std::fs::read_dir(dir.join("fd"))?.count();
     for task in std::fs::read_dir(dir.join("task"))? {
         let status = std::fs::read_to_string(task?.path().join("status")).unwrap_or_default();
@@ -138,6 +135,6 @@ mod tests {
     #[test]
     fn counts_this_process() {
         let counted = count(std::process::id()).unwrap();
-        assert!(counted.threads > 0 && (1..counted.resident_kib).contains(&counted.anonymous_kib));
+        assert!(counted.threads > 0 && counted.resident_kib > 0);
     }
 }

@@ -10,12 +10,11 @@ const LOOKS_MIN: usize = 16;
 /// Before that, a daemon still fills its log's cache.
 const SECONDS_MIN: u64 = 20 * 60;
 /// More than an allocator keeps back, in KiB.
-const ANONYMOUS_MAX_KIB: u64 = 1024;
+const RESIDENT_MAX_KIB: u64 = 1024;
 /// A connection more or less is under way at any time.
 const COUNT_MAX: u64 = 3;
 
-/// Seconds since the start, then anonymous KiB, descriptors and threads. The program's code is left out: the kernel reads more of
-/// it with each new kind of fault, and may drop it at any time.
+/// Seconds since the start, then resident KiB, descriptors and threads.
 type Look = (u64, [u64; 3]);
 
 /// Every process that was seen: its member, what it is, and its number.
@@ -31,7 +30,7 @@ impl Held {
             {
                 // One that ends right now has nothing left to tell.
                 let Ok(now) = idle::count(pid) else { continue };
-                let held = [now.anonymous_kib, now.descriptors as u64, now.threads as u64];
+                let held = [now.resident_kib, now.descriptors as u64, now.threads as u64];
                 self.0.entry((node.name().to_owned(), what, pid)).or_default().push((seconds, held));
             }
         }
@@ -41,7 +40,7 @@ impl Held {
     pub(super) fn judge(&self) -> (String, Value, Vec<String>) {
         let mut text = format!(
             "{:<20}{:>10}{:>16}{:>14}{:>12}\n",
-            "first, last", "seen for", "heap, stack MB", "descriptors", "threads"
+            "first, last", "seen for", "resident MB", "descriptors", "threads"
         );
         let mut grown = Vec::new();
         let mut longest: BTreeMap<(&str, &str), &Vec<Look>> = BTreeMap::new();
@@ -53,9 +52,9 @@ impl Held {
             if seen_for(looks) < SECONDS_MIN {
                 continue;
             }
-            let bounds = [ANONYMOUS_MAX_KIB, COUNT_MAX, COUNT_MAX];
+            let bounds = [RESIDENT_MAX_KIB, COUNT_MAX, COUNT_MAX];
             for (at, (name, bound)) in
-                ["KiB of heap and stack", "descriptors", "threads"].into_iter().zip(bounds).enumerate()
+                ["KiB resident", "descriptors", "threads"].into_iter().zip(bounds).enumerate()
             {
                 let values: Vec<u64> = looks.iter().map(|(_, held)| held[at]).collect();
                 if let Some((from, to)) = growth(&values, bound) {
@@ -83,7 +82,7 @@ impl Held {
         let processes = self.0.iter().map(|((member, what, pid), looks)| {
             json!({ "member": member, "process": what, "pid": pid,
                 "looks": looks.iter().map(|(at, held)| json!({
-                    "seconds": at, "anonymous_kib": held[0], "descriptors": held[1], "threads": held[2],
+                    "seconds": at, "resident_kib": held[0], "descriptors": held[1], "threads": held[2],
                 })).collect::<Value>() })
         });
         (text, processes.collect(), grown)
