@@ -116,6 +116,7 @@ ruled! {
     AliveIsServing, "I4", "A primary that lives counts as one that serves.";
     DeadlineActsEarly, "H4", "A deadline that fires early, or twice, acts.";
     ArchiveUnasked, "E3", "A promotion does not ask the WAL archive which timelines exist.";
+    RejoinsWhoLeads, "R1", "A wish for a rejoin that comes late is heeded, though its member has won since.";
 }
 
 /// Whether this build knows planted bugs.

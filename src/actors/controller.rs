@@ -470,6 +470,7 @@ impl Handler<Perform> for PostgresController {
             | Effect::Stop
             | Effect::StayRunning
             | Effect::StartAnew
+            | Effect::Rejoin(_)
             | Effect::ChangeMembers(_) => {}
         }
     }

@@ -5,7 +5,7 @@ use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
 use crate::core::Effect;
-use crate::events::{ListedRoster, in_older_words, speaks_older_words};
+use crate::events::{ListedRoster, in_older_words, rejoin, speaks_older_words};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
 use pgfo_replay::Seq;
@@ -32,6 +32,8 @@ pub struct EffectDispatcher {
     /// The local PostgreSQL; `None` on a witness.
     pub operator: Option<Addr<PostgresController>>,
     pub daemon: mpsc::Sender<DaemonOrder>,
+    /// Who runs `pgfo rejoin`.
+    pub rejoins: mpsc::Sender<rejoin::Wish>,
     pub logger: Logger,
 }
 
@@ -59,6 +61,13 @@ impl EffectDispatcher {
             Effect::Stop => self.daemon.try_send(DaemonOrder::Stop).is_ok(),
             Effect::StartAnew => self.daemon.try_send(DaemonOrder::StartAnew).is_ok(),
             Effect::ChangeMembers(listed) => self.daemon.try_send(DaemonOrder::ChangeMembers(listed)).is_ok(),
+            Effect::Rejoin(wish) => {
+                // As a lost message: the operator hears of no beginning.
+                if let Err(why) = self.rejoins.try_send(wish) {
+                    debug!(self.logger, "a rejoin is not begun"; "why" => %why);
+                }
+                true
+            }
             Effect::StayRunning => self.daemon.try_send(DaemonOrder::StayRunning).is_ok(),
             other => self.operate(other),
         };

@@ -4,6 +4,8 @@
 mod others;
 mod passing;
 
+pub use others::LOWER_SETTING;
+
 use super::controller_config::OperatorConfig;
 use super::observer::Observer;
 use super::prober::ProbeTargets;

@@ -55,7 +55,7 @@ pub use controller::{GuardReached, Perform, PostgresController, Reconfigure, Sha
 pub use controller_config::{OperatorConfig, Starter};
 pub use dispatcher::{DaemonOrder, EffectDispatcher};
 pub use emergency::{end_at_once, spawn_vital};
-pub use foresight::{ForesightConfig, look_ahead, postgres_of};
+pub use foresight::{ForesightConfig, LOWER_SETTING, look_ahead, postgres_of};
 pub use held::Held;
 pub use identity::IdentityWatch;
 pub use observer::{Observe, Observer};

@@ -68,6 +68,37 @@ mod tests {
     use crate::peer::frame::{self, FRAME_BYTES_MAX};
     use pgfo_replay::{BootNanos, WallNanos};
 
+    #[test]
+    fn the_longest_report_of_a_rejoin_fits_into_a_frame() {
+        use crate::events::rejoin::{Loss, News, Outcome, Report, RunId, TABLES_TOLD_MAX, Table};
+        let (long, most) = (|| "ü".repeat(9000), u64::MAX);
+        let table = Table { database: long(), name: long(), inserted: most, updated: most, deleted: most };
+        let loss = Loss {
+            from: long(),
+            to: long(),
+            first_commit: Some(long()),
+            last_commit: Some(long()),
+            missing: Some(long()),
+            tables: vec![table; TABLES_TOLD_MAX + 5],
+            ..Loss::default()
+        };
+        let end = Outcome {
+            member: long(),
+            primary: Some(long()),
+            loss: Some(loss),
+            kept: Some(long()),
+            open_by: Some(long()),
+            why: Some(long()),
+            ..Outcome::default()
+        };
+        let report = Report::new(RunId(most), News::Result(end));
+        assert!(
+            matches!(&report.news, News::Result(Outcome { loss: Some(loss), .. }) if loss.tables_left_out == 5)
+        );
+        let said = Envelope { sent_by: Seq(most), message: Message::RejoinReported(report.into()) };
+        frame::encode(&said, FRAME_BYTES_MAX).unwrap();
+    }
+
     /// A member that says too much must not end those that hear it: they record what they hear.
     #[test]
     fn the_log_takes_the_largest_message_that_a_peer_can_send() {

@@ -53,6 +53,7 @@ impl PostgresController {
             Effect::WatchPrimary(_)
             | Effect::ReleaseGuard { .. }
             | Effect::Restart { .. }
+            | Effect::Rejoin(_)
             | Effect::PrepareSwitchover { .. }
             | Effect::SwitchOver { .. }
             | Effect::Send { .. }

@@ -1,11 +1,12 @@
 //! `pgfo clone`: copies the cluster's data into the empty data directory beside this member, as a standby that is yet to start.
 
 use super::exit::{Exit, Refusal};
-use super::rejoin::told::{Outcome, Teller};
+use super::rejoin::told::Teller;
 use super::{Target, load, owner, pipe, rejoin};
 use crate::config::{Config, Conninfo, Postgres, read_duration};
 use crate::core::Nanos;
-use crate::rejoin::{Event, Lock, Method, hold_wal, look, run as copy, set_settings, slot_name};
+use crate::events::rejoin::{Method, News, Outcome};
+use crate::rejoin::{Lock, hold_wal, look, run as copy, set_settings, slot_name};
 use crate::set_up::sources::{self, Sources};
 use anyhow::Context as _;
 use std::io::Write as _;
@@ -73,16 +74,9 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
     }
-    let mut teller = Teller::new(args.json);
-    let mut outcome = Outcome { member: config.node.name.clone(), ..Outcome::default() };
-    let exit = match clone(args, &config, postgres, &mut teller, &mut outcome) {
-        Ok(()) => Exit::Ok,
-        Err(Refusal { exit, why }) => {
-            outcome.why = Some(why);
-            exit
-        }
-    };
-    teller.end(&outcome, exit)?;
+    let (mut teller, mut outcome) = (Teller::new(args.json, &config.node.name), Outcome::default());
+    let ended = clone(args, &config, postgres, &mut teller, &mut outcome);
+    let exit = teller.end(outcome, ended);
     if exit == Exit::Ok && !args.json && !args.dry_run {
         writeln!(pipe::stdout(), "the data is copied; PostgreSQL can be started")?;
     }
@@ -105,13 +99,13 @@ fn clone(
     job.source = Some(source.connector.clone());
     job.copy_command.clone_from(&args.copy.copy_command);
     let begun = rejoin::begun(&job, teller)?;
-    let plan = if begun { None } else { Some(look(&job)?) };
-    if let Some(plan) = &plan {
+    let looked = if begun { None } else { Some(look(&job)?) };
+    if let Some(plan) = looked.as_ref().map(|looked| &looked.plan) {
         if plan.method != Method::BaseBackup || job.data_dir.join("PG_VERSION").exists() {
             let why = format!("{} has data: move it away, or run `pgfo rejoin`", job.data_dir.display());
             return Err(Refusal::refused(why));
         }
-        teller.plan(&job.member, plan)?;
+        teller.tell(&News::Plan(plan.clone()));
     }
     if args.dry_run {
         return Ok(());
@@ -125,16 +119,16 @@ fn clone(
     // What is written meanwhile is needed at the start.
     let held = hold_wal(&job);
     if let Err(why) = &held {
-        teller.event(&Event::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
+        teller.tell(&News::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
     }
     let from = if args.copy.copy_command.is_some() {
         "by the copy command"
     } else {
         &format!("from {}", source.name)
     };
-    teller.event(&Event::Note(format!("copied {from}")));
-    let done = copy(&job, plan.as_ref(), &lock, &mut |event| teller.event(&event))?;
-    (outcome.method, outcome.kept) = (Some(done.method), done.kept);
+    teller.tell(&News::Note(format!("copied {from}")));
+    let done = copy(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news))?;
+    outcome.done(&done);
     Ok(())
 }
 

@@ -61,6 +61,11 @@ impl Exit {
         self as u8
     }
 
+    /// Returns the code of a number that another process of pgfo ended with.
+    pub fn of_code(code: u8) -> Self {
+        Self::ALL.into_iter().find(|exit| exit.code() == code).unwrap_or(Self::Internal)
+    }
+
     /// Returns how a command ends that could not go on: a full disk is no mistake of the command line.
     pub fn of(error: &anyhow::Error) -> Self {
         let is_full = |error: &io::Error| {
@@ -132,6 +137,7 @@ impl From<&ClientError> for Exit {
     fn from(why: &ClientError) -> Self {
         match why {
             ClientError::Refused(refused) if refused.code == "unknown-member" => Self::Usage,
+            ClientError::Refused(refused) if refused.code == "unknown-outcome" => Self::Unknown,
             ClientError::Refused(_) => Self::Refused,
             ClientError::Unknown { .. } | ClientError::Sink(_) | ClientError::Reply(_) => Self::Unknown,
             ClientError::NotRunning { .. } | ClientError::Forbidden { .. } | ClientError::Stuck { .. } => {

@@ -1,25 +1,30 @@
 //! `pgfo rejoin`: makes the old primary beside this daemon a standby of the new one. It asks the daemon who leads, has PostgreSQL
-//! stopped, the data made whole, and PostgreSQL started, and waits until that streams.
+//! stopped, the data made whole, and PostgreSQL started, and waits until that streams. Another member's daemon runs it there.
 
+mod reporter;
 pub(super) mod told;
+
+pub(super) use reporter::SILENCE_MAX;
 
 use super::exit::{Exit, Refusal};
 use super::postgres::control;
 use super::status::report::Report;
 use super::{Target, connect, guard, load, owner};
 use crate::config::{Config, Keep, Postgres, RejoinMode, read_duration};
-use crate::control::Request;
+use crate::control::{Request, StreamPart};
 use crate::core::Nanos;
+use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use crate::os::names_postgres;
 use crate::postgres::{
     CommandEnd, ConnInfo, Connector, Environment, Postmaster, PostmasterError, StopMode, scan, unit_of,
 };
-use crate::rejoin::{self, Allowed, Done, Event, Job, Lock, Method, Plan, RejoinError, Standing, Step};
+use crate::rejoin::{self, Allowed, Done, Job, Lock, RejoinError, Standing};
 use anyhow::Context as _;
+use reporter::Reporter;
 use serde::Deserialize as _;
 use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
-use told::{Outcome, Teller};
+use told::Teller;
 
 /// How long an orderly stop may take.
 const STOP_MAX: Duration = Duration::from_secs(600);
@@ -36,6 +41,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
     or the primary can't be asked, 70 it could not go on: run it again."
 )]
 pub struct RejoinArgs {
+    /// Whose data; otherwise that of this member. Another member's rejoin goes on if this command is interrupted.
+    name: Option<String>,
     #[command(flatten)]
     target: Target,
     /// Says what would be done, what is lost, and how long it would take, and does nothing.
@@ -50,6 +57,9 @@ pub struct RejoinArgs {
     /// Prints one JSON object a line.
     #[arg(long)]
     json: bool,
+    /// How the daemon that starts this command knows its reports.
+    #[arg(long, hide = true)]
+    run: Option<u64>,
 }
 
 impl From<RejoinError> for Refusal {
@@ -70,27 +80,52 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
 /// Runs the command.
 pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
+    if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
+        return Ok(rejoin_there(args, &config, name));
+    }
     let Some(postgres) = &config.postgres else {
-        anyhow::bail!("{}: this member is a witness; it has no PostgreSQL", args.target.config.display());
+        let file = args.target.config.display();
+        anyhow::bail!(
+            "{file}: this member is a witness; it has no PostgreSQL: name another, `pgfo rejoin NAME`"
+        );
     };
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
         command.arg("rejoin").arg("--config").arg(std::path::absolute(&args.target.config)?);
         command.arg("--timeout").arg(format!("{}ms", args.timeout.as_millis())).current_dir("/");
         let options = [(args.dry_run, "--dry-run"), (args.rebuild, "--rebuild"), (args.json, "--json")];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
+        command.args(args.run.map(|run| format!("--run={run}")));
         return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
     }
-    let mut teller = Teller::new(args.json);
-    let mut outcome = Outcome { member: config.node.name.clone(), ..Outcome::default() };
-    let exit = match rejoin(args, &config, postgres, &mut teller, &mut outcome) {
-        Ok(exit) => exit,
-        Err(Refusal { exit, why }) => {
-            outcome.why = Some(why);
-            exit
-        }
-    };
-    teller.end(&outcome, exit)?;
-    Ok(exit)
+    // A dry run here is nobody else's business.
+    let run = args.run.or_else(|| (!args.dry_run).then(rand::random));
+    let reporter = run.map(|run| Reporter::start(&config, RunId(run)));
+    let mut teller = Teller::new(args.json, &config.node.name).reporting(reporter);
+    let mut outcome = Outcome::default();
+    let ended = rejoin(args, &config, postgres, &mut teller, &mut outcome);
+    Ok(teller.end(outcome, ended))
+}
+
+/// Has the daemon here ask that of another member, and tells what the rejoin there tells.
+fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
+    let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
+    let request = Request::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
+    let (mut teller, mut exit) = (Teller::new(args.json, name), Exit::Unknown);
+    let told = connect(config).and_then(|mut client| {
+        client.stream(&request, |part| {
+            let StreamPart::Item(item) = part else { return Ok(()) };
+            let news = News::deserialize(&item)?;
+            if let News::Result(outcome) = &news {
+                exit = Exit::of_code(outcome.exit);
+            }
+            teller.tell(&news);
+            Ok(())
+        })
+    });
+    match told {
+        Ok(_) => exit,
+        Err(why) => teller.end(Outcome::default(), Err(Refusal::from(&why))),
+    }
 }
 
 fn rejoin(
@@ -99,21 +134,22 @@ fn rejoin(
     postgres: &Postgres,
     teller: &mut Teller,
     outcome: &mut Outcome,
-) -> Result<Exit, Refusal> {
+) -> Result<(), Refusal> {
     let primary = primary(config)?;
     outcome.primary = Some(primary.clone());
     let job = job(config, postgres, &primary, args.rebuild)?;
-    let plan = if begun(&job, teller)? { None } else { Some(rejoin::look(&job)?) };
-    if let Some(plan) = &plan {
-        teller.plan(&job.member, plan)?;
+    let looked = if begun(&job, teller)? { None } else { Some(rejoin::look(&job)?) };
+    let plan = looked.as_ref().map(|looked| &looked.plan);
+    if let Some(plan) = plan {
+        teller.tell(&News::Plan(plan.clone()));
         outcome.plan(plan);
     }
     if args.dry_run {
-        return Ok(Exit::Ok);
+        return Ok(());
     }
-    if plan.as_ref().is_some_and(|plan| plan.method == Method::Nothing) {
+    if plan.is_some_and(|plan| plan.method == Method::Nothing) {
         outcome.streams = true;
-        return Ok(Exit::Ok);
+        return Ok(());
     }
     let lock = Lock::take(&job.state_dir)?;
     if plan.is_none() && runs(&job)? {
@@ -127,25 +163,30 @@ fn rejoin(
     let held = rejoin::hold_wal(&job);
     if let Err(why) = &held {
         // The primary may keep enough anyway.
-        teller.event(&Event::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
+        teller.tell(&News::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
     }
     let unit = unit(&job)?;
-    stop(&job, postgres, teller)?;
-    let mut done = rejoin::run(&job, plan.as_ref(), &lock, &mut |event| teller.event(&event));
+    // R1: the primary may have failed while it was asked, and this member have won since.
+    let stop_standby = |teller: &mut Teller| match self::primary(config)? {
+        now if now == primary => stop(&job, postgres, teller),
+        now => refused(format!("{now} has taken over from {primary} meanwhile: run it again")),
+    };
+    stop_standby(teller)?;
+    let mut done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
     // A start that the daemon was allowed just before the lock was taken may only come now. Nothing was changed.
     if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {
-        stop(&job, postgres, teller)?;
-        done = rejoin::run(&job, plan.as_ref(), &lock, &mut |event| teller.event(&event));
+        stop_standby(teller)?;
+        done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
     }
     drop(lock);
     // What is whole starts, as it was or as it is by now.
     let whole = rejoin::standing(&job.state_dir).context("looking for the rejoin")? == Standing::Free;
     if done.is_err() && whole {
         let note = "the data is as it was: PostgreSQL starts again, read-only";
-        teller.event(&Event::Note(note.to_owned()));
+        teller.tell(&News::Note(note.to_owned()));
     }
     let started = if whole {
-        teller.event(&Event::Step(Step::Start));
+        teller.tell(&News::Step(Step::Start));
         start(config, postgres, &job, unit.as_deref())
     } else {
         Ok(())
@@ -155,7 +196,7 @@ fn rejoin(
     match rejoin::await_streaming(&job, Instant::now() + Duration::from_nanos(args.timeout.0))? {
         Ok(timeline) => {
             (outcome.streams, outcome.timeline) = (true, Some(timeline));
-            Ok(Exit::Ok)
+            Ok(())
         }
         Err(seen) => Err(Refusal {
             exit: Exit::Unknown,
@@ -172,7 +213,7 @@ pub(super) fn begun(job: &Job, teller: &mut Teller) -> Result<bool, Refusal> {
     let standing = rejoin::standing(&job.state_dir).context("looking for a rejoin")?;
     if let Standing::Interrupted { doing } = standing {
         let note = format!("an earlier rejoin was interrupted while {doing}: this one goes on");
-        teller.event(&Event::Note(note));
+        teller.tell(&News::Note(note));
     }
     Ok(standing != Standing::Free)
 }
@@ -266,7 +307,7 @@ fn stop(job: &Job, postgres: &Postgres, teller: &mut Teller) -> Result<(), Refus
     if !runs(job)? {
         return Ok(());
     }
-    teller.event(&Event::Step(Step::Stop));
+    teller.tell(&News::Step(Step::Stop));
     let control = control(postgres)?;
     let report = runtime()?
         .block_on(async { control.stop(StopMode::Fast, tokio::time::Instant::now() + STOP_MAX).await });
@@ -317,10 +358,10 @@ impl Outcome {
         self.loss = plan.loss.clone();
     }
 
-    fn done(&mut self, done: &Done) {
+    pub(super) fn done(&mut self, done: &Done) {
         self.method = Some(done.method);
         self.loss = done.loss.clone().or_else(|| self.loss.take());
-        self.kept = done.kept.clone();
+        self.kept = done.kept.as_ref().map(|kept| kept.display().to_string());
         self.open_by = done.open_by.clone();
     }
 }

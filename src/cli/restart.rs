@@ -29,7 +29,8 @@ pub struct RestartArgs {
     /// Whose PostgreSQL; otherwise that of this member. If it is the primary, nobody can write until it is back.
     #[arg(conflicts_with = "all")]
     name: Option<String>,
-    /// Restarts each standby, then has the primary give over to one of them, which restarts the old primary, too.
+    /// Restarts each standby, then has the primary give over to one of them, which restarts the old primary, too. Within a
+    /// pause the primary is restarted in place.
     #[arg(long)]
     all: bool,
     /// Only says what would be restarted, and for which settings.
@@ -52,6 +53,8 @@ struct Run {
     in_recovery: bool,
     streams: bool,
     pending: String,
+    /// How long ago its daemon was last heard to say that it streams.
+    heard_ms_ago: Option<u64>,
 }
 
 /// How the command ends early.
@@ -90,7 +93,8 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         // The daemon says whether there is no such member, or it has no PostgreSQL.
         look(config, named, true)?;
     }
-    let hands_over = args.all && !standbys.is_empty();
+    // Who paused the cluster wants the primary to stay.
+    let hands_over = args.all && !standbys.is_empty() && status.pause.is_none();
     let mut out = pipe::stdout();
     if args.dry_run {
         for name in standbys.iter().copied().chain(primary) {
@@ -125,16 +129,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     if hands_over {
         let before = look(config, name, true)?;
-        // The primary goes by the last heartbeats, which may tell of a standby that was just restarted.
-        let heard = Duration::from_nanos(config.heartbeat.interval.0) * 2;
-        let give_over = || {
-            std::thread::sleep(heard);
-            switchover::run(&SwitchoverArgs::of(args.target.clone(), args.json))
-        };
-        let given = match give_over()? {
-            Exit::Refused => give_over()?,
-            other => other,
-        };
+        let given = switchover::run(&SwitchoverArgs::of(args.target.clone(), args.json))?;
         match given {
             Exit::Ok => back(args, config, name, &before, false)?,
             other => return Err(End::As(other)),
@@ -169,7 +164,7 @@ fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> 
 /// daemon may have been busy, or the word lost.
 fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: bool) -> Result<(), End> {
     let begun = Instant::now();
-    let (mut told_at, mut answers) = (begun, false);
+    let (mut told_at, mut answers, mut back_at) = (begun, false, None);
     loop {
         std::thread::sleep(LOOK_INTERVAL);
         let again = ordered && answers && told_at.elapsed() >= TELL_INTERVAL;
@@ -181,7 +176,12 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
         if let Ok(now) = ask(config, &request) {
             let now: Run = serde_json::from_value(now)?;
             answers = now.started == before.started;
-            if now.started != before.started && (now.streams || !now.in_recovery) {
+            let is_back = now.started != before.started && (now.streams || !now.in_recovery);
+            back_at = is_back.then(|| back_at.unwrap_or_else(Instant::now));
+            // Members go by heartbeats: whatever the operator does next, they have to know that it is back.
+            let is_heard =
+                |at: Instant| now.heard_ms_ago.is_some_and(|ms| u128::from(ms) <= at.elapsed().as_millis());
+            if back_at.is_some_and(|at| !now.in_recovery || is_heard(at)) {
                 if args.json {
                     let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
                     writeln!(pipe::stdout(), "{}", json!({ "restarted": name, "took_ms": took_ms }))?;

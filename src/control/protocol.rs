@@ -5,7 +5,7 @@
 //! `{"item":…}`, one of several results; `{"chunk":n}`, after which `n` raw bytes follow; and at
 //! the end either `{"done":…}` or `{"error":{"code":…,"message":…,"remedy":…}}`.
 
-use crate::events::ListedMember;
+use crate::events::{ListedMember, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -45,6 +45,10 @@ pub enum Request {
     },
     /// Has a member's PostgreSQL started anew; with `dry_run` it is only told which run of it is the current one.
     Restart { name: String, dry_run: bool },
+    /// Has another member make its data whole; each item is one thing that it tells.
+    Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
+    /// What a rejoin of the local data tells.
+    RejoinReport { report: Box<rejoin::Report> },
     /// Who the members are (M6).
     Members,
     /// Has the members agree that this one is as it is given, new or changed.
@@ -116,6 +120,19 @@ mod tests {
             (
                 Request::Restart { name: "a".to_owned(), dry_run: true },
                 r#"{"request":"restart","name":"a","dry_run":true}"#,
+            ),
+            (
+                Request::Rejoin { name: "a".to_owned(), dry_run: true, rebuild: false, timeout_ms: 5 },
+                r#"{"request":"rejoin","name":"a","dry_run":true,"rebuild":false,"timeout_ms":5}"#,
+            ),
+            (
+                Request::RejoinReport {
+                    report: Box::new(rejoin::Report::new(
+                        rejoin::RunId(7),
+                        rejoin::News::Step(rejoin::Step::TellLoss),
+                    )),
+                },
+                r#"{"request":"rejoin-report","report":{"run":7,"news":{"step":"tell-loss"}}}"#,
             ),
             (Request::Members, r#"{"request":"members"}"#),
             (Request::Resume { vouched: false }, r#"{"request":"resume"}"#),

@@ -4,7 +4,7 @@
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
-    Observation, Record, Settings, Term,
+    Observation, Record, Settings, Term, rejoin,
 };
 use std::sync::Arc;
 
@@ -86,6 +86,8 @@ pub enum Effect {
     StartAnew,
     /// Reach these members from now on (M6); `None`: those of the configuration.
     ChangeMembers(Option<Arc<ListedRoster>>),
+    /// Run `pgfo rejoin` (R1).
+    Rejoin(rejoin::Wish),
 }
 
 /// When effects may be performed.
@@ -150,6 +152,7 @@ pub fn urgency(event: &Event) -> Urgency {
         | Decision::PausePlanned(_)
         | Decision::PauseBegun(_)
         | Decision::RestartOrdered { .. }
+        | Decision::RejoinOrdered(_)
         | Decision::PauseVouchedOver(_)
         | Decision::RoleFailed { .. } => Urgency::Durable,
         _ => Urgency::InOrder,
@@ -234,6 +237,9 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::RestartOrdered { postmaster_started } => {
             out.push(Effect::Restart { postmaster_started: *postmaster_started });
         }
+        Decision::RejoinForwarded { to, wish } => unless_me(*to, Message::RejoinWished(*wish), out),
+        Decision::RejoinOrdered(wish) => out.push(Effect::Rejoin(*wish)),
+        Decision::RejoinTold(report) => everybody(Message::RejoinReported(Arc::clone(report)), out),
         Decision::PauseForwarded { primary, wish, resumed } => {
             unless_me(*primary, Message::PauseWished { wish: Arc::clone(wish), resumed: *resumed }, out);
         }

@@ -197,6 +197,12 @@ impl Machine for Witness {
                 let (to, postmaster_started) = (*member, *postmaster_started);
                 out.push(Event::Decided(Decision::RestartForwarded { to, postmaster_started }));
             }
+            Event::Observed(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })) => {
+                out.push(Event::Decided(Decision::RejoinForwarded { to: *member, wish: *wish }));
+            }
+            Event::Observed(Observation::RejoinReported(report)) => {
+                out.push(Event::Decided(Decision::RejoinTold(Arc::clone(report))));
+            }
             Event::Observed(Observation::OperatorRequested(
                 asked @ (OperatorRequest::Pause(_)
                 | OperatorRequest::Resume { vouched: false }

@@ -1,6 +1,7 @@
 //! Owns the reading of one record: whose deed in a failover it shows, as its own or as heard from a
 //! peer. It must never look at more than the record.
 
+use crate::events::rejoin::{Method, News, Report};
 use crate::events::{
     CandidacyKind, Decision, Event, FenceReason, FollowOutcome, GuardReport, MemberId, Message, Observation,
     PoolerDeed, PoolerReport, Position, PromotionOutcome, Record, Service, Term, Unelectable, Verdict,
@@ -87,6 +88,8 @@ pub enum What {
     Started,
     /// A connection pooler was led to the new primary, or could not be.
     LedPooler,
+    /// A rejoin came to its end, a good one or not.
+    Rejoined,
 }
 
 impl What {
@@ -230,6 +233,7 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
             deed: PoolerDeed::Led { .. } | PoolerDeed::Lost { .. },
             ..
         }) => (What::LedPooler, None),
+        Observation::RejoinReported(report) => (rejoined(report)?, None),
         Observation::FenceDated(f) => (What::FenceEnded { complete: f.complete }, None),
         Observation::GuardReported(GuardReport::FenceBegun { .. }) => (What::Fence(None), None),
         Observation::PromotionCompleted { term, outcome, .. } => {
@@ -248,6 +252,7 @@ fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
         Message::ConfirmedDown { .. } => (What::Confirmed, None),
         Message::SwitchoverBegun(switchover) => (What::GivesOver(switchover.to), Some(switchover.term)),
         Message::SwitchoverGivenUp { term, .. } => (What::GoesOn, Some(*term)),
+        Message::RejoinReported(report) => (rejoined(report)?, None),
         Message::LeaseReleased { .. } => (What::Released, None),
         Message::LeaseRefused(ask, _) => (What::LeaseRefused, Some(ask.term)),
         Message::TestimonyRequested { .. } => (What::Asked, None),
@@ -263,4 +268,10 @@ fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
         Message::PrimaryAnnounced(a) => (What::Announced, Some(a.term)),
         _ => return None,
     })
+}
+
+/// A dry run, and one that found nothing to do, are nothing to a failover.
+fn rejoined(report: &Report) -> Option<What> {
+    let News::Result(end) = &report.news else { return None };
+    (end.why.is_some() || end.streams && end.method != Some(Method::Nothing)).then_some(What::Rejoined)
 }

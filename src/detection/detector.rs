@@ -21,11 +21,14 @@ pub enum Outcome {
     Refused,
     /// Nobody was elected, and the primary is still held down.
     Unresolved,
+    /// The member is the primary now that the old one gave over to.
+    Switchover,
 }
 
 impl Outcome {
     /// All outcomes.
-    pub const ALL: [Self; 4] = [Self::Failover, Self::Reelected, Self::Refused, Self::Unresolved];
+    pub const ALL: [Self; 5] =
+        [Self::Failover, Self::Reelected, Self::Refused, Self::Unresolved, Self::Switchover];
 
     /// Returns the word in a file's name.
     pub const fn word(self) -> &'static str {
@@ -34,6 +37,7 @@ impl Outcome {
             Self::Reelected => "reelected",
             Self::Refused => "refused",
             Self::Unresolved => "unresolved",
+            Self::Switchover => "switchover",
         }
     }
 }
@@ -61,6 +65,8 @@ pub struct Case {
     pub grave: bool,
     /// Whether anybody did something about it.
     is_acted_on: bool,
+    /// Whom the primary named to take over from it.
+    successor: Option<MemberId>,
 }
 
 impl Case {
@@ -76,6 +82,7 @@ impl Case {
             rivals: BTreeSet::new(),
             grave: false,
             is_acted_on: false,
+            successor: None,
         }
     }
 
@@ -83,6 +90,7 @@ impl Case {
     pub fn outcome(&self) -> Outcome {
         match self.winner {
             Some((winner, _)) if winner == self.about.0 => Outcome::Reelected,
+            Some((winner, _)) if self.successor == Some(winner) => Outcome::Switchover,
             Some(_) => Outcome::Failover,
             None if self.down.is_empty() => Outcome::Refused,
             None => Outcome::Unresolved,
@@ -119,8 +127,8 @@ impl Case {
     }
 
     fn take(&mut self, at: i64, event: &Event, deed: &Deed) {
-        // A lease is refused for as long as somebody asks, whatever has happened since; a pooler may be back at any time.
-        if !matches!(deed.what, What::LeaseRefused | What::LedPooler) {
+        // A lease is refused for as long as somebody asks, whatever has happened since; a pooler or a member may be back at any time.
+        if !matches!(deed.what, What::LeaseRefused | What::LedPooler | What::Rejoined) {
             self.latest = self.latest.max(at);
         }
         self.is_acted_on |= deed.what.is_sign() && !deed.what.is_doubt();
@@ -177,17 +185,28 @@ fn primary_by(event: &Event, deed: &Deed) -> Option<(MemberId, Term)> {
 pub struct Detector {
     /// By their numbers, in order of their beginning.
     pub cases: BTreeMap<usize, Case>,
+    /// The last primary that gave over, and to whom: that is told before the first sign.
+    given_over: Option<((MemberId, Term), MemberId)>,
 }
 
 impl Detector {
     /// Takes what a record shows about the primary `known`; returns the number of the incident that it belongs to.
     pub fn see(&mut self, at: i64, event: &Event, deed: &Deed, known: (MemberId, Term)) -> Option<usize> {
         let about = self.about(deed, known);
+        match (deed.what, deed.term) {
+            (What::GivesOver(to), Some(term)) => self.given_over = Some(((deed.who, term), to)),
+            (What::GoesOn, _) => self.given_over = None,
+            _ => {}
+        }
         let number = self.home(at, deed, about).or_else(|| {
             let next = self.cases.last_key_value().map_or(0, |(last, _)| last + 1);
             opens(deed, about).then_some(next)
         })?;
-        self.cases.entry(number).or_insert_with(|| Case::begin(about, at)).take(at, event, deed);
+        let case = self.cases.entry(number).or_insert_with(|| Case::begin(about, at));
+        if case.winner.is_none() {
+            case.successor = self.given_over.filter(|(by, _)| *by == case.about).map(|(_, to)| to);
+        }
+        case.take(at, event, deed);
         Some(number)
     }
 
@@ -236,6 +255,7 @@ impl Detector {
             What::FollowOrdered | What::Followed { .. } | What::FollowRefused { .. } => {
                 return number(deed.term.and_then(won));
             }
+            What::Rejoined => return number(won(term)),
             What::LedPooler => return number(won(term).filter(|(_, case)| case.goes_on(at))),
             What::LeaseRefused if deed.term != Some(term) => return None,
             What::Learned

@@ -6,6 +6,7 @@ use super::facts::{
 };
 use super::foresight::Foresight;
 use super::message::{CandidacyKind, Heartbeat, Testimony, VoteAsk};
+use super::rejoin;
 use crate::events::{BootId, Lsn, MemberId, Term};
 use pgfo_replay::{BootNanos, Nanos, Seq};
 use serde::{Deserialize, Serialize};
@@ -448,6 +449,15 @@ pub enum Decision {
         to: MemberId,
         listed: Arc<ListedRoster>,
     },
+    /// Pass the operator's wish on to the member whose data is to be made whole.
+    RejoinForwarded {
+        to: MemberId,
+        wish: rejoin::Wish,
+    },
+    /// Run `pgfo rejoin` here (R1).
+    RejoinOrdered(rejoin::Wish),
+    /// Tell the others how far it is.
+    RejoinTold(Arc<rejoin::Report>),
 }
 
 impl Decision {

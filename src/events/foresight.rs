@@ -49,9 +49,14 @@ impl Foresight {
 
 /// Returns a text within bounds, without line breaks.
 pub(super) fn bounded(text: &str) -> String {
-    let mut line = printable(text.split_whitespace().collect::<Vec<_>>().join(" "));
-    if line.len() > TEXT_BYTES_MAX {
-        let end = (0..=TEXT_BYTES_MAX).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0);
+    bounded_to(&text.split_whitespace().collect::<Vec<_>>().join(" "), TEXT_BYTES_MAX)
+}
+
+/// Returns a text that is cut behind so many bytes, without control characters.
+pub(super) fn bounded_to(text: &str, bytes_max: usize) -> String {
+    let mut line = printable(text.to_owned());
+    if line.len() > bytes_max {
+        let end = (0..=bytes_max).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0);
         line.truncate(end);
         line.push('…');
     }

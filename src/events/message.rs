@@ -5,6 +5,7 @@ use super::facts::{
     PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::foresight::Foresight;
+use super::rejoin;
 use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
@@ -262,4 +263,8 @@ pub enum Message {
     },
     /// The members with the highest roster number.
     MembersCommitted(Arc<ListedRoster>),
+    /// The operator asks you to make your data whole (R1).
+    RejoinWished(rejoin::Wish),
+    /// This is what my rejoin tells.
+    RejoinReported(Arc<rejoin::Report>),
 }

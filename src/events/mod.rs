@@ -8,6 +8,7 @@ mod message;
 mod observation;
 mod older;
 mod preference;
+pub mod rejoin;
 mod settings;
 
 pub use decision::{Decision, NoElection, Placement};

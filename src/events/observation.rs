@@ -7,6 +7,7 @@ use super::facts::{
 };
 use super::foresight::Foresight;
 use super::message::Message;
+use super::rejoin;
 use super::settings::Settings;
 use crate::events::{Lsn, MemberId, Term};
 use pgfo_replay::Nanos;
@@ -100,6 +101,8 @@ pub enum OperatorRequest {
     },
     /// Have these members instead (M6).
     ChangeMembers(Arc<MemberList>),
+    /// Have another member make its data whole (R1).
+    Rejoin { member: MemberId, wish: rejoin::Wish },
 }
 
 /// What the guard said (L6).
@@ -267,9 +270,12 @@ pub enum Observation {
     SwitchoverPrepared,
     /// The local data is made whole, because the configuration allows it. Decides nothing.
     RejoinBegun,
+    /// Only in older logs: [`Self::RejoinReported`] tells the end.
     RejoinEnded(RejoinEnd),
     /// What became of a connection pooler; told when it changes. Decides nothing.
     PoolerReported(PoolerReport),
     /// Before this log has a roster: the members that a file names, which were in force when it was written (M6).
     MembersKept(Arc<MemberList>),
+    /// What a rejoin of the local data tells, whoever began it.
+    RejoinReported(Arc<rejoin::Report>),
 }

@@ -40,6 +40,8 @@ pub fn in_older_words(message: Message) -> Option<Message> {
         | Message::PausePlanned(_)
         | Message::ResumeWished(_)
         | Message::RestartWished { .. }
+        | Message::RejoinWished(_)
+        | Message::RejoinReported(_)
         | Message::PauseVouchedOver(_)
         // Members are not changed while one of them knows no other than its configuration's.
         | Message::MembersWished(_)

@@ -13,8 +13,10 @@ SELECT r.lag::bigint, r.replay::bigint, r.seconds, \
  (SELECT count(*) FROM pg_prepared_xacts) AS prepared, \
  a.open, a.oldest, \
  (SELECT count(*) FROM pg_ls_archive_statusdir() s WHERE s.name LIKE '%.ready') AS unarchived, \
- (SELECT coalesce(string_agg(slot_name::text, ', ' ORDER BY slot_name), '') FROM pg_replication_slots \
-  WHERE slot_type = 'logical' AND NOT temporary) AS logical \
+ ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
+  AND NOT s.temporary AND j ->> 'failover' = 'true' ORDER BY 1) AS failover, \
+ ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
+  AND NOT s.temporary AND j ->> 'failover' IS DISTINCT FROM 'true' ORDER BY 1) AS logical \
 FROM (SELECT count(*) AS open, extract(epoch FROM max(clock_timestamp() - xact_start))::float8 AS oldest \
   FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a \
  LEFT JOIN (SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), flush_lsn) AS lag, \
@@ -33,7 +35,7 @@ pub struct Successor {
 }
 
 /// A primary, before it gives over.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Primary {
     /// `None`: no standby streams under that name.
     pub successor: Option<Successor>,
@@ -43,8 +45,9 @@ pub struct Primary {
     pub oldest_s: Option<f64>,
     /// WAL files that are not archived yet.
     pub unarchived: u64,
-    /// The names of its logical replication slots.
-    pub logical_slots: String,
+    /// The names of its logical replication slots that standbys may copy (PostgreSQL 17), and of the others.
+    pub failover_slots: Vec<String>,
+    pub other_logical_slots: Vec<String>,
     /// Of all that receive its WAL.
     pub most_behind: Option<Receiver>,
 }
@@ -72,7 +75,8 @@ pub async fn before_switchover(
         open: count("open")?,
         oldest_s: row.try_get("oldest")?,
         unarchived: count("unarchived")?,
-        logical_slots: row.try_get("logical")?,
+        failover_slots: row.try_get("failover")?,
+        other_logical_slots: row.try_get("logical")?,
         most_behind: session.most_behind(deadline).await?,
     })
 }

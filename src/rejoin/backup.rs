@@ -4,10 +4,11 @@ use super::Job;
 use super::copy;
 use super::error::{RejoinError, at};
 use super::primary::Primary;
-use super::progress::{Event, Meter, Step};
+use super::progress::Meter;
 use super::room::Room;
 use super::settings;
 use super::tools::{Tools, succeeded};
+use crate::events::rejoin::{News, Step};
 use crate::postgres::{ConnInfo, expand};
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub(super) fn take(
     primary: &Primary<'_>,
     room: &Room,
     stamp: &str,
-    tell: &mut dyn FnMut(Event),
+    tell: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let source =
         job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
@@ -70,7 +71,7 @@ pub(super) fn take(
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let report = tools.run("pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
         if let Some(progress) = meter.read(bytes) {
-            tell(Event::Progress(progress));
+            tell(News::Progress(progress));
         }
     });
     succeeded("pg_basebackup", &report)?;

@@ -4,10 +4,10 @@
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
-use super::loss::Loss;
 use super::room::{Room, data_in};
 use super::saved::{files, wal_files};
 use super::settings;
+use crate::events::rejoin::Loss;
 use crate::os::if_there;
 use std::fmt::Write as _;
 use std::fs;

@@ -5,8 +5,8 @@ use super::error::RejoinError;
 use super::histories::Stretch;
 use super::tools::{Tools, last_words};
 use crate::events::Lsn;
+use crate::events::rejoin::{Loss, Table};
 use crate::postgres::CommandEnd;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -16,34 +16,6 @@ const PAGE_BYTES: u64 = 8_192;
 
 /// A table's file: tablespace, database, number.
 pub(super) type Node = (u32, u32, u32);
-
-/// What the old primary had, and the new one lacks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loss {
-    /// Where the histories part.
-    pub from: String,
-    pub to: String,
-    pub bytes: u64,
-    /// Committed ones that wrote something.
-    pub transactions: u64,
-    pub first_commit: Option<String>,
-    pub last_commit: Option<String>,
-    pub tables: Vec<Table>,
-    /// The first WAL file that is not there any more: what it held and what follows it on its timeline is not counted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing: Option<String>,
-}
-
-/// The rows of one table.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Table {
-    pub database: String,
-    /// With its schema; the number of its file if nobody knows its name any more.
-    pub name: String,
-    pub inserted: u64,
-    pub updated: u64,
-    pub deleted: u64,
-}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rows {
@@ -175,6 +147,7 @@ impl Reading {
         }
         tables.sort_by(|a, b| (&a.database, &a.name).cmp(&(&b.database, &b.name)));
         Loss {
+            tables_left_out: 0,
             from: from.to_string(),
             to: to.to_string(),
             bytes: to.bytes_since(from),

@@ -31,10 +31,8 @@ mod twin;
 
 pub use copy::free_bytes;
 pub use error::RejoinError;
-pub use loss::{Loss, Table};
-pub use plan::{Method, Plan, look};
+pub use plan::{Looked, look};
 pub use primary::{WalHeld, hold_wal, slot_name};
-pub use progress::{Event, Progress, Step};
 pub use run::{Done, run};
 pub use settings::set as set_settings;
 pub use state::{Lock, Standing, noted_in, standing, wait_for_end};

@@ -4,14 +4,14 @@ use super::archive::Archive;
 use super::error::{RejoinError, at};
 use super::gone_past::{Own, Stands, compare};
 use super::histories::{History, parse_name};
-use super::loss::{Loss, Reading};
+use super::loss::Reading;
 use super::names::{self, Names};
 use super::primary::Primary;
 use super::room::data_in;
 use super::tools::Tools;
 use super::{Allowed, Job, copy};
+use crate::events::rejoin::{Loss, Method, Plan};
 use crate::events::{Lsn, Timeline};
-use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -21,34 +21,10 @@ const SAMPLE_BYTES: u64 = 4 << 20;
 pub(super) const FRESH: &str = "backup_label";
 const HINTS: &str = "without wal_log_hints = on or data checksums nothing tells which blocks it changed";
 
-/// How the data becomes that of a standby.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Method {
-    /// It is one already, and streams.
-    Nothing,
-    /// It has nothing that the primary lacks: it only has to be pointed there.
-    Follow,
-    Rewind,
-    /// Everything is copied anew, beside the old data.
-    BaseBackup,
-}
-
-/// What would be done.
-#[derive(Clone, Debug, Serialize)]
-pub struct Plan {
-    pub method: Method,
-    pub why: String,
-    pub primary: String,
-    /// The new primary's timeline.
-    pub timeline: u32,
-    /// What would be lost, or is already: only this member has it.
-    pub loss: Option<Loss>,
-    /// At most about so much is copied.
-    pub copy_bytes: u64,
-    /// About so long that takes, as fast as the primary answers now.
-    pub copy_s: Option<u64>,
-    #[serde(skip)]
+/// What would be done, with the names of tables that only a running PostgreSQL could tell.
+#[derive(Clone, Debug)]
+pub struct Looked {
+    pub plan: Plan,
     pub(super) names: Names,
 }
 
@@ -67,11 +43,11 @@ pub(super) struct Found {
 ///
 /// # Errors
 /// [`RejoinError::Refused`] if nothing may be done, and why.
-pub fn look(job: &Job) -> Result<Plan, RejoinError> {
+pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
     if let Some((method, why)) = without_looking(job)? {
-        return plan(job, &primary, method, why, None, 0);
+        return Ok(Looked { plan: plan(job, &primary, method, why, None, 0)?, names: Names::new() });
     }
     // One that does not run, or lets nobody in, is judged by its files.
     let link = tools.open(&job.local).ok();
@@ -93,7 +69,7 @@ pub fn look(job: &Job) -> Result<Plan, RejoinError> {
         loss = Some(reading.named(*fork, found.own.end, &names));
     }
     let plan = plan(job, &primary, found.method, found.why, loss, changed)?;
-    Ok(Plan { names, ..plan })
+    Ok(Looked { plan, names })
 }
 
 /// Returns what is to be done with data that tells nothing yet, or is not there.
@@ -111,7 +87,7 @@ pub(super) fn without_looking(job: &Job) -> Result<Option<(Method, String)>, Rej
     Ok(Some((Method::BaseBackup, why)))
 }
 
-/// Adds to what is to be done how much that copies, and for how long.
+/// Adds to what is to be done how much that copies, and for how long; refuses what has no room.
 fn plan(
     job: &Job,
     primary: &Primary<'_>,
@@ -127,9 +103,13 @@ fn plan(
         Method::Rewind => changed + wal_bytes()?,
         Method::BaseBackup => primary.size_bytes()? + wal_bytes()?,
     };
+    // Before PostgreSQL is stopped for it. Each step asks again for what it needs, once that is known exactly.
+    if let Some(there) = job.data_dir.ancestors().find(|dir| dir.exists()).filter(|_| copy_bytes > 0) {
+        has_room(copy_bytes, there)?;
+    }
     let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
     let (primary, timeline) = (job.primary.clone(), timeline.0);
-    Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s, names: Names::new() })
+    Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })
 }
 
 /// Returns how many bytes a second come from the primary; `None` if it has nothing to measure by.

@@ -1,68 +1,7 @@
-//! What a rejoin tells while it works, as values: for a terminal, for machines, for a daemon.
+//! How far a copy is, by what PostgreSQL's programs print.
 
-use serde::Serialize;
+use crate::events::rejoin::{Progress, Step};
 use std::time::{Duration, Instant};
-
-/// What is being done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Step {
-    /// PostgreSQL is stopped.
-    Stop,
-    /// A PostgreSQL that was killed recovers, by itself, and is stopped in order.
-    Settle,
-    /// What is undone is saved.
-    Save,
-    /// What is lost is read out of the saved WAL.
-    TellLoss,
-    /// The new primary writes a checkpoint, which a rewind needs.
-    Checkpoint,
-    Rewind,
-    BaseBackup,
-    /// The data goes back to its place, with the settings of a standby.
-    PutBack,
-    /// PostgreSQL starts, and begins to stream.
-    Start,
-}
-
-impl Step {
-    /// Returns what people read.
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::Stop => "stopping PostgreSQL",
-            Self::Start => "starting PostgreSQL",
-            Self::Settle => "letting the old data recover",
-            Self::Save => "saving what is undone",
-            Self::TellLoss => "reading what was lost",
-            Self::Checkpoint => "checkpoint of the new primary",
-            Self::Rewind => "rewinding",
-            Self::BaseBackup => "copying a new base backup",
-            Self::PutBack => "putting the data in its place",
-        }
-    }
-}
-
-/// How far a step is that copies.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Progress {
-    pub step: Step,
-    pub done_bytes: u64,
-    pub total_bytes: u64,
-    pub bytes_per_s: u64,
-    /// Seconds until its end, once a speed is known.
-    pub left_s: Option<u64>,
-}
-
-/// One thing that is told.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Event {
-    /// A step begins.
-    Step(Step),
-    Progress(Progress),
-    /// Good to know, and in nobody's way.
-    Note(String),
-}
 
 /// Measures one copy. The programs of PostgreSQL tell kilobytes in lines such as `1234/56789 kB (2%) copied`.
 pub(super) struct Meter {

@@ -3,8 +3,9 @@
 use super::Job;
 use super::error::{RejoinError, at};
 use super::histories::Stretch;
-use super::progress::{Event, Meter, Step};
+use super::progress::Meter;
 use super::tools::{Tools, last_words, succeeded};
+use crate::events::rejoin::{News, Step};
 use crate::events::{Lsn, Timeline};
 use crate::postgres::{CommandReport, ConnInfo};
 use std::path::Path;
@@ -51,7 +52,7 @@ pub(super) fn run(
     tools: &Tools,
     job: &Job,
     data: &Path,
-    tell: &mut dyn FnMut(Event),
+    tell: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let mut meter = Meter::new(Step::Rewind);
     let mut words = Vec::new();
@@ -60,7 +61,7 @@ pub(super) fn run(
         let excess = words.len().saturating_sub(1 << 16);
         words.drain(..excess);
         if let Some(progress) = meter.read(bytes) {
-            tell(Event::Progress(progress));
+            tell(News::Progress(progress));
         }
     });
     succeeded("pg_rewind", &report)?;

@@ -6,20 +6,19 @@ use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::gone_past::{Own, Stands, history_in};
 use super::histories::{self, History};
-use super::loss::{Loss, Reading};
+use super::loss::Reading;
 use super::names::{Names, learn};
-use super::plan::{self, Found, Method, Plan, allowed, has_room};
+use super::plan::{self, Found, Looked, allowed, has_room};
 use super::primary::Primary;
-use super::progress::{Event, Step};
 use super::room::{Room, data_in};
 use super::state::{Lock, Phase, State};
 use super::tools::Tools;
 use super::{Job, backup, copy, kept, rewind, saved, settings, settle};
 use crate::events::Lsn;
+use crate::events::rejoin::{Loss, Method, News, Step};
 use crate::guard::seal;
 use crate::postgres::{ConnInfo, NO_SLOT, Sweep, confirm_gone};
 use crate::restore_command::only_of;
-use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -27,7 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 const GONE_MAX: Duration = Duration::from_secs(10);
 
 /// What was done.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     pub method: Method,
     pub loss: Option<Loss>,
@@ -56,21 +55,21 @@ struct Run<'r> {
     primary: Primary<'r>,
     lock: &'r Lock,
     names: Names,
-    tell: &'r mut dyn FnMut(Event),
+    tell: &'r mut dyn FnMut(News),
 }
 
 /// Makes the data that of a standby of the new primary, or goes on where an earlier run ended. PostgreSQL must be stopped, and the
-/// lock keeps it so. `plan` is what was found before it was stopped.
+/// lock keeps it so. `looked` is what was found before it was stopped.
 pub fn run(
     job: &Job,
-    plan: Option<&Plan>,
+    looked: Option<&Looked>,
     lock: &Lock,
-    tell: &mut dyn FnMut(Event),
+    tell: &mut dyn FnMut(News),
 ) -> Result<Done, RejoinError> {
     nobody_works_in(&job.data_dir)?;
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
-    let names = plan.map(|plan| plan.names.clone()).unwrap_or_default();
+    let names = looked.map(|looked| looked.names.clone()).unwrap_or_default();
     let unfinished = State::load(&job.state_dir).map_err(at("reading the state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, tell };
     match unfinished {
@@ -81,7 +80,7 @@ pub fn run(
 
 impl Run<'_> {
     fn step(&mut self, step: Step) {
-        (self.tell)(Event::Step(step));
+        (self.tell)(News::Step(step));
     }
 
     fn begin(&mut self) -> Result<Done, RejoinError> {
@@ -186,7 +185,7 @@ impl Run<'_> {
             if kept::copy_data(&room, &kept, needed)? {
                 kept::make_openable(&kept, &found.own.control)?;
             } else {
-                (self.tell)(Event::Note(
+                (self.tell)(News::Note(
                     "there is no room for a copy of the old data: its WAL is kept".to_owned(),
                 ));
             }
@@ -277,7 +276,7 @@ impl Run<'_> {
             let remedy = "run `pgfo rejoin` again, or with --rebuild";
             return Err(RejoinError::Failed(format!("{why}; the data can't be started as it is: {remedy}")));
         }
-        (self.tell)(Event::Note(format!("{why}; a new base backup is taken instead")));
+        (self.tell)(News::Note(format!("{why}; a new base backup is taken instead")));
         self.rebuild(found, state)
     }
 
@@ -384,7 +383,7 @@ impl Run<'_> {
                 self.begin()
             }
             Phase::PuttingBack if nowhere(&self.job.data_dir, &room) => {
-                (self.tell)(Event::Note("somebody removed its data meanwhile: it begins anew".to_owned()));
+                (self.tell)(News::Note("somebody removed its data meanwhile: it begins anew".to_owned()));
                 State::forget(&self.job.state_dir)?;
                 self.begin()
             }
@@ -426,7 +425,7 @@ impl Run<'_> {
             Some(slot) => {
                 if let Err(why) = self.primary.make_slot(slot, false) {
                     // Its daemon sees to it that the standby streams all the same.
-                    (self.tell)(Event::Note(format!("the replication slot {slot} is missing there: {why}")));
+                    (self.tell)(News::Note(format!("the replication slot {slot} is missing there: {why}")));
                 }
             }
             None => {}

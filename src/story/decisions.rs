@@ -2,7 +2,7 @@
 
 use super::messages::{candidacy, testimony};
 use super::wording::{fence_reason, grouped, in_term, left, lineage, position, report, verdict};
-use super::{Level, Scene, Told, elections, members, pauses, switchovers, told};
+use super::{Level, Scene, Told, elections, members, pauses, rejoins, switchovers, told};
 use crate::events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
 
 pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
@@ -328,6 +328,9 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             "restart ordered",
             format!("{me} stops its PostgreSQL in order, and starts it again, as the operator asked"),
         ),
+        Decision::RejoinForwarded { to, .. } => rejoins::forwarded(scene, *to),
+        Decision::RejoinOrdered(wish) => rejoins::ordered(scene, wish),
+        Decision::RejoinTold(_) => rejoins::passed_on(scene),
         Decision::PausePlanned(planned) => pauses::announced(scene, planned),
         Decision::PauseBegun(_) => pauses::begun(scene),
         Decision::PauseNotAgreed { agreed, needed, .. } => pauses::not_agreed(scene, agreed, *needed),

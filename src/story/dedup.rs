@@ -2,6 +2,7 @@
 //! flushed, and nothing that stops or starts a PostgreSQL: what is not named here is told.
 
 use super::memory::StoryMemory;
+use crate::events::rejoin::{News, Report};
 use crate::events::{
     Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection, Observation,
     ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Testimony, Unelectable,
@@ -73,7 +74,19 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             GuardReport::Fenced { term } => if_repeated(memory.repeats("guard", LOCAL, (5, Some(*term)))),
             GuardReport::FenceBegun { .. } => None,
         },
+        Observation::RejoinReported(report) => of_rejoin(LOCAL, report, memory),
         Observation::ServiceSeen { service, .. } => if_repeated(memory.repeats("service", LOCAL, service)),
+        _ => None,
+    }
+}
+
+/// Of a copy, each tenth is told.
+fn of_rejoin(member: MemberId, report: &Report, memory: &mut StoryMemory) -> Option<Noise> {
+    match &report.news {
+        News::Busy(_) => Some(Noise::Repeat),
+        News::Progress(p) => {
+            if_repeated(memory.repeats("rejoin", member, (report.run, p.step, p.percent() / 10)))
+        }
         _ => None,
     }
 }
@@ -90,6 +103,7 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
             if_repeated(memory.repeats("lease refused to me", from, (ask.term, refusal_key(why))))
         }
         Message::Foreseen(foresight) => if_repeated(memory.repeats("foreseen", from, &foresight.found)),
+        Message::RejoinReported(report) => of_rejoin(from, report, memory),
         Message::Testified(t) => if_repeated(memory.repeats("testimony heard", from, testimony_key(t))),
         // What this member answers is told.
         Message::TestimonyRequested { .. }
@@ -115,6 +129,7 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
     let nobody = MemberId(u8::MAX);
     match decision {
         Decision::MassageOrdered { .. } => Some(Noise::Probe),
+        Decision::RejoinTold(_) => Some(Noise::Step),
         Decision::LeaseGranted { first: false, .. }
         | Decision::LeaseRequested(_)
         | Decision::RenewalRequested(_) => Some(Noise::Renewal),

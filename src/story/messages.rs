@@ -1,7 +1,7 @@
 //! Owns the telling of what peers said. What this member answers is told elsewhere, as its decision.
 
 use super::wording::{electable, position};
-use super::{Level, Scene, Told, members, pauses, switchovers, told};
+use super::{Level, Scene, Told, members, pauses, rejoins, switchovers, told};
 use crate::events::{
     CandidacyKind, Foresight, Heartbeat, MemberId, Message, PostgresState, Roster, Testimony, Unelectable,
     preference_words,
@@ -136,6 +136,8 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             "restart requested",
             format!("{peer} passes on that the operator wants the PostgreSQL of {me} started anew"),
         ),
+        Message::RejoinWished(wish) => rejoins::wished(scene, peer, wish),
+        Message::RejoinReported(report) => rejoins::reported(peer, &report.news),
         Message::PausePlanned(planned) => pauses::announced(scene, planned),
         Message::ResumeWished(_) => pauses::resumed(scene, false, Some(from)),
         Message::PauseVouchedOver(pause) => pauses::vouched_over(scene, peer, pause.primary),

@@ -10,12 +10,14 @@ mod messages;
 mod observations;
 mod pauses;
 mod poolers;
+mod rejoins;
 mod settings;
 mod switchovers;
 mod wording;
 
 pub use memory::{Folded, StoryMemory};
 pub use pauses::{moment, planned};
+pub use rejoins::{rejoin_plan, rejoin_progress, rejoin_step};
 pub use settings::describe_settings_changes;
 pub use switchovers::{no_switchover, went_on};
 pub use wording::{
@@ -156,6 +158,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::SwitchoverPrepared
         | Observation::RejoinBegun
         | Observation::RejoinEnded(_)
+        | Observation::RejoinReported(_)
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
         | Observation::ServiceSeen { .. }
@@ -218,6 +221,8 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::SwitchoverRefused(_)
         | Message::PauseWished { .. }
         | Message::RestartWished { .. }
+        | Message::RejoinWished(_)
+        | Message::RejoinReported(_)
         | Message::Foreseen(_) => None,
         Message::PausePlanned(planned) => Some(planned.pause.term),
     }
@@ -277,6 +282,9 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ResumeForwarded { .. }
         | Decision::RestartForwarded { .. }
         | Decision::RestartOrdered { .. }
+        | Decision::RejoinForwarded { .. }
+        | Decision::RejoinOrdered(_)
+        | Decision::RejoinTold(_)
         | Decision::SwitchoverRefused { .. }
         | Decision::StartOrdered { .. }
         | Decision::RosterAccepted { .. }

@@ -2,11 +2,11 @@
 
 use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
-use super::{Level, Scene, Told, members, messages, pauses, poolers, switchovers, told};
+use super::{Level, Scene, Told, members, messages, pauses, poolers, rejoins, switchovers, told};
 use crate::events::{
     Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, LogFound, Observation,
-    OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, RejoinEnd,
-    Service, StartOutcome, Term, preference_words,
+    OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, Service,
+    StartOutcome, Term, preference_words,
 };
 use pgfo_replay::Nanos;
 
@@ -152,21 +152,12 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(Level::Info, "restart requested", text)
         }
         Observation::SwitchoverPrepared => switchovers::prepared(scene),
-        Observation::RejoinBegun => {
-            let text = format!("{me} can't follow as it is, and is made whole by `pgfo rejoin`");
-            told(Level::Warning, "rejoin begun", text)
+        Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }) => {
+            rejoins::asked(scene, *member, wish)
         }
-        Observation::RejoinEnded(RejoinEnd::Failed { why }) => {
-            told(Level::Warning, "rejoin failed", format!("{me} could not rejoin: {why}"))
-        }
-        Observation::RejoinEnded(RejoinEnd::Streams { lost_transactions: lost, kept }) => {
-            let kept = kept
-                .as_ref()
-                .map_or_else(String::new, |dir| format!("; what is left of its old data is in {dir}"));
-            let text =
-                format!("{me} rejoined, and streams; committed transactions that only it had: {lost}{kept}");
-            told(Level::Warning, "rejoined", text)
-        }
+        Observation::RejoinBegun => rejoins::begun(scene),
+        Observation::RejoinEnded(end) => rejoins::ended(me, end),
+        Observation::RejoinReported(report) => rejoins::reported(me, &report.news),
         Observation::PoolerReported(report) => poolers::seen(scene, report),
         Observation::MembersKept(list) => members::kept(scene, list),
         Observation::SwitchoverFailed(failure) => switchovers::failed(scene, failure),

@@ -2,27 +2,12 @@
 
 use crate::support;
 
+use pgfo::lab::testbed::SandboxOptions;
 use pgfo::lab::testbed::acts::{ACTS, Act, DemoOptions, run_acts};
-use pgfo::lab::testbed::{PostgresBin, SandboxOptions};
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use support::watch_demo::Watcher;
-use support::{finish, healthy, networks_possible, within, writing};
-
-/// Where `scripts/setup tests` puts them.
-fn postgres(major: u32) -> PostgresBin {
-    let root = rustix::process::geteuid().is_root();
-    let home = || {
-        std::env::var_os("XDG_CACHE_HOME")
-            .map(PathBuf::from)
-            .or_else(|| Some(std::env::home_dir()?.join(".cache")))
-    };
-    let cache = if root { PathBuf::from("/var/cache") } else { home().unwrap() };
-    let dir = cache.join(format!("pgfo/postgresql/{major}/bin"));
-    PostgresBin::find(Some(&dir))
-        .unwrap_or_else(|_| panic!("no PostgreSQL {major} in {}: run `scripts/setup tests`", dir.display()))
-}
+use support::{finish, healthy, networks_possible, postgres, within, writing};
 
 /// Acts of the demo, then a primary that is cut off, and fenced.
 fn takes_over(major: u32, acts: &[Act]) {

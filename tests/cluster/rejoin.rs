@@ -3,6 +3,7 @@
 use crate::support;
 
 use pgfo::lab::testbed::{Builder, Cluster, Node, StopMode};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -101,6 +102,55 @@ fn an_old_primary_rejoins_by_itself_where_it_may() {
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
     wait_followed(&cluster, primary, &["node1"], within(60));
     support::await_said(&cluster, old, mark, "node1 rejoined, and streams");
+    cluster.wait_healthy(within(40)).unwrap();
+    finish(&cluster);
+}
+
+/// A DBA may rely on this: one command on any member, a witness too, makes another whole, and tells all that it would tell there.
+#[test]
+fn a_rejoin_is_asked_for_and_watched_from_another_member() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
+    for (name, code, why) in [
+        ("node1", 5, "node1 is the primary"),
+        ("witness1", 5, "no PostgreSQL"),
+        ("node9", 2, "no member node9"),
+    ] {
+        let (found, lines) = rejoin(cluster.node("node2"), &[name]);
+        let told = said(&lines, "result")["why"].to_string();
+        assert!(found == code && told.contains(why), "{found}: {told}");
+    }
+    let mark = old.log_mark();
+    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT generate_series(1, 3)");
+    support::await_said(&cluster, old, mark, "can't follow the primary");
+    let named = cluster.wait_until("the witness to name the remedy", within(20), || {
+        let complaints = witness.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
+        if complaints.contains("`pgfo rejoin node1`") { Ok(()) } else { Err(complaints) }
+    });
+    named.unwrap();
+    let (code, lines) = rejoin(witness, &["node1", "--dry-run"]);
+    assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
+    assert_eq!(old.query_one("SELECT count(*) FROM lost").unwrap(), "3", "a dry run changes nothing");
+
+    // The rewind can't begin before the primary has written a checkpoint.
+    let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
+    let checkpointer = primary.query_one(checkpointer).unwrap().parse().unwrap();
+    support::signal(checkpointer, Signal::STOP);
+    let (seen, (code, lines)) = std::thread::scope(|scope| {
+        let asked = scope.spawn(|| rejoin(witness, &["node1"]));
+        let seen = cluster.wait_until("the primary to show the rejoin", within(20), || {
+            let member = support::member_status(primary, "node1")?;
+            if member["rejoin"]["step"] == "checkpoint" { Ok(()) } else { Err(member.to_string()) }
+        });
+        support::signal(checkpointer, Signal::CONT);
+        (seen, asked.join().unwrap())
+    });
+    seen.unwrap();
+    let result = said(&lines, "result");
+    assert_eq!((code, &result["streams"]), (0, &true.into()), "{lines:?}");
+    assert_eq!(result["loss"]["tables"][0]["name"], "public.lost");
+    assert_eq!(said(&lines, "progress")["step"], "rewind");
+    wait_followed(&cluster, primary, &["node1"], within(20));
     cluster.wait_healthy(within(40)).unwrap();
     finish(&cluster);
 }

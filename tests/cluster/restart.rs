@@ -48,6 +48,36 @@ fn each_member_gets_its_settings_and_nothing_is_lost() {
     support::finish(cluster);
 }
 
+/// A standby does not follow a primary that allows more connections than it does itself.
+#[test]
+fn a_limit_is_raised_on_all_and_a_pause_keeps_the_primary() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let (node1, node2) = (cluster.node("node1"), cluster.node("node2"));
+    let allow = |node: &Node, connections: u32| {
+        node.query(&format!("ALTER SYSTEM SET max_connections = {connections}")).unwrap();
+        node.query("SELECT pg_reload_conf()").unwrap();
+    };
+    let allowed = || [node1, node2].map(|node| node.query_one("SHOW max_connections").unwrap());
+    allow(node2, 150);
+    let (code, text) = run(node1, &["--all"]);
+    assert!(code == 5 && text.contains("node1 could not follow: max_connections is"), "{code}: {text}");
+    assert!(!node1.is_in_recovery().unwrap());
+
+    allow(node1, 150);
+    let (code, text) = run(node1, &["--all"]);
+    assert!(code == 0 && text.contains("node2 is the primary of term 2"), "{code}: {text}");
+    assert_eq!(allowed(), ["150"; 2]);
+
+    let config = node1.config_file().to_string_lossy().into_owned();
+    assert_eq!(support::pgfo(node1, &["pause", "--config", &config]).0, 0);
+    cluster.data_nodes().for_each(|node| allow(node, 160));
+    let (code, text) = run(node1, &["--all"]);
+    assert!(code == 0 && text.contains("node2 was restarted, and accepts writes"), "{code}: {text}");
+    assert_eq!(allowed(), ["160"; 2]);
+    assert!(node1.status().unwrap().raw["pause"].is_object(), "the pause is the operator's to end");
+    support::finish(cluster);
+}
+
 #[test]
 fn what_can_not_be_restarted_is_said() {
     let cluster = support::healthy(support::cluster_with_daemons().data(2).witness(1));

@@ -1,8 +1,8 @@
 //! `pgfo switchover`: the primary gives over on purpose, and comes back as a standby.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::Node;
 use pgfo::lab::testbed::takeover::{self, Fault};
+use pgfo::lab::testbed::{Node, SandboxOptions};
 use std::time::{Duration, Instant};
 
 fn switch_over(node: &Node, more: &[&str]) -> (i32, String) {
@@ -56,9 +56,59 @@ fn what_speaks_against_it_is_said() {
         assert_eq!(code, 5, "{text}");
         assert!(text.contains(why), "{text}");
     }
+    let standby = cluster.node("node2");
+    ready(cluster.node("node1"), "node2");
+    standby.query("SELECT pg_wal_replay_pause()").unwrap();
+    let (code, text) = switch_over(asked, &["--to", "node2"]);
+    assert!(code == 5 && text.contains("node2 has paused its replay"), "{code}: {text}");
+    standby.query("SELECT pg_wal_replay_resume()").unwrap();
     let (code, text) = switch_over(asked, &["--to", "node3"]);
     assert_eq!(code, 2, "{text}");
     assert!(text.contains("there is no member node3; did you mean"), "{text}");
+    support::finish(cluster);
+}
+
+/// A subscriber finds its slot on the new primary, with the changes that it has not read yet.
+#[test]
+fn a_logical_failover_slot_is_kept() {
+    let postgres_bin = Some(support::postgres(17).dir().into());
+    let sandbox = SandboxOptions { postgres_bin, ..SandboxOptions::default() };
+    let builder = support::quick_cluster().sandbox(sandbox).data(2).witness(1);
+    let cluster =
+        support::healthy(builder.setting("wal_level = logical").setting("hot_standby_feedback = on"));
+    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
+    old.query("CREATE TABLE orders (id int)").unwrap();
+    old.query("SELECT pg_create_physical_replication_slot('node2', true)").unwrap();
+    ready(old, "node2");
+    let conninfo = new.query_one("SHOW primary_conninfo").unwrap();
+    new.query(&format!("ALTER SYSTEM SET primary_conninfo = $${conninfo} dbname=postgres$$")).unwrap();
+    new.query("ALTER SYSTEM SET primary_slot_name = 'node2'").unwrap();
+    new.query("SELECT pg_reload_conf()").unwrap();
+    let failover_slot =
+        "SELECT pg_create_logical_replication_slot('reader', 'test_decoding', failover => true)";
+    old.query(failover_slot).unwrap();
+    let refused = cluster.wait_until("the slot to be missed", within(20), || {
+        let (code, text) = switch_over(old, &["--dry-run"]);
+        if code == 5 && text.contains("no copy of the failover slots reader") { Ok(()) } else { Err(text) }
+    });
+    refused.unwrap();
+
+    new.query("ALTER SYSTEM SET sync_replication_slots = on").unwrap();
+    new.query("SELECT pg_reload_conf()").unwrap();
+    // A copy lasts only once the slot has moved past what the standby has vacuumed.
+    let copied = cluster.wait_until("the slot to be copied", within(20), || {
+        old.query("SELECT pg_log_standby_snapshot()").unwrap();
+        old.query("SELECT count(*) FROM pg_logical_slot_get_changes('reader', NULL, NULL)").unwrap();
+        let (code, text) = switch_over(old, &["--dry-run"]);
+        if code == 0 && text.contains("node2 has the failover slots reader") { Ok(()) } else { Err(text) }
+    });
+    copied.unwrap();
+    old.query("INSERT INTO orders VALUES (7)").unwrap();
+    let (code, text) = switch_over(old, &[]);
+    assert_eq!(code, 0, "{text}");
+    let unread = "SELECT string_agg(data, ' ') FROM pg_logical_slot_get_changes('reader', NULL, NULL)";
+    assert!(new.query_one(unread).unwrap().contains("INSERT: id[integer]:7"));
+    cluster.wait_streaming(new, 1, within(30)).unwrap();
     support::finish(cluster);
 }
 

@@ -6,6 +6,7 @@ mod explain_bounds;
 mod explain_clocks;
 mod explain_old_primary;
 mod explain_outage;
+mod explain_planned;
 mod explain_signs;
 mod explain_tries;
 mod explain_why_not;

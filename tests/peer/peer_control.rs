@@ -49,6 +49,8 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
             | Request::Pause { .. }
             | Request::Resume { .. }
             | Request::Restart { .. }
+            | Request::Rejoin { .. }
+            | Request::RejoinReport { .. }
             | Request::Members
             | Request::ChangeMember { .. } => {
                 // Never answers.

@@ -219,9 +219,12 @@ fn a_freeze_ends_with_a_winner_of_its_term() {
 fn only_a_later_roster_takes_the_place_of_another() {
     let taken = |number: u32| {
         let other = Roster { incarnations: vec![None; 3], ..roster(number) };
-        let known = folded([Decision::RosterAdopted(roster(2)), Decision::RosterAdopted(other.clone())]);
-        assert!([&roster(2), &other].contains(&&known.roster));
-        known.roster == other
+        let mut b = member_support::Member::new(B, false);
+        for told in [roster(2), other.clone()] {
+            b.hear(A, pgfo::events::Message::RosterCommitted(told));
+        }
+        assert!([&roster(2), &other].contains(&&b.view.roster));
+        b.view.roster == other
     };
     assert!(!taken(1));
     assert!(!taken(2), "one content a number");

@@ -69,6 +69,15 @@ pub(crate) fn freezes(voter: &mut Member, from: MemberId, term: u64) -> Result<(
     said.iter().find_map(answers).unwrap_or_else(|| panic!("no answer: {said:?}"))
 }
 
+/// `fencing.mode` is changed on one member after the other.
+#[test]
+fn who_fences_no_more_still_grants_the_lease_of_a_primary_that_does() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b.reload(|s| s.fencing = pgfo::events::Fencing::Off);
+    assert_eq!(grants(&mut b, A, 1), Ok(()));
+}
+
 const PAUSE: PauseId = PauseId { term: Term(1), number: 9, primary: A };
 
 fn agrees(voter: &mut Member) -> bool {
@@ -248,8 +257,10 @@ fn an_incumbent_that_was_just_given_a_vote_uses_it() {
 fn nobody_is_adopted_first_where_a_primary_is_known() {
     let mut c = witness();
     loses_a(&mut c);
-    let first = request(CandidacyKind::FirstAdoption, B, 2);
-    assert_eq!(votes(&mut c, B, &first), Err(Refusal::HistoryExists));
+    let mut first = request(CandidacyKind::FirstAdoption, B, 2);
+    // Only who has no roster stands for that.
+    first.ask.roster_number = 0;
+    assert_eq!(votes(&mut c, B, &first), Err(Refusal::OtherConfiguration { own: 1 }));
 }
 
 /// L8: a tenure's end frees nobody from a promise to another candidate of that term.

@@ -20,6 +20,7 @@ mod core_operators_pause;
 mod core_pause;
 mod core_pause_ends;
 mod core_reasons;
+mod core_rejoin;
 mod core_rules;
 mod core_starting;
 mod core_streams;

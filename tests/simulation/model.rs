@@ -3,7 +3,10 @@
 
 use crate::model_support;
 
-use model_support::{Found, Reach, explore, failover, gone, killed, leases, log_lost, voters};
+use model_support::{
+    Found, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
+    paused_at_the_witness, switchover, voters,
+};
 use pgfo::lab::simulator::model::{
     Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED,
 };
@@ -65,6 +68,29 @@ fn voters_change_while_the_primary_is_lost_from_sight() {
     check_all(voters(), 50_000, &["other voters were settled"]);
 }
 
+/// E7.
+#[test]
+fn what_only_an_unelectable_member_has_is_streamed_first() {
+    check_all(catching_up(), 50_000, &["a candidate streamed what it lacked", "a standby was promoted"]);
+}
+
+/// G1 to G5.
+#[test]
+fn a_switchover_leaves_one_primary_wherever_its_daemon_dies() {
+    check_all(switchover(), 200_000, &["the primary was stopped to give over", "a standby was promoted"]);
+}
+
+/// M3, M5: nobody fences within it, so nobody may be elected.
+#[test]
+fn a_pause_leaves_one_primary_though_the_standby_never_hears_of_it() {
+    let marks = &[
+        "the guard stood down for a pause",
+        "a pause was ended under a new lease",
+        "a standby was promoted",
+    ];
+    check(pause(), Reach { may: paused_at_the_witness, ..Reach::all(GENERATED_MAX) }, 150_000, marks);
+}
+
 /// Actions of each sequence that is explored.
 const KILLED_DEPTH: usize = 7;
 const LOG_LOST_DEPTH: usize = 8;
@@ -121,13 +147,15 @@ fn merged_again(bounds: Bounds, left_out: Option<&'static str>, states: usize) -
 }
 
 /// The models in which states are compared, small ones of each kind.
-fn compared() -> [Bounds; 5] {
+fn compared() -> [Bounds; 7] {
     [
         failover(),
         Bounds { mortal: 0b1000, ticks: 1, leaps: true, ..gone() },
         leases(),
         voters(),
         Bounds { promotion_faults: 1, crashes: 0, candidates: 0b0010, beating: 0b0010, ..killed() },
+        switchover(),
+        pause(),
     ]
 }
 

@@ -410,6 +410,7 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, fault)])
         }),
         case(Plant::SuccessorPassedOver, 2, &["G4"], kept("184_successor_ranked_below_another")),
+        case(Plant::RejoinsWhoLeads, 0, &["R1"], kept("244_a_wish_for_a_rejoin_comes_late")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The word of the check that a setting here is lower than another standby's.
+pub const LOWER_SETTING: &str = "lower-setting";
+
 /// Deadline of a query, and of a replication connection.
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -127,7 +130,7 @@ impl Other {
         // What is lower than the primary's own has paused replay by now, and is told as such.
         for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
             let what = format!("if {name} led, this member could not follow it: {low}");
-            found.push(foreseen("lower-setting", false, what, "raise it here, and restart PostgreSQL"));
+            found.push(foreseen(LOWER_SETTING, false, what, "raise it here, and restart PostgreSQL"));
         }
         let slot =
             own.filter(|own| leads && own.in_recovery).map_or("", |own| own.primary_slot_name.as_str());

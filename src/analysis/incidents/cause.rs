@@ -4,6 +4,7 @@
 use super::clocks::tied;
 use super::gathered::{Gathered, Kept, heartbeats};
 use super::incident::Incident;
+use super::planned::{is_restart, switchover_ordered};
 use crate::analysis::span;
 use crate::core::Quorum;
 use crate::detection::What;
@@ -125,14 +126,7 @@ impl<'a> Case<'a> {
 
     /// Whoever gives over has its PostgreSQL stopped, which looks like a failure.
     fn gave_over(&self) -> Option<Cause> {
-        let (old, term) = self.incident.about;
-        let is_of_it = |k: &&Kept| k.deed.who == old && k.deed.term == Some(term);
-        let told = tied(self.logs, self.incident.tied).filter_map(|log| {
-            let is_told = |k: &&Kept| matches!(k.deed.what, What::GivesOver(_) | What::GoesOn);
-            log.kept.iter().filter(is_of_it).rfind(is_told).map(|k| (log.happened(k), k.deed.what))
-        });
-        let (_, last) = told.max_by_key(|(at, _)| *at)?;
-        let What::GivesOver(to) = last else { return None };
+        let (_, to) = switchover_ordered(self.logs, self.incident)?;
         let to = self.settings.name(to);
         let words = format!("{} gave over to {to}, as an operator asked", self.name());
         Some(self.told(Why::Switchover, true, words))
@@ -310,7 +304,7 @@ impl<'a> Case<'a> {
                     format!("PostgreSQL on {name} was killed or crashed: it wrote no shutdown checkpoint");
                 self.told(Why::Killed, true, words)
             }
-            None if self.shut_down() => self.stopped(),
+            None if self.shut_down() || is_restart(self.logs, self.incident) => self.stopped(),
             None => {
                 let words = format!(
                     "PostgreSQL on {name} ended: whether it was stopped, was killed or crashed, PostgreSQL's log there tells"
@@ -321,8 +315,12 @@ impl<'a> Case<'a> {
     }
 
     fn stopped(&self) -> Cause {
-        let words =
-            format!("PostgreSQL on {} was stopped in order, by somebody who did not ask pgfo", self.name());
+        let by = if is_restart(self.logs, self.incident) {
+            "`pgfo restart`"
+        } else {
+            "somebody who did not ask pgfo"
+        };
+        let words = format!("PostgreSQL on {} was stopped in order, by {by}", self.name());
         self.told(Why::Stopped, true, words)
     }
 

@@ -3,7 +3,7 @@
 
 use super::clock_segments::ClockWatch;
 use super::clocks::align;
-use super::gathered::{Foretold, Gathered, Glance, Kept, Met, Standing, Told};
+use super::gathered::{Foretold, Gathered, Glance, Kept, Met, Paused, Standing, Told};
 use crate::analysis::{AuditOptions, Log, Seen, audit_path, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
 use crate::events::{
@@ -59,6 +59,7 @@ impl Gathering {
                 self.found.resumed = view.announced().copied();
                 self.reading = Reading::behind(&view.settings, view.announced());
                 self.memory.resume(&view.settings, self.reading.known());
+                self.found.pauses.push(Paused { seq: Seq(0), planned: view.planned_pause.clone() });
                 for who in view.settings.ids() {
                     let found = view.foreseen_by(who).map(|found| Arc::new(found.clone()));
                     let foretold = |found| Foretold { seq: Seq(0), who, found };
@@ -125,6 +126,15 @@ impl Gathering {
             Event::Observed(Observation::ReceiverSeen { from: Some(peer) }) => {
                 self.found.streamed.push(Met { seq, peer: *peer, process: None });
             }
+            Event::Decided(Decision::PausePlanned(planned)) => {
+                self.found.pauses.push(Paused { seq, planned: Some(Arc::clone(planned)) });
+            }
+            Event::Decided(
+                Decision::PauseEnded(_) | Decision::PauseOver(_) | Decision::PauseNotAgreed { .. },
+            ) => {
+                self.found.pauses.push(Paused { seq, planned: None });
+            }
+            Event::Decided(Decision::RestartOrdered { .. }) => self.found.restarts.push(seq),
             Event::Decided(Decision::HeartbeatSent(h)) => {
                 if let Some(me) = me {
                     self.stands(record, me, h);

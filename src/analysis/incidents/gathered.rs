@@ -5,8 +5,8 @@ use crate::analysis::{Audit, Log, Part};
 use crate::core::Nanos;
 use crate::detection::Deed;
 use crate::events::{
-    Ability, Announcement, Event, Foresight, Lsn, MemberId, Observation, ProcessIdentity, Record, Settings,
-    Term, Unelectable,
+    Ability, Announcement, Event, Foresight, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity,
+    Record, Settings, Term, Unelectable,
 };
 use pgfo_replay::{Seq, WallNanos};
 use std::collections::BTreeMap;
@@ -86,6 +86,13 @@ pub struct Foretold {
     pub found: Arc<Foresight>,
 }
 
+/// An operator's pause that a member learned of; `None`: it ended.
+#[derive(Clone, Debug)]
+pub struct Paused {
+    pub seq: Seq,
+    pub planned: Option<Arc<PlannedPause>>,
+}
+
 /// One log, audited and read.
 #[derive(Debug, Default)]
 pub struct Gathered {
@@ -103,6 +110,9 @@ pub struct Gathered {
     pub streamed: Vec<Met>,
     /// What a failover would stumble over, as members said it, in order.
     pub foretold: Vec<Foretold>,
+    pub pauses: Vec<Paused>,
+    /// The records that had the local PostgreSQL restarted.
+    pub restarts: Vec<Seq>,
     /// What each member was heard to say last of what it can do, this one included.
     pub standings: BTreeMap<MemberId, Standing>,
     /// The newest primary that this member knew where its log was cut off: what had come before is not in it any more.
@@ -127,6 +137,8 @@ impl Part for Gathered {
         self.met.retain(|m| m.seq < seq);
         self.streamed.retain(|m| m.seq < seq);
         self.foretold.retain(|f| f.seq < seq);
+        self.pauses.retain(|p| p.seq < seq);
+        self.restarts.retain(|at| *at < seq);
         self.log.end_before(seq);
     }
 

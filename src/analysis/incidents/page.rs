@@ -12,6 +12,7 @@ use super::loss::{Loss, loss};
 use super::old_primary::became;
 use super::outage::{Outage, outage, outage_words};
 use super::phases::{Phase, phases};
+use super::planned::{Pause, pause};
 use super::shadow::supposed;
 use super::why_not::why_not;
 use crate::analysis::{span, time};
@@ -76,6 +77,9 @@ pub struct Page {
     /// Why the primary failed; only where it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
+    /// The operator's pause within which that was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
     /// What was seen, by whom, in order.
     pub seen: Vec<Line>,
     /// Who would stand, and who did not, and why.
@@ -123,6 +127,7 @@ impl Page {
             headline: view.headline(kind, write_outage.as_ref()),
             shadow: supposed(logs, incident, &settings),
             cause: why.filter(|_| kind != Kind::FormerPrimaryRefused),
+            pause: pause(logs, incident),
             winner: incident.winner.map(|(member, _)| settings.name(member).to_owned()),
             won_term: incident.winner.map(|(_, term)| term.0),
             known_before: foretold(logs, incident, &settings),
@@ -346,6 +351,7 @@ impl View<'_> {
             What::FollowOrdered | What::Followed { .. } | What::FollowRefused { .. } => true,
             What::Fence(_) | What::FenceEnded { .. } | What::Released => old && after_win,
             What::PostmasterSeen { .. } | What::Started => old,
+            What::Rejoined => true,
             What::LedPooler => true,
             _ => false,
         }

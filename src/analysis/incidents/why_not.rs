@@ -15,7 +15,7 @@ use crate::story::{ability, electable};
 /// A member that said nothing for so many heartbeats before the logs end may have said otherwise since.
 const RECENT_HEARTBEATS: u64 = 3;
 
-const PAUSED: &str = "start the daemon of the paused primary; once nothing is left of its PostgreSQL, \
+const PAUSED: &str = "`pgfo resume`, or start the daemon of the paused primary; once nothing is left of its PostgreSQL, \
                       `pgfo adopt NAME --paused-primary-is-gone` ends the pause";
 const DISK: &str = "give the event logs room on their disks again";
 const BY_NAME: &str = "`pgfo adopt NAME` makes one the primary all the same";

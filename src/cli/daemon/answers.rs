@@ -8,6 +8,7 @@ use super::naming::adopt;
 use super::obstacles::Obstacles;
 use super::own_parts::unguarded;
 use super::pausing;
+use super::rejoins::{Asked, Rejoins, rejoin_there};
 use super::restarting::restart;
 use super::status::status;
 use super::switching::{Wish, switch_over};
@@ -15,7 +16,8 @@ use crate::actors::{GetLedger, GetLog, GuardSeen, Observer, PoolersSeen, Sequenc
 use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
-use crate::events::PauseWish;
+use crate::events::rejoin::Report;
+use crate::events::{Observation, PauseWish};
 use crate::guard::identity::stale_lock;
 use crate::rejoin::{Standing, standing};
 use crate::story::{Level, StoryMemory, tell};
@@ -31,10 +33,11 @@ use tokio::sync::{Notify, mpsc, watch};
 /// Deadline of a look into the data directory.
 const LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// Returns what tells records to the text log: the same story that a replay tells.
-pub(super) fn teller(logger: Logger) -> Teller {
+/// Returns what tells records to the text log: the same story that a replay tells. Who waits for a rejoin hears of them, too.
+pub(super) fn teller(logger: Logger, rejoins: Rejoins) -> Teller {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
+        rejoins.see(record, settings.me);
         let Some(line) = tell(record, settings, &mut memory) else { return };
         let term = line.term.map(|t| t.0);
         let values = slog::o!(
@@ -57,7 +60,7 @@ pub(super) struct Around {
     pub(super) obstacles: Obstacles,
     pub(super) listening: Listening,
     pub(super) guard: watch::Receiver<GuardSeen>,
-    pub(super) rejoining: watch::Receiver<Option<String>>,
+    pub(super) rejoins: Rejoins,
     pub(super) poolers: watch::Receiver<PoolersSeen>,
 }
 
@@ -123,13 +126,8 @@ pub(super) async fn answer(
                 let wish = Wish { to, drain: Nanos::from_millis(drain_ms), dry_run };
                 // The primary is asked for it, and may hang.
                 actix::spawn(async move {
-                    end(
-                        reply,
-                        match view(&sequencer).await {
-                            Ok(view) => switch_over(wish, &view, &around.config(), &daemon).await,
-                            Err(why) => Err(why),
-                        },
-                    );
+                    let known = async || view(&sequencer).await;
+                    end(reply, switch_over(wish, known, &around.config(), &daemon).await);
                 });
             }
             Request::Pause { lasts_ms, by, reason } => {
@@ -159,6 +157,26 @@ pub(super) async fn answer(
                         },
                     );
                 });
+            }
+            Request::Rejoin { name, dry_run, rebuild, timeout_ms } => {
+                let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
+                let asked = Asked { name, dry_run, rebuild, timeout: Nanos::from_millis(timeout_ms) };
+                actix::spawn(async move {
+                    let answer = match view(&sequencer).await {
+                        Ok(view) => {
+                            rejoin_there(asked, &view, &around.config(), &around.rejoins, &daemon, &reply)
+                                .await
+                        }
+                        Err(why) => Err(why),
+                    };
+                    end(reply, answer);
+                });
+            }
+            Request::RejoinReport { report } => {
+                daemon
+                    .tell(Observation::RejoinReported(Arc::new(Report::new(report.run, report.news))))
+                    .await;
+                end(reply, Ok(serde_json::Value::Null));
             }
             Request::Members => {
                 let members = view(&sequencer).await.map(|view| members(&view, &around.config()));
@@ -194,7 +212,7 @@ pub(super) async fn answer(
 
 async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json::Value, ControlError> {
     let config = &around.config();
-    let Around { peers, obstacles, listening, guard, rejoining, poolers, .. } = around;
+    let Around { peers, obstacles, listening, guard, rejoins, poolers, .. } = around;
     let seen = obstacles.look(&view(sequencer).await?).await;
     // Read after the look, which may take its time.
     let view = view(sequencer).await?;
@@ -224,7 +242,7 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
         listening: Some(listening.clone()),
         stale_lock,
         rejoin,
-        rejoining: rejoining.borrow().clone(),
+        rejoins: rejoins.under_way(),
         poolers: poolers.borrow().clone(),
     };
     serde_json::to_value(status(&view, config, &beside)).map_err(|why| {

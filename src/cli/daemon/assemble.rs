@@ -8,6 +8,7 @@ use super::members::Change;
 use super::obstacles::Obstacles;
 use super::own_parts::OwnParts;
 use super::rejoining::Rejoining;
+use super::rejoins::Rejoins;
 use super::renumbered::{removed_primary, renumbered};
 use super::shadowing::{suppose_a_guard, watch_others};
 use super::{Ended, answers, attaching, certificate, members, preferring, settings};
@@ -110,6 +111,8 @@ pub(super) async fn serve(
     .context("starting the log's upkeep")?;
 
     let (orders_in, mut orders) = mpsc::channel(ORDERS_MAX);
+    let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
+    let rejoins = Rejoins::new();
     let (lost_guard, guard_lost) = mpsc::channel(1);
     let (guard_in, guard) = watch::channel(GuardSeen::default());
     let (peers, peer_events) = PeerLink::start::<Envelope>(link_config(&config, &process, listening.address))
@@ -147,7 +150,7 @@ pub(super) async fn serve(
                 view,
                 clock,
                 logger: logger.clone(),
-                teller: answers::teller(logger.clone()),
+                teller: answers::teller(logger.clone(), rejoins.clone()),
             },
             move |address| {
                 let observer = |actor| Observer::new(actor, address.clone().recipient());
@@ -170,7 +173,14 @@ pub(super) async fn serve(
                     PostgresController::start(c, winner, shared, seen, peers.clone(), logger.clone())
                 });
                 *parts = Some((prober.clone(), operator.clone()));
-                EffectDispatcher { peers, prober, operator, daemon: orders_in, logger }
+                EffectDispatcher {
+                    peers,
+                    prober,
+                    operator,
+                    daemon: orders_in,
+                    rejoins: rejoin_orders_in,
+                    logger,
+                }
             },
         )
     };
@@ -249,16 +259,16 @@ pub(super) async fn serve(
     spawn_vital("watch on the daemon's own parts", &logger, own_parts.watch(own_in));
     let looking = look_ahead(foresight_config, own, look_now.clone(), sequencer.clone(), ahead);
     spawn_vital("look ahead", &logger, looking);
-    let (rejoining_in, rejoining) = watch::channel(None);
     if config.postgres.is_some() && !config.shadow {
-        let rejoins = Rejoining {
+        let rejoining = Rc::new(Rejoining {
             config: configured.subscribe(),
             path: path.clone(),
             sequencer: sequencer.clone(),
             observer: Observer::new(Actor::PostgresController, sequencer.clone().recipient()),
-            logger: logger.clone(),
-        };
-        spawn_vital("rejoin", &logger, rejoins.watch(rejoining_in));
+            rejoins: rejoins.clone(),
+        });
+        spawn_vital("rejoin on request", &logger, Rc::clone(&rejoining).obey(rejoin_orders));
+        spawn_vital("rejoin", &logger, rejoining.watch());
     }
     if config.postgres.is_some() {
         let observer = Observer::new(Actor::Daemon, sequencer.clone().recipient());
@@ -275,7 +285,7 @@ pub(super) async fn serve(
         obstacles,
         listening,
         guard,
-        rejoining,
+        rejoins,
         poolers: poolers_seen,
     };
     let answering = answers::answer(asked, sequencer.clone(), daemon.clone(), around, look_now);

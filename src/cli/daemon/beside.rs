@@ -1,6 +1,7 @@
 //! What the daemon knows beside the view, and a status tells.
 
 use super::listen::Listening;
+use super::rejoins::UnderWay;
 use crate::actors::PoolersSeen;
 use crate::events::{Foreseen, MemberId};
 use crate::postgres::Obstacle;
@@ -24,8 +25,8 @@ pub(super) struct Beside {
     pub(super) listening: Option<Listening>,
     /// A rejoin of this member that keeps PostgreSQL stopped.
     pub(super) rejoin: Option<Standing>,
-    /// How far the one is that this daemon began.
-    pub(super) rejoining: Option<String>,
+    /// How far the rejoins of all members are.
+    pub(super) rejoins: BTreeMap<MemberId, UnderWay>,
     /// A `postmaster.pid` here that keeps PostgreSQL from starting.
     pub(super) stale_lock: Option<String>,
     /// The connection poolers, while this member leads.

@@ -160,20 +160,9 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
     let down = |more: &str| Some(Fault::new(Heading::PostgresDown, format!("{so}{more}")));
     let own_trouble = view.start_trouble.as_ref().filter(|_| id == view.me());
-    let rejoin = beside.rejoin.as_ref().filter(|_| id == view.me());
+    let rejoin = rejoin(view, id, m, beside);
     let of_its_state = match (m.state, own_trouble) {
-        (State::StoppedSealed | State::NotAnswering | State::NoAnswerYet, _) if rejoin.is_some() => {
-            let why = match rejoin {
-                Some(Standing::Interrupted { doing }) => format!(
-                    "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin` there, which goes on"
-                ),
-                _ => {
-                    let far = beside.rejoining.as_ref().map_or_else(String::new, |far| format!(": {far}"));
-                    format!("{name} is stopped while a rejoin is under way{far}")
-                }
-            };
-            Some(Fault::new(Heading::CannotFollow, why))
-        }
+        _ if rejoin.is_some() => rejoin.map(|why| Fault::new(Heading::CannotFollow, why)),
         (State::NotHeard, _) => {
             let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
             let since = silent_for(view, id).map_or_else(String::new, |length| format!(" for {length}"));
@@ -221,6 +210,26 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     found
 }
 
+/// Says how far the rejoin of a member is that does not stream yet.
+fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Option<String> {
+    let name = &m.name;
+    let own = beside.rejoin.as_ref().filter(|_| id == view.me());
+    let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
+    match (own, beside.rejoins.get(&id)) {
+        _ if !is_down && m.state != State::NotStreaming => None,
+        (Some(Standing::Interrupted { doing }), _) if is_down => Some(format!(
+            "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin {name}`, which goes on"
+        )),
+        (_, Some(rejoin)) => {
+            let step = || story::rejoin_step(rejoin.step).to_owned();
+            let far = rejoin.progress.as_ref().map_or_else(step, story::rejoin_progress);
+            Some(format!("{name}: a rejoin is under way: {far}"))
+        }
+        (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is under way")),
+        _ => None,
+    }
+}
+
 /// Says what is broken in a member that has no vote: one with a vote says that it can't vote.
 fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
     let electable = match member == view.me() {
@@ -258,6 +267,6 @@ pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<Strin
     };
     let (name, primary) = (view.settings.name(member), view.settings.name(winner.primary));
     Some(format!(
-        "{name} can't follow {primary} as it is: {why}; it needs a rewind or a new base backup: run `pgfo rejoin` there"
+        "{name} can't follow {primary} as it is: {why}; it needs a rewind or a new base backup: run `pgfo rejoin {name}`"
     ))
 }

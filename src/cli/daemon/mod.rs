@@ -24,6 +24,7 @@ mod preferring;
 mod preflight;
 mod promotable;
 mod rejoining;
+mod rejoins;
 mod renumbered;
 mod restarting;
 mod seen;
@@ -33,6 +34,7 @@ mod shadowing;
 mod sites;
 mod status;
 mod switching;
+mod switchover_checks;
 
 use crate::cli::exit::Exit;
 use crate::cli::{logging, pipe};

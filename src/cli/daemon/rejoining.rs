@@ -1,26 +1,29 @@
-//! Has this member made whole where `[rejoin]` allows it: runs `pgfo rejoin`, which goes on if the daemon ends, and tells how far it
-//! is. What may be done to the data is that command's to judge.
+//! Has this member made whole, where `[rejoin]` allows it or an operator at another member asks: runs `pgfo rejoin`, which goes on if
+//! the daemon ends, and reports by itself. What may be done to the data is that command's to judge.
 
 use super::faults::cannot_follow;
+use super::rejoins::Rejoins;
 use super::seen::is_primary;
 use super::settings;
 use crate::actors::{GetLedger, Observer, Sequencer};
+use crate::cli::exit::Exit;
 use crate::config::{Config, RejoinMode};
 use crate::core::MemberView;
-use crate::events::{Observation, RejoinEnd, Term};
+use crate::events::rejoin::{News, Outcome, Report, RunId, Wish};
+use crate::events::{Observation, Term};
 use crate::postgres::replay_delay;
 use crate::rejoin::{Standing, standing};
 use actix::Addr;
-use serde_json::Value;
-use slog::{Logger, info, warn};
 use std::io;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
 
 /// What is found twice in a row does not pass by itself.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +37,7 @@ pub(super) struct Rejoining {
     pub(super) path: PathBuf,
     pub(super) sequencer: Addr<Sequencer>,
     pub(super) observer: Observer,
-    pub(super) logger: Logger,
+    pub(super) rejoins: Rejoins,
 }
 
 /// The last one that failed.
@@ -45,32 +48,43 @@ struct Failed {
 }
 
 impl Rejoining {
-    /// Looks for as long as the daemon runs.
-    pub(super) async fn watch(self, told: watch::Sender<Option<String>>) {
-        let (mut seen, mut failed) = (None, None::<Failed>);
+    /// Runs what operators order, for as long as the daemon runs. The command refuses to work beside another.
+    pub(super) async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<Wish>) {
+        while let Some(wish) = orders.recv().await {
+            let mut options = vec![format!("--timeout={}ms", wish.timeout.as_millis())];
+            options.extend(wish.dry_run.then(|| "--dry-run".to_owned()));
+            options.extend(wish.rebuild.then(|| "--rebuild".to_owned()));
+            let this = Rc::clone(&self);
+            actix::spawn(async move { this.run(wish.run, &options).await });
+        }
+    }
+
+    /// Looks whether one is needed, for as long as the daemon runs.
+    pub(super) async fn watch(self: Rc<Self>) {
+        let (mut seen, mut failed) = (None::<(Term, usize)>, None::<Failed>);
         loop {
             sleep(LOOK_INTERVAL).await;
-            let before = std::mem::replace(&mut seen, self.needed().await);
-            let Some(term) = seen.filter(|_| seen == before) else { continue };
+            let before = seen.take();
+            let Some((term, ahead)) = self.needed().await else { continue };
+            let looks = before.filter(|(of, _)| *of == term).map_or(0, |(_, looks)| looks) + 1;
+            seen = Some((term, looks));
             // Another primary may have what the last one lacked.
-            if failed.as_ref().is_some_and(|f| f.term == term && Instant::now() < f.again_at) {
+            let rests = failed.as_ref().is_some_and(|f| f.term == term && Instant::now() < f.again_at);
+            if looks < 2 + 2 * ahead || rests {
                 continue;
             }
             self.observer.tell(Observation::RejoinBegun).await;
-            let end = self.run(&told).await.unwrap_or_else(|e| RejoinEnd::Failed { why: e.to_string() });
-            told.send_replace(None);
-            failed = matches!(end, RejoinEnd::Failed { .. }).then(|| {
+            failed = (!self.run(RunId(rand::random()), &[]).await).then(|| {
                 let pause =
                     failed.filter(|f| f.term == term).map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
                 Failed { term, again_at: Instant::now() + pause, pause }
             });
-            self.observer.tell(Observation::RejoinEnded(end)).await;
             seen = None;
         }
     }
 
-    /// Returns the primary's term if this member has to rejoin it, and may.
-    async fn needed(&self) -> Option<Term> {
+    /// Returns the primary's term if this member has to rejoin it, and may, and how many members are let go first.
+    async fn needed(&self) -> Option<(Term, usize)> {
         if self.config.borrow().rejoin.mode == RejoinMode::Manual {
             return None;
         }
@@ -79,10 +93,12 @@ impl Rejoining {
         let primary = view.primary().filter(|p| *p != view.me())?;
         // In manual mode the operator does everything himself.
         let rests = !view.settings.automatic || view.paused.is_some() || view.tenure.is_some();
-        if rests || !is_primary(&view, primary) {
+        let is_busy = self.rejoins.is_busy(Instant::now());
+        if rests || is_busy || !is_primary(&view, primary) || !self.is_apart(&view).await {
             return None;
         }
-        (self.is_apart(&view).await).then(|| view.announced_term())
+        let ahead = view.settings.ids().filter(|m| *m < view.me() && cannot_follow(&view, *m).is_some());
+        Some((view.announced_term(), ahead.count()))
     }
 
     async fn is_apart(&self, view: &MemberView) -> bool {
@@ -106,49 +122,40 @@ impl Rejoining {
         !matches!(replay_delay(connector, Instant::now() + ASK_MAX).await, Ok(0))
     }
 
-    async fn run(&self, told: &watch::Sender<Option<String>>) -> io::Result<RejoinEnd> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["rejoin", "--json", "--config"]).arg(&self.path);
-        // Who works in the data directory would count as PostgreSQL.
-        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.spawn()?;
-        let mut end = None;
-        if let Some(out) = child.stdout.take() {
-            let mut lines = BufReader::new(out).lines();
-            while let Some(line) = lines.next_line().await? {
-                let Ok(said) = serde_json::from_str::<Value>(&line) else {
-                    warn!(self.logger, "rejoin: {}", line);
-                    continue;
-                };
-                if let Some(result) = said.get("result") {
-                    end = Some(ended(result));
-                } else if let Some(progress) = said.get("progress") {
-                    told.send_replace(Some(far(progress)));
-                } else {
-                    info!(self.logger, "rejoin: {}", line);
-                    told.send_replace(said["step"].as_str().map(str::to_owned));
+    /// Runs the command, and returns whether it ended well. Where it could not tell its end, that is done for it.
+    async fn run(&self, run: RunId, options: &[String]) -> bool {
+        let mut reports = self.rejoins.listen();
+        let told_its_end = async {
+            loop {
+                match reports.recv().await {
+                    Ok(report) if report.run == run && matches!(report.news, News::Result(_)) => return,
+                    Err(RecvError::Closed) => return,
+                    Ok(_) | Err(RecvError::Lagged(_)) => {}
                 }
             }
+        };
+        let ended = self.command(run, options).await;
+        if timeout(ASK_MAX, told_its_end).await.is_err() {
+            let is_well = ended.as_ref().is_ok_and(ExitStatus::success);
+            let how = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);
+            let why = (!is_well).then(|| format!("`pgfo rejoin` ended without a word: {how}"));
+            let code =
+                ended.as_ref().ok().and_then(ExitStatus::code).and_then(|code| u8::try_from(code).ok());
+            let (member, exit) =
+                (self.config.borrow().node.name.clone(), code.unwrap_or(Exit::Internal.code()));
+            let streams = is_well && !options.iter().any(|option| option == "--dry-run");
+            let outcome = Outcome { member, streams, why, exit, ..Outcome::default() };
+            let report = Arc::new(Report::new(run, News::Result(outcome)));
+            self.observer.tell(Observation::RejoinReported(report)).await;
         }
-        let status = child.wait().await?;
-        Ok(end.unwrap_or_else(|| RejoinEnd::Failed { why: format!("`pgfo rejoin` ended early: {status}") }))
+        ended.is_ok_and(|status| status.success())
     }
-}
 
-fn ended(result: &Value) -> RejoinEnd {
-    if let Some(why) = result["why"].as_str() {
-        return RejoinEnd::Failed { why: why.to_owned() };
+    async fn command(&self, run: RunId, options: &[String]) -> io::Result<ExitStatus> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["rejoin", "--json", "--run", &run.0.to_string()]).args(options);
+        command.arg("--config").arg(&self.path);
+        // Who works in the data directory would count as PostgreSQL.
+        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).status().await
     }
-    RejoinEnd::Streams {
-        lost_transactions: result["loss"]["transactions"].as_u64().unwrap_or(0),
-        kept: result["kept"].as_str().map(str::to_owned),
-    }
-}
-
-fn far(progress: &Value) -> String {
-    let number = |key: &str| progress[key].as_u64().unwrap_or(0);
-    let percent = number("done_bytes").saturating_mul(100) / number("total_bytes").max(1);
-    let left = progress["left_s"].as_u64().map_or_else(String::new, |s| format!(", {s} s left"));
-    let step = progress["step"].as_str().unwrap_or_default();
-    format!("{step}, {percent} %, {} MB/s{left}", number("bytes_per_s") / 1_000_000)
 }

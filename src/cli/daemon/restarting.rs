@@ -5,7 +5,7 @@ use super::settings;
 use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::ControlError;
-use crate::core::MemberView;
+use crate::core::{MemberView, Nanos};
 use crate::events::{Observation, OperatorRequest};
 use crate::postgres::current_run;
 use serde_json::{Value, json};
@@ -54,7 +54,15 @@ pub(super) async fn restart(
             }))
             .await;
     }
+    let heard_ms_ago = match member == view.me() {
+        true => view.answer().filter(|a| a.postmaster_started == run.started && a.streaming).map(|_| 0),
+        false => {
+            let streams = view.heartbeat(member).and_then(|h| h.postgres).is_some_and(|p| p.streaming);
+            view.peer(member).filter(|_| streams).map(|p| Nanos(view.now.nanos_since(p.heard_at)).as_millis())
+        }
+    };
     Ok(json!({
-        "started": run.started, "in_recovery": run.in_recovery, "streams": run.streams, "pending": run.pending
+        "started": run.started, "in_recovery": run.in_recovery, "streams": run.streams, "pending": run.pending,
+        "heard_ms_ago": heard_ms_ago,
     }))
 }

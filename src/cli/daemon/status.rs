@@ -10,7 +10,7 @@ use super::seen::{is_primary, is_unshown, past_fork_of, takes_writes};
 use super::sites::{sites, words};
 use super::switching;
 use crate::actors::postgres_of;
-use crate::cli::status::report::{Health, Member, Pooler, Report, Role, SeesPrimary, State};
+use crate::cli::status::report::{Health, Member, Pooler, RejoinSeen, Report, Role, SeesPrimary, State};
 use crate::config::{Config, MemberRole};
 use crate::core::{MemberView, Nanos};
 use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
@@ -181,5 +181,11 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
         unelectable_because: unelectable,
         sealed: postgres.map(|p| p.sealed),
         votes: view.settings.votes(member),
+        rejoin: beside.rejoins.get(&member).map(|rejoin| RejoinSeen {
+            step: rejoin.step,
+            percent: rejoin.progress.map(|p| p.percent()),
+            bytes_per_s: rejoin.progress.map(|p| p.bytes_per_s),
+            left_s: rejoin.progress.and_then(|p| p.left_s),
+        }),
     }
 }

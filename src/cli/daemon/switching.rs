@@ -4,22 +4,24 @@ use super::naming::unknown;
 use super::own_parts::POOLER;
 use super::seen::is_primary;
 use super::settings;
-use crate::actors::Observer;
+use super::switchover_checks::Seen;
+use crate::actors::{LOWER_SETTING, Observer, postgres_of};
 use crate::cli::status::report::SwitchoverSeen;
 use crate::cli::switchover::report::{Answer, Check};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{MemberId, Observation, OperatorRequest};
-use crate::postgres::{BEHIND_BYTES_MAX, Primary, before_switchover};
-use crate::story::{grouped, no_switchover, went_on};
+use crate::events::{MemberId, NoSwitchover, Observation, OperatorRequest, Unelectable};
+use crate::postgres::{before_switchover, prospects};
+use crate::story::{no_switchover, went_on};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Deadline of the look at the primary.
+/// Deadline of the look at the PostgreSQLs.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
-/// A promotion replays first what is left: writes wait meanwhile.
-const REPLAY_LAG_S_MAX: f64 = 5.0;
+/// A standby that streams again is heard to within two heartbeats: one brings the probe, the next its answer.
+const HEARD_HEARTBEATS: u64 = 3;
+const HEARD_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// So long `pgfo status` tells of one that was refused.
 const TOLD_FOR: Nanos = Nanos::from_millis(60_000);
@@ -33,7 +35,7 @@ pub(super) struct Wish {
 
 pub(super) async fn switch_over(
     wish: Wish,
-    view: &MemberView,
+    known: impl AsyncFn() -> Result<MemberView, ControlError>,
     config: &Config,
     daemon: &Observer,
 ) -> Result<serde_json::Value, ControlError> {
@@ -41,6 +43,13 @@ pub(super) async fn switch_over(
         None => None,
         Some(name) => Some(config.membership.id_of(name).ok_or_else(|| unknown(name, config))?),
     };
+    let until = Instant::now() + Duration::from_nanos(HEARD_HEARTBEATS * config.heartbeat.interval.0);
+    let mut view = known().await?;
+    while view.successor_for(named).is_err_and(may_pass) && Instant::now() < until {
+        tokio::time::sleep(HEARD_LOOK_INTERVAL).await;
+        view = known().await?;
+    }
+    let view = &view;
     let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) else {
         return Err(ControlError::new(
             "no-primary",
@@ -62,7 +71,7 @@ pub(super) async fn switch_over(
             format!("{} streams, and can be promoted", view.settings.name(to)),
         ));
         foreseen(view, primary, to, &mut checks);
-        checks.extend(asked(view, config, primary, to, wish.drain).await);
+        checks.extend(asked(view, config, primary, to, wish.drain).await.unwrap_or_else(|check| vec![check]));
     }
     let begins = !wish.dry_run && checks.iter().all(|check| !check.forbids);
     if begins {
@@ -74,6 +83,16 @@ pub(super) async fn switch_over(
     let last = last_seen(view).map(|seen| seen.id);
     serde_json::to_value(Answer { primary: name(primary), to: to.map(name), term, checks, last, begins })
         .map_err(|why| ControlError::new("internal", why.to_string(), "report it as a bug"))
+}
+
+/// Whether it may be said of a standby that was restarted a moment ago.
+const fn may_pass(why: NoSwitchover) -> bool {
+    matches!(
+        why,
+        NoSwitchover::NobodyElse
+            | NoSwitchover::NotStreaming { .. }
+            | NoSwitchover::NotElectable { why: Unelectable::PostgresDown | Unelectable::Unsettled, .. }
+    )
 }
 
 /// Returns the last switchover, as long as somebody may ask for it.
@@ -95,7 +114,9 @@ pub(super) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
 /// What was found beforehand: at the successor, and at the old primary, which is to follow it.
 fn foreseen(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec<Check>) {
     for member in [to, primary] {
-        for found in view.foreseen_by(member).iter().flat_map(|f| &f.found).filter(|found| !found.hint) {
+        let all = view.foreseen_by(member).into_iter().flat_map(|f| &f.found);
+        // Settings are compared anew, with those that the old primary will start with.
+        for found in all.filter(|found| !found.hint && found.check != LOWER_SETTING) {
             let text = format!("{}: {found}", view.settings.name(member));
             // Its clients are cut off either way, and those of the others need not be.
             let forbids = found.check != POOLER;
@@ -104,70 +125,48 @@ fn foreseen(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec
     }
 }
 
-/// What only the primary can tell.
+/// What only the PostgreSQLs can tell; all are asked at once. The error: who has to answer, and does not.
 async fn asked(
     view: &MemberView,
     config: &Config,
     primary: MemberId,
     to: MemberId,
     drain: Nanos,
-) -> Vec<Check> {
-    let connectors = settings::targets(config).map(|targets| targets.connectors);
-    let Some(connector) = connectors.ok().and_then(|all| all.get(&primary).cloned()) else {
-        return vec![Check::forbids("primary", "the primary's PostgreSQL has no address here".to_owned())];
+) -> Result<Vec<Check>, Check> {
+    let name = |member: MemberId| view.settings.name(member);
+    let mute = |check, member, why: &dyn std::fmt::Display| {
+        Check::forbids(check, format!("the PostgreSQL of {} can't be asked: {why}", name(member)))
     };
-    let streams_as = view.foreseen_by(to).map(|f| f.streams_as.clone()).filter(|name| !name.is_empty());
-    let streams_as = streams_as.unwrap_or_else(|| view.settings.name(to).to_owned());
-    match before_switchover(connector, &streams_as, Instant::now() + LOOK_TIMEOUT).await {
-        Ok(seen) => judged(&seen, view.settings.name(to), &streams_as, drain),
-        Err(why) => vec![Check::forbids("primary", format!("the primary can't be asked: {why}"))],
-    }
-}
-
-fn judged(seen: &Primary, to: &str, streams_as: &str, drain: Nanos) -> Vec<Check> {
-    let mut checks = Vec::new();
-    match &seen.successor {
-        None => checks.push(Check::note("lag", format!("the primary does not tell how far {to} is behind"))),
-        Some(s) => {
-            let text = format!("{to} lacks {} bytes", grouped(s.behind_bytes));
-            checks.push(Check::of("lag", text, s.behind_bytes > BEHIND_BYTES_MAX));
-            let since = s.replay_lag_s.unwrap_or(0.0);
-            let text =
-                format!("{to} has {} bytes to replay, {since:.1} s of writes", grouped(s.to_replay_bytes));
-            checks.push(Check::of("replay", text, since > REPLAY_LAG_S_MAX));
+    let connectors = settings::targets(config).map_err(|why| mute("primary", primary, &why))?.connectors;
+    let connector = |check, member| {
+        connectors.get(&member).cloned().ok_or_else(|| mute(check, member, &"it has no address here"))
+    };
+    let streams_as = view.foreseen_by(to).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
+    let streams_as = streams_as.unwrap_or(name(to));
+    let deadline = Instant::now() + LOOK_TIMEOUT;
+    // Who does not run now reads its settings when it starts, and `pgfo status` tells of it.
+    let runs = |m: &MemberId| ![primary, to].contains(m) && postgres_of(view, *m).is_some_and(|p| p.alive);
+    let others = connectors.iter().filter(|(m, _)| runs(m));
+    let others: Vec<_> = others.map(|(m, c)| (*m, actix::spawn(prospects(c.clone(), deadline)))).collect();
+    let (old, new) = (connector("primary", primary)?, connector("successor", to)?);
+    let at_primary = async {
+        (before_switchover(old.clone(), streams_as, deadline).await, prospects(old, deadline).await)
+    };
+    let ((facts, old), successor) = tokio::join!(at_primary, prospects(new, deadline));
+    let mut seen = Seen {
+        primary: facts.map_err(|why| mute("primary", primary, &why))?,
+        old: (name(primary), old.map_err(|why| mute("primary", primary, &why))?),
+        to: (name(to), streams_as),
+        successor: successor.map_err(|why| mute("successor", to, &why))?,
+        others: Vec::new(),
+        drain,
+    };
+    let mut unseen = Vec::new();
+    for (member, answer) in others {
+        match answer.await.map_err(|why| why.to_string()).and_then(|a| a.map_err(|why| why.to_string())) {
+            Ok(other) => seen.others.push((name(member), other)),
+            Err(why) => unseen.push(Check::note("settings", mute("", member, &why).says)),
         }
     }
-    let others =
-        seen.most_behind.as_ref().filter(|r| r.behind_bytes > BEHIND_BYTES_MAX && r.name != streams_as);
-    if let Some(r) = others {
-        let text =
-            format!("{} lacks {} bytes, and the stop would wait for it", r.name, grouped(r.behind_bytes));
-        checks.push(Check::forbids("receivers", text));
-    }
-    let oldest = seen.oldest_s.unwrap_or(0.0);
-    checks.push(match seen.open {
-        0 => Check::fine("transactions", "no transaction is open".to_owned()),
-        n => {
-            let text =
-                format!("{n} transactions are open, the oldest for {oldest:.1} s; they have {drain} to end");
-            Check::note("transactions", text)
-        }
-    });
-    if seen.prepared > 0 {
-        let text = format!("{} prepared transactions go on at the new primary", seen.prepared);
-        checks.push(Check::note("prepared", text));
-    }
-    if seen.unarchived > 1 {
-        let text =
-            format!("{} WAL files are not archived yet; the old primary goes on with them", seen.unarchived);
-        checks.push(Check::note("archive", text));
-    }
-    if !seen.logical_slots.is_empty() {
-        let text = format!(
-            "logical replication slots stay behind unless they are synchronised (PostgreSQL 17): {}",
-            seen.logical_slots
-        );
-        checks.push(Check::note("slots", text));
-    }
-    checks
+    Ok([seen.checks(), unseen].concat())
 }

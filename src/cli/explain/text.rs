@@ -65,6 +65,9 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
         let how = if cause.certain { "Cause" } else { "Cause, probably" };
         writeln!(out, "{how}: {}", printable(&cause.words))?;
     }
+    if let Some(pause) = &page.pause {
+        writeln!(out, "Pause: {}", printable(&pause.words))?;
+    }
     match more {
         0 => {}
         1 => writeln!(out, "{DIM}1 more incident in these logs: --list{DIM:#}")?,

@@ -1,73 +1,71 @@
 //! What `pgfo rejoin` prints: sentences and a bar on a terminal, or one JSON object a line.
 
-use crate::cli::exit::Exit;
+use super::reporter::Reporter;
+use crate::cli::exit::{Exit, Refusal};
 use crate::cli::pipe::say;
-use crate::rejoin::{Event, Loss, Method, Plan, Progress};
+use crate::events::printable;
+use crate::events::rejoin::{Loss, Method, News, Outcome, Plan, Progress};
+use crate::story::{rejoin_plan, rejoin_step};
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
 use serde_json::json;
 use std::io::{self, IsTerminal as _};
-use std::path::PathBuf;
 use std::time::Instant;
 
 /// So many tables are named; the report has all.
 const TABLES_MAX: usize = 10;
 
-/// How it ended, for machines.
-#[derive(Debug, Default, Serialize)]
-pub(in crate::cli) struct Outcome {
-    pub(in crate::cli) member: String,
-    pub(in crate::cli) primary: Option<String>,
-    /// Whether it was seen streaming from the primary.
-    pub(in crate::cli) streams: bool,
-    pub(in crate::cli) timeline: Option<u32>,
-    pub(in crate::cli) method: Option<Method>,
-    pub(in crate::cli) loss: Option<Loss>,
-    /// Where what is left of the old data lies.
-    pub(in crate::cli) kept: Option<PathBuf>,
-    pub(in crate::cli) open_by: Option<String>,
-    /// Why it did not get to its end.
-    pub(in crate::cli) why: Option<String>,
-}
-
 pub(in crate::cli) struct Teller {
     json: bool,
+    member: String,
     begun: Instant,
     bar: Option<ProgressBar>,
     /// What was told of the loss.
     loss: Option<Loss>,
+    reporter: Option<Reporter>,
 }
 
 impl Teller {
-    pub(in crate::cli) fn new(json: bool) -> Self {
-        Self { json, begun: Instant::now(), bar: None, loss: None }
+    /// Tells of the rejoin of `member`.
+    pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
+        Self { json, member: member.to_owned(), begun: Instant::now(), bar: None, loss: None, reporter: None }
     }
 
-    fn line(&self, json: impl FnOnce() -> serde_json::Value, text: impl FnOnce() -> String) {
-        say(&if self.json { json().to_string() } else { text() });
+    /// Tells the daemon everything, too.
+    pub(super) fn reporting(self, reporter: Option<Reporter>) -> Self {
+        Self { reporter, ..self }
     }
 
-    pub(in crate::cli) fn plan(&mut self, member: &str, plan: &Plan) -> anyhow::Result<()> {
-        let value = serde_json::to_value(plan)?;
-        self.loss = plan.loss.clone();
-        self.line(|| json!({ "plan": value }), || sentences(member, plan));
-        Ok(())
-    }
-
-    pub(in crate::cli) fn event(&mut self, event: &Event) {
-        if let Event::Progress(progress) = event {
-            if !self.json {
-                return self.draw(progress);
-            }
-        } else if let Some(bar) = self.bar.take() {
+    pub(in crate::cli) fn tell(&mut self, news: &News) {
+        if let Some(reporter) = &self.reporter {
+            reporter.tell(news);
+        }
+        if let Some(bar) = self.bar.take_if(|_| !matches!(news, News::Progress(_) | News::Busy(_))) {
             bar.finish_and_clear();
         }
-        let text = || match event {
-            Event::Step(step) => format!("{} …", step.text()),
-            Event::Note(note) => format!("- {note}"),
-            Event::Progress(_) => String::new(),
-        };
-        self.line(|| json!(event), text);
+        match news {
+            News::Busy(_) => {}
+            _ if self.json => say(&json!(news).to_string()),
+            News::Plan(plan) => {
+                self.loss.clone_from(&plan.loss);
+                say(&sentences(&self.member, plan));
+            }
+            News::Step(step) => say(&format!("{} …", rejoin_step(*step))),
+            News::Progress(progress) => self.draw(progress),
+            News::Note(note) => say(&format!("- {note}")),
+            News::Result(outcome) => self.result(outcome),
+        }
+    }
+
+    /// Tells how it ended, and returns the exit code.
+    pub(in crate::cli) fn end(mut self, outcome: Outcome, ended: Result<(), Refusal>) -> Exit {
+        let (exit, why) =
+            ended.map_or_else(|refusal| (refusal.exit, Some(refusal.why)), |()| (Exit::Ok, None));
+        let member = self.member.clone();
+        self.tell(&News::Result(Outcome { member, why, exit: exit.code(), ..outcome }));
+        if let Some(reporter) = self.reporter {
+            reporter.finish();
+        }
+        exit
     }
 
     fn draw(&mut self, progress: &Progress) {
@@ -87,22 +85,13 @@ impl Teller {
         bar.set_position(progress.done_bytes);
     }
 
-    pub(in crate::cli) fn end(&mut self, outcome: &Outcome, exit: Exit) -> anyhow::Result<()> {
-        if let Some(bar) = self.bar.take() {
-            bar.finish_and_clear();
-        }
-        if self.json {
-            let mut value = serde_json::to_value(outcome)?;
-            value["exit"] = exit.code().into();
-            say(&json!({ "result": value }).to_string());
-            return Ok(());
-        }
+    fn result(&self, outcome: &Outcome) {
         // By then, every table has its name.
         if let Some(loss) = outcome.loss.as_ref().filter(|loss| self.loss.as_ref() != Some(loss)) {
             say(&lost(loss));
         }
         if let Some(kept) = &outcome.kept {
-            say(&format!("kept of the old data: {}", kept.display()));
+            say(&format!("kept of the old data: {kept}"));
         }
         if let Some(open_by) = &outcome.open_by {
             say(&format!("to look something up in it:\n  {open_by}"));
@@ -117,7 +106,6 @@ impl Teller {
             }
             None => {}
         }
-        Ok(())
     }
 }
 
@@ -126,13 +114,10 @@ fn length(seconds: u64) -> String {
 }
 
 fn sentences(member: &str, plan: &Plan) -> String {
-    let what = match plan.method {
-        Method::Nothing => return format!("{member} has nothing to do: {}", plan.why),
-        Method::Follow => "has to follow",
-        Method::Rewind => "has to be rewound to",
-        Method::BaseBackup => "needs a new base backup of",
-    };
-    let mut text = format!("{member} {what} {}: {}", plan.primary, plan.why);
+    let mut text = rejoin_plan(member, plan);
+    if plan.method == Method::Nothing {
+        return text;
+    }
     if let Some(loss) = &plan.loss {
         text += &format!("\n{}", lost(loss));
     }
@@ -159,10 +144,16 @@ fn lost(loss: &Loss) -> String {
         let counts = [(table.inserted, "inserted"), (table.updated, "updated"), (table.deleted, "deleted")];
         let counts: Vec<_> =
             counts.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect();
-        text += &format!("\n  {} in {}: {}", table.name, table.database, counts.join(", "));
+        text += &format!(
+            "\n  {} in {}: {}",
+            printable(table.name.clone()),
+            printable(table.database.clone()),
+            counts.join(", ")
+        );
     }
-    if loss.tables.len() > TABLES_MAX {
-        text += &format!("\n  and {} more tables", loss.tables.len() - TABLES_MAX);
+    let more = loss.tables.len().saturating_sub(TABLES_MAX) as u64 + loss.tables_left_out;
+    if more > 0 {
+        text += &format!("\n  and {more} more tables");
     }
     if let Some(missing) = &loss.missing {
         text += &format!(

@@ -192,6 +192,7 @@ mod tests {
 
     fn member(name: &str, role: Role, state: State) -> Member {
         Member {
+            rejoin: None,
             name: name.to_owned(),
             role,
             state,

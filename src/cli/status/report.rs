@@ -2,6 +2,7 @@
 //! the same, and new ones may come.
 
 use crate::events::Verdict;
+use crate::events::rejoin::Step;
 use crate::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -224,4 +225,15 @@ pub(crate) struct Member {
     pub(crate) unelectable_because: Option<String>,
     pub(crate) sealed: Option<bool>,
     pub(crate) votes: bool,
+    #[serde(default)]
+    pub(crate) rejoin: Option<RejoinSeen>,
+}
+
+/// A rejoin under way; the figures are those of a step that copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RejoinSeen {
+    pub(crate) step: Step,
+    pub(crate) percent: Option<u64>,
+    pub(crate) bytes_per_s: Option<u64>,
+    pub(crate) left_s: Option<u64>,
 }

@@ -15,6 +15,7 @@ mod planned_pause;
 mod prevote;
 mod projection;
 mod promotion;
+mod rejoining;
 mod restarting;
 mod reunion;
 mod roster;
@@ -242,6 +243,7 @@ impl Machine for Promoter {
                 self.decide_switchover(o, out);
                 self.decide_planned_pause(o, record.wall, out);
                 self.decide_restart(o, out);
+                self.decide_rejoin(o, out);
             }
             Event::Decided(d) => {
                 self.answer_tenure(d, out);

@@ -483,9 +483,6 @@ impl MemberView {
     }
 
     fn adopt_roster(&mut self, roster: &Roster, listed: Option<&Arc<ListedRoster>>) {
-        if roster.number <= self.roster.number {
-            return;
-        }
         let me = usize::from(self.me().0);
         // Roster 1 comes with the first primary, before which nobody had voted.
         let newly_mine = roster.incarnations.get(me).copied().flatten() == Some(self.process.incarnation)

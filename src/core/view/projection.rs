@@ -79,7 +79,8 @@ impl MemberView {
         s.put("promise_longest", self.promise_longest);
         s.instant("silent_until", self.silent_until);
         s.put("paused", (&self.paused, &self.pause_confirmed, &self.resumed));
-        s.put("planned_pause", self.planned_pause.as_ref().map(|planned| planned.pause));
+        s.put("planned_pause", self.planned_pause.as_ref().map(|p| (p.pause, p.until > p.since)));
+        s.put("giving_over", self.giving_over.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)));
         s.put("lineage", (&self.lineage, self.attached, self.strayed));
         s.put("promotion_ordered", self.promotion_ordered);
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
@@ -115,5 +116,9 @@ impl MemberView {
         let above = h.map(|h| h.term_seen).filter(|t| *t > self.term_seen().max(self.released));
         s.put("peer_term", above);
         s.put("peer", h.map(|h| (h.incarnation, h.postgres.is_some_and(|p| p.alive))));
+        // Only a primary asks who could take over from it, and who holds its pause.
+        let h = h.filter(|_| self.tenure.is_some());
+        let streams = h.and_then(|h| h.postgres).map(|p| p.streaming);
+        s.put("peer_offers", (streams, h.map(|h| (h.electable.is_ok(), h.able.is_ok(), h.paused))));
     }
 }

@@ -70,10 +70,8 @@ impl Voter {
             return Ballot::Refuse(why);
         }
         match ask.kind {
-            CandidacyKind::FirstAdoption if l.history.is_empty() => {
-                Ballot::Grant { own: None, loss_bytes: 0 }
-            }
-            CandidacyKind::FirstAdoption => Ballot::Refuse(Refusal::HistoryExists),
+            // It is asked for under no roster: who has one, or knows a winner, has refused it above.
+            CandidacyKind::FirstAdoption => Ballot::Grant { own: None, loss_bytes: 0 },
             CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched => {
                 self.ballot_for_named(from, ask)
             }

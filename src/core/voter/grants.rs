@@ -6,6 +6,7 @@ use crate::core::{BootNanos, Plant, Vote, planted};
 use crate::events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
 
 impl Voter {
+    /// Whatever the own `fencing.mode` is: that is changed on one member after the other, and the primary may need its lease still.
     pub(super) fn grant_or_refuse(
         &self,
         from: MemberId,
@@ -13,9 +14,6 @@ impl Voter {
         announced: bool,
         out: &mut Vec<Event>,
     ) {
-        if !self.view.leases() {
-            return;
-        }
         out.push(Event::Decided(match self.refuses_lease(from, ask, announced) {
             Some(why) => Decision::LeaseRefused { to: from, ask: Box::new(*ask), why },
             None => Decision::LeaseGranted {

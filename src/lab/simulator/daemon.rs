@@ -530,6 +530,7 @@ impl World {
             Effect::Start { .. } => self.start_again(id),
             Effect::PrepareSwitchover { drain } => self.prepare_switchover(id, drain),
             Effect::Restart { .. } => self.restart_in_order(id),
+            Effect::Rejoin(wish) => self.rejoin(id, wish.run),
             Effect::SwitchOver { until } => self.switch_over(id, until),
             Effect::Freeze { term } => self.freeze(id, term),
             Effect::Fence { .. } => {

@@ -152,6 +152,9 @@ impl World {
         let rejected = there.rejects.filter(|(_, until)| id != target && now < *until);
         let found = match &there.postgres {
             Some(_) if reached && rejected.is_some() => rejected.map(|(how, _)| turned_away(how)),
+            Some(p) if id == target && there.sight == Sight::OtherCluster => {
+                Some(ProbeReport::Answered(p.other_primary(&self.histories)))
+            }
             Some(p) if reached => p.probed(now, &self.histories),
             _ => None,
         };
@@ -329,7 +332,8 @@ impl World {
             return self.for_daemon(id, takes, ended(outcome));
         }
         match fault {
-            Some(PromotionFault::Vetoed | PromotionFault::Failed) if writes => {}
+            Some(PromotionFault::Vetoed | PromotionFault::Failed | PromotionFault::DoneThenUnknown)
+                if writes => {}
             Some(PromotionFault::Vetoed) => {
                 let why = "validation said no".to_owned();
                 let outcome = unless_repeated(PromotionOutcome::Vetoed { why });
@@ -340,6 +344,10 @@ impl World {
             Some(PromotionFault::UnknownDoneLater) => {
                 self.queue.after(Nanos(later.0 + takes.0), promoted);
                 return self.for_daemon(id, takes, ended(unknown()));
+            }
+            Some(PromotionFault::DoneThenUnknown) => {
+                self.queue.after(takes, promoted);
+                return self.for_daemon(id, Nanos(takes.0 + later.0), ended(unknown()));
             }
             Some(PromotionFault::ReportLost) => return self.queue.after(takes, promoted),
             Some(PromotionFault::DoneThenCrash) => {

@@ -122,6 +122,7 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
             | Decision::LeaseReleased { .. }
             | Decision::SwitchoverOrdered { .. }
             | Decision::SwitchoverGivenUp { .. }
+            | Decision::RejoinOrdered(_)
             | Decision::PauseConfirmed { .. }
             | Decision::PauseBegun(_)
             | Decision::PauseOver(_)

@@ -26,6 +26,8 @@ pub enum PromotionFault {
     HalfDoneThenCrash,
     /// It takes three seconds longer.
     Slow,
+    /// It happens, and its outcome is reported unknown, as of a `promote_command` that hangs in a later step.
+    DoneThenUnknown,
 }
 
 /// A role that fails.
@@ -281,6 +283,14 @@ faults! {
     Remove { at: MemberId, member: MemberId, back: bool } = Harmless,
     /// The daemon has no descriptor to spare: it can't ask any PostgreSQL, its own neither.
     NoDescriptors { member: MemberId, for_ms: u64 } = Harmless,
+    /// The operator has another member make its data whole.
+    Rejoin { at: MemberId, member: MemberId } = OfPostgres FeltByOthers,
+    /// The daemon can't look which PostgreSQL it is that answers: a file of it, or of `/proc`, can't be read.
+    Unidentified { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
+    /// The daemon is started anew with a port in its configuration at which the primary of another cluster answers.
+    WrongPort { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
+    /// The daemon is stopped in order, and comes back with `fencing.mode = "off"`.
+    FencingOff { member: MemberId, for_ms: u64 } = AtOnce FeltByOthers,
 }
 
 /// A fault and its moment.

@@ -14,8 +14,8 @@ use super::wishes::{wish_for_member, wish_for_voters};
 use super::world::World;
 use crate::core::{Nanos, Quorum};
 use crate::events::{
-    Actor, BootId, Foreseen, Foresight, Incarnation, LogFound, MemberId, Observation, OperatorRequest,
-    PauseWish,
+    Actor, BootId, Fencing, Foreseen, Foresight, Incarnation, LogFound, MemberId, Observation,
+    OperatorRequest, PauseWish,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -53,7 +53,10 @@ impl World {
                 self.crash_daemon(member);
                 self.daemon_returns(member, until);
             }
-            Fault::StopDaemon { member, .. } => {
+            Fault::StopDaemon { member, .. } | Fault::FencingOff { member, .. } => {
+                if matches!(timed.fault, Fault::FencingOff { .. }) {
+                    self.node_mut(member).settings.fencing = Fencing::Off;
+                }
                 self.told(member, Observation::OperatorRequested(OperatorRequest::Stop));
                 self.node_mut(member).daemon_down_until = until;
                 self.daemon_returns(member, until);
@@ -134,6 +137,7 @@ impl World {
                 let postmaster_started = self.node(member).postgres.as_ref().map_or(0, |p| p.started);
                 self.asked(at, OperatorRequest::Restart { member, postmaster_started });
             }
+            Fault::Rejoin { at, member } => self.ask_for_rejoin(at, member),
             Fault::Resume { at } => self.asked(at, OperatorRequest::Resume { vouched: false }),
             Fault::ResumeVouched { at } => {
                 if !self.is_primary_left(None) {
@@ -179,6 +183,11 @@ impl World {
                 self.turn_sight(member, Sight::Elsewhere, alone);
                 self.queue.at(until, Event::FaultEnds(i));
             }
+            Fault::WrongPort { member, .. } => {
+                self.turn_sight(member, Sight::OtherCluster, true);
+                self.queue.at(until, Event::FaultEnds(i));
+            }
+            Fault::Unidentified { member, .. } => self.node_mut(member).unidentified_until = until,
             other => self.begin_disturbance(i, until, other),
         }
     }
@@ -209,6 +218,7 @@ impl World {
             }
             Fault::Flap { one, other, every_ms, .. } => self.flap(i, one, other, every_ms),
             Fault::OtherSystem { member, .. } => self.at_postgres(member, |p| p.of_other_system = false),
+            Fault::WrongPort { member, .. } => self.turn_sight(member, Sight::Whole, true),
             Fault::OutOfSight { member, alone, .. } | Fault::WrongDirectory { member, alone, .. } => {
                 self.turn_sight(member, Sight::Whole, alone);
             }
@@ -443,18 +453,16 @@ impl World {
         !self.node(id).settings.votes(id) || grant.count() >= enough
     }
 
-    /// The operator makes a fresh base backup of the primary, and a fresh log with it.
+    /// The operator makes a fresh base backup of the primary, and a fresh log with it; or he asks for a rejoin until it streams.
     pub(super) fn rebuild(&mut self, id: MemberId) {
+        if self.scenario.rejoins && self.is_whole(id) {
+            return self.node_mut(id).rebuild_queued = false;
+        }
         let (run, now) = (self.fresh(), self.now());
         let again = Nanos::from_millis(5_000);
         let source = self.writers().into_iter().find(|w| *w != id && self.network.both_ways(*w, id));
         let powered = self.node(id).powered;
-        // He asks every host first: a standby that still points there would go on from what it has, whatever line
-        // of history that is, because PostgreSQL compares timeline numbers (E3).
-        let in_use =
-            self.nodes.iter().filter(|n| n.id != id).any(|n| {
-                n.postgres.as_ref().is_some_and(|p| !p.held && p.in_recovery && p.upstream == Some(id))
-            });
+        let in_use = self.is_upstream(id);
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
         let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
             // Only from one that the cluster announced, so that no operator copies a stray.
@@ -470,6 +478,10 @@ impl World {
             }
             return;
         };
+        if self.scenario.rejoins {
+            self.ask_for_rejoin(source, id);
+            return self.queue.after(Nanos(2 * again.0), Event::Rebuild(id));
+        }
         self.tell(|_| format!("-- operator rebuilds m{} from m{}", id.0, source.0));
         let place = self.node(source).postgres.as_ref().map(|p| (p.branch, p.lsn));
         self.crash_daemon(id);

@@ -24,9 +24,7 @@ const HANGS_MAX: Nanos = Nanos::from_millis(3_000);
 impl World {
     pub(super) fn prepare_switchover(&mut self, id: MemberId, drain: Nanos) {
         let writes = self.takes_us(id, STOPS_US.0, STOPS_US.1);
-        let number = self.fresh();
-        let goes_on = self.draws.draw(Domain::Postgres, &[u64::from(id.0), number]).happens(GOES_ON_PERMILLE);
-        let seen = if goes_on {
+        let seen = if self.goes_wrong(id, GOES_ON_PERMILLE) {
             let why = "a checkpoint does not end".to_owned();
             Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why })
         } else {
@@ -85,8 +83,7 @@ impl World {
                 (p.branch, p.lsn, p.torn) = (last.0, last.1, 0);
             }
         }
-        let number = self.fresh();
-        if self.draws.draw(Domain::Postgres, &[u64::from(id.0), number]).happens(HANGS_PERMILLE) {
+        if self.goes_wrong(id, HANGS_PERMILLE) {
             return self.hangs(id, run, Unserving::StopHangs, "an archiver does not end");
         }
         self.at_postgres(id, |p| {
@@ -98,6 +95,12 @@ impl World {
         // Its end has begun another run.
         self.at_postgres(id, |p| p.ended_in_order = Some(p.run));
     }
+
+    fn goes_wrong(&mut self, id: MemberId, permille: u64) -> bool {
+        let number = self.fresh();
+        self.has_mishaps && self.draws.draw(Domain::Postgres, &[u64::from(id.0), number]).happens(permille)
+    }
+
     fn hangs(&mut self, id: MemberId, run: Run, how: Unserving, why: &str) {
         let until = self.now().plus(Nanos(HANGS_MAX.0 * 2));
         self.at_postgres(id, |p| {

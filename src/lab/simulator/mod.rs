@@ -32,6 +32,7 @@ mod postgres_events;
 mod profile;
 mod queue;
 mod rare_faults;
+mod rejoining;
 mod role_faults;
 mod run;
 mod scenario;

@@ -129,6 +129,8 @@ pub struct Node {
     pub names_fail_until: SimNanos,
     /// Until when it can't open any connection to a PostgreSQL.
     pub no_descriptors_until: SimNanos,
+    /// Until when its daemon can't look which PostgreSQL answers.
+    pub unidentified_until: SimNanos,
     /// Freezes can't be observed until then.
     pub freeze_unseen_until: SimNanos,
     /// Its PostgreSQL can't be started until then; whether that is because somebody has worked on it.

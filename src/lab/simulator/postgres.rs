@@ -250,6 +250,13 @@ impl Postgres {
         }
     }
 
+    /// Returns what the primary of another cluster on this host says.
+    pub(super) fn other_primary(&self, histories: &Histories) -> Answer {
+        let (streaming, receiver, waits_for_wal, in_recovery) = (false, false, false, false);
+        let own = Answer { streaming, receiver, waits_for_wal, in_recovery, ..self.answer(histories) };
+        Answer { system_id: OTHER_SYSTEM, postmaster_started: 1, ..own }
+    }
+
     /// Returns what a probe that reaches this host finds; `None`: no answer at all.
     pub fn probed(&self, now: SimNanos, histories: &Histories) -> Option<ProbeReport> {
         match self.process {

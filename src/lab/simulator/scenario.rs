@@ -128,6 +128,9 @@ pub struct Scenario {
     /// Whether the daemons know the systemd unit that runs PostgreSQL.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub postgres_unit: bool,
+    /// Whether the operator rebuilds by `pgfo rejoin`, which keeps daemon and log.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rejoins: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
@@ -156,6 +159,7 @@ impl Default for Scenario {
             planted: None,
             started_by_pgfo: false,
             postgres_unit: false,
+            rejoins: false,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! How a simulated PostgreSQL lives without serving, and what its daemon is told of it (I4). It decides nothing.
 
 use super::fault::Unserving;
-use super::postgres::Postgres;
+use super::postgres::{Postgres, Process};
 use super::queue::Run;
 use super::time::SimNanos;
 use super::world::World;
@@ -10,6 +10,8 @@ use crate::events::{Actor, MemberId, Observation, Service, SignOfLife};
 
 /// `escalation.not_serving_max`.
 pub(super) const NOT_SERVING_MAX: Nanos = Nanos::from_millis(10_000);
+/// `escalation.recovery_max`.
+const RECOVERY_MAX: Nanos = Nanos::from_millis(300_000);
 /// `undefined_file`: the data directory is gone.
 pub(super) const UNDEFINED_FILE: SignOfLife = SignOfLife::ServerError(*b"58P01");
 
@@ -37,6 +39,9 @@ impl World {
             Some(Unserving::StopHangs) => (Service::Stopped, Nanos(0)),
             Some(Unserving::NoSessions) => (Service::Refused(UNDEFINED_FILE), NOT_SERVING_MAX),
             Some(Unserving::NoCommits) => (Service::NoCommit, NOT_SERVING_MAX),
+            None if p.process == Process::Starting && !p.signal => {
+                (Service::Refused(SignOfLife::StartingUp), RECOVERY_MAX)
+            }
             None if p.unserved_told => (Service::Given, Nanos(0)),
             None => return,
         };

@@ -17,6 +17,8 @@ pub enum Sight {
     Elsewhere,
     /// Where none of its processes can be seen.
     Hidden,
+    /// At the port of another cluster's primary.
+    OtherCluster,
 }
 
 impl World {
@@ -37,16 +39,26 @@ impl World {
     /// The prober looks who answers, before it tells the answer. What would say nothing new is left out here.
     pub(super) fn tell_identity(&mut self, id: MemberId, report: &ProbeReport) {
         let ProbeReport::Answered(answer) = report else { return };
+        let now = self.now();
         let node = self.node_mut(id);
-        let sight = node.sight;
+        let (sight, unknown) = (node.sight, now < node.unidentified_until);
         let Some(daemon) = node.daemon.as_mut() else { return };
         let new = daemon.sight_told.replace(sight) != Some(sight);
-        if !new || sight == Sight::Whole && daemon.roles.view().stranger.is_none() {
+        let told = &daemon.roles.view().stranger;
+        let is_news = match sight {
+            _ if unknown != matches!(told, Some(PostgresIdentity::Unknown { .. })) => true,
+            Sight::Whole => new && told.is_some(),
+            _ => new,
+        };
+        if !is_news {
             return;
         }
         let identity = match sight {
+            _ if unknown => PostgresIdentity::Unknown { why: "postmaster.pid can't be read".to_owned() },
             Sight::Whole => PostgresIdentity::Own,
-            Sight::Elsewhere => PostgresIdentity::Elsewhere { directory: "/data/moved".to_owned() },
+            Sight::Elsewhere | Sight::OtherCluster => {
+                PostgresIdentity::Elsewhere { directory: "/data/moved".to_owned() }
+            }
             Sight::Hidden => PostgresIdentity::OutOfSight { why: "no such process".to_owned() },
         };
         let postmaster_started = answer.postmaster_started;
@@ -59,7 +71,7 @@ impl World {
     pub(super) fn fences_blindly(&self, id: MemberId) -> bool {
         let node = self.node(id);
         match node.sight {
-            Sight::Whole => false,
+            Sight::Whole | Sight::OtherCluster => false,
             Sight::Elsewhere => node.daemon.as_ref().is_none_or(|d| d.sight_told != Some(Sight::Elsewhere)),
             Sight::Hidden => true,
         }

@@ -6,8 +6,8 @@ use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
 use super::rare_faults::more_faults;
 use super::scenario::{Scenario, ScenarioMember, Timings};
 use super::swarm_rare::{
-    cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, serving_faults,
-    starts_again, strange_standbys, switchovers, torn_records, unseen,
+    cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
+    serving_faults, starts_again, strange_standbys, switchovers, torn_records, unseen, untold,
 };
 use crate::events::{Fencing, MemberId};
 
@@ -104,6 +104,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(more_faults(stage, timings.heartbeat_ms));
     faults.extend(serving_faults(stage));
     faults.extend(unseen(stage));
+    faults.extend(untold(stage));
     faults.extend(torn_records(stage));
     faults.extend(guards_die(stage, timings.lease_ms));
     faults.extend(switchovers(stage));
@@ -130,6 +131,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         planted: None,
         started_by_pgfo: starts_again(seed),
         postgres_unit: knows_unit(seed),
+        rejoins: rejoins(seed),
     }
 }
 

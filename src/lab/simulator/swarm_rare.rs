@@ -1,7 +1,7 @@
 //! What one seed in so many has besides, each by draws of its own: all other seeds run as they would without it.
 
 use super::draw::Domain;
-use super::fault::{Fault, TimedFault, Unserving};
+use super::fault::{Fault, PromotionFault, TimedFault, Unserving};
 use super::scenario::{ScenarioMember, Timings};
 use super::swarm::{Dice, Stage};
 use crate::events::MemberId;
@@ -41,6 +41,11 @@ pub(super) fn more_timings(seed: u64, timings: &mut Timings) {
 /// Whether the members of a seed's cluster have a WAL archive.
 pub(super) fn has_archive(seed: u64) -> bool {
     Dice::new(seed ^ 0x0A2C_41FE, Domain::Swarm).one_in(5)
+}
+
+/// Whether the operator makes members whole by `pgfo rejoin`.
+pub(super) fn rejoins(seed: u64) -> bool {
+    Dice::new(seed ^ 0x02E7_0135, Domain::Swarm).one_in(5)
 }
 
 fn starts(seed: u64, next: u64) -> Dice {
@@ -98,6 +103,21 @@ pub(super) fn unseen(stage: &Stage) -> Option<TimedFault> {
     let fault = match dice.one_in(2) {
         true => Fault::OutOfSight { member, alone, for_ms },
         false => Fault::WrongDirectory { member, alone, for_ms },
+    };
+    Some(TimedFault { at_ms, fault })
+}
+
+/// A daemon that can't look who answers, and a promotion that is told too late to count.
+pub(super) fn untold(stage: &Stage) -> Option<TimedFault> {
+    let dice = &mut Dice::new(stage.seed ^ 0x0017_701D, Domain::Fault);
+    if !dice.one_in(20) {
+        return None;
+    }
+    let (member, at_ms, for_ms) =
+        (dice.pick(&stage.data), stage.at_ms(dice), dice.next().between(2_000, 60_000));
+    let fault = match dice.one_in(2) {
+        true => Fault::Unidentified { member, for_ms },
+        false => Fault::Promotion { member, fault: PromotionFault::DoneThenUnknown, for_ms: 2 * for_ms },
     };
     Some(TimedFault { at_ms, fault })
 }

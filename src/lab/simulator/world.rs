@@ -36,6 +36,8 @@ pub struct World {
     pub histories: Histories,
     /// Whether every member's log was lost at once.
     pub every_log_lost: bool,
+    /// Whether a switchover may go wrong without a fault.
+    pub has_mishaps: bool,
     /// Whether what happens is told: not when a run is only repeated, whose first time was judged.
     pub(super) told: bool,
     /// What happened since the invariants looked last.
@@ -89,6 +91,7 @@ impl World {
             network,
             histories: Histories::default(),
             every_log_lost: false,
+            has_mishaps: true,
             told: true,
             facts: Vec::new(),
             trace: TraceHash::default(),
@@ -149,6 +152,7 @@ impl World {
             promotion_fault: None,
             names_fail_until: SimNanos(0),
             no_descriptors_until: SimNanos(0),
+            unidentified_until: SimNanos(0),
             freeze_unseen_until: SimNanos(0),
             start_fails: None,
             stubborn_until: SimNanos(0),

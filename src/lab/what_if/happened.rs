@@ -5,7 +5,7 @@ use super::struck::{Struck, log_of};
 use super::window::Window;
 use crate::analysis::incidents::{Gathered, Glance, Incident, Kept, Page, kept};
 use crate::detection::What;
-use crate::events::{Event, Observation};
+use crate::events::{Event, FenceReason, Observation};
 use crate::lab::simulator::Fault;
 use pgfo_replay::Seq;
 use serde::Serialize;
@@ -71,7 +71,8 @@ fn fenced(logs: &[Gathered], incident: &Incident) -> Option<bool> {
     });
     let is_end = |k: &Kept| matches!(k.deed.what, What::Fence(_)) || k.record.event == ended;
     let Some(mark) = own.find(|m| is_end(kept(logs, **m))) else { return Some(false) };
-    if kept(logs, *mark).record.event == ended {
+    let first = kept(logs, *mark);
+    if first.record.event == ended || first.deed.what == What::Fence(Some(FenceReason::SwitchedOver)) {
         return Some(false);
     }
     // Behind a start of the daemon, the fence may be of what a crash had left.

@@ -3,7 +3,7 @@
 
 use super::changes::Changes;
 use super::struck::{Struck, log_of};
-use crate::analysis::incidents::{Gathered, Incident, kept};
+use crate::analysis::incidents::{Gathered, Incident, Pause, kept};
 use crate::core::Nanos;
 use crate::detection::What;
 use crate::events::{Decision, Event, MemberId, Settings};
@@ -17,6 +17,8 @@ const FAULT_AT_MS: u64 = 20_000;
 const AFTER_MS: u64 = 30_000;
 /// A fault that lasted longer is taken to last for good: whatever would come of it has come by then.
 const LASTS_MS_MAX: u64 = 300_000;
+/// So long before the fault a pause is asked for: all members hold it by then.
+const PAUSED_BEFORE_MS: u64 = 3_000;
 /// The longest that a standby takes in nothing before the fault: before that, the cluster finds its primary.
 const LAG_MS_MAX: u64 = 15_000;
 /// Average length of a simulated write, bytes.
@@ -54,7 +56,12 @@ pub(super) struct Outcomes {
 
 impl Model {
     /// Infers cluster, lag, delays and fault from the logs of an incident.
-    pub(super) fn of(logs: &[Gathered], incident: &Incident, delay: Option<Nanos>) -> Result<Self, String> {
+    pub(super) fn of(
+        logs: &[Gathered],
+        incident: &Incident,
+        pause: Option<&Pause>,
+        delay: Option<Nanos>,
+    ) -> Result<Self, String> {
         let settings = logs.iter().find_map(Gathered::settings).ok_or("no log names its settings")?;
         let names: Vec<String> = settings.members.iter().map(|m| m.name.clone()).collect();
         let missing: Vec<&str> = names
@@ -66,7 +73,7 @@ impl Model {
         if !missing.is_empty() {
             return Err(format!("the log of {} is not at hand", missing.join(", ")));
         }
-        let struck = Struck::of(logs, incident, settings)?;
+        let struck = Struck::of(logs, incident, settings, pause)?;
         let members = settings
             .members
             .iter()
@@ -83,8 +90,12 @@ impl Model {
             .collect();
         let timings =
             timings_of(settings, probe_ms(logs).min(settings.heartbeat_interval.as_millis().max(1)));
-        let end_at_ms = end_at_ms(&struck.fault, &timings);
+        let end_at_ms = end_at_ms(&struck, &timings);
         let mut faults = vec![TimedFault { at_ms: FAULT_AT_MS, fault: struck.fault.clone() }];
+        if struck.paused_ms > 0 {
+            let fault = Fault::Pause { at: incident.about.0, for_ms: PAUSED_BEFORE_MS + struck.paused_ms };
+            faults.push(TimedFault { at_ms: FAULT_AT_MS - PAUSED_BEFORE_MS, fault });
+        }
         let write_every_ms = write_every_ms(logs, incident);
         faults.extend(lagging(logs, incident, settings, write_every_ms));
         faults.sort_by_key(|f| f.at_ms);
@@ -132,7 +143,7 @@ impl Model {
                 scenario.faults.push(TimedFault { at_ms, fault });
             }
         }
-        let end_at_ms = end_at_ms(&model.struck.fault, &scenario.timings);
+        let end_at_ms = end_at_ms(&model.struck, &scenario.timings);
         (scenario.heal_at_ms, scenario.end_at_ms) = (end_at_ms, end_at_ms);
         for name in &changes.removed {
             model.remove(name)?;
@@ -159,7 +170,15 @@ impl Model {
                 }
                 true
             }
+            // Without the one that was named, the best placed takes over.
+            Fault::SwitchOver { at, to, .. } => {
+                *to = to.filter(|to| *to != gone);
+                to.iter_mut().chain([at]).for_each(shift);
+                true
+            }
             Fault::KillPostgres { member }
+            | Fault::Pause { at: member, .. }
+            | Fault::RestartPostgres { member, .. }
             | Fault::StopPostgres { member, .. }
             | Fault::FreezePostgres { member, .. }
             | Fault::KillHost { member, .. }
@@ -209,14 +228,16 @@ impl Model {
 }
 
 /// Long enough to see what becomes of the primary when the fault is over.
-const fn end_at_ms(fault: &Fault, timings: &Timings) -> u64 {
-    let lasts_ms = match fault {
-        Fault::Split { for_ms, .. } | Fault::FreezePostgres { for_ms, .. } if *for_ms <= LASTS_MS_MAX => {
-            *for_ms
-        }
+fn end_at_ms(struck: &Struck, timings: &Timings) -> u64 {
+    let lasts_ms = match struck.fault {
+        Fault::Split { for_ms, .. }
+        | Fault::FreezePostgres { for_ms, .. }
+        | Fault::RestartPostgres { for_ms, .. }
+        | Fault::SwitchOver { drain_ms: for_ms, .. } => for_ms,
         _ => 0,
     };
-    FAULT_AT_MS + lasts_ms + 3 * timings.lease_ms + AFTER_MS
+    let lasts_ms = [lasts_ms, struck.paused_ms].into_iter().filter(|ms| *ms <= LASTS_MS_MAX).max();
+    FAULT_AT_MS + lasts_ms.unwrap_or(0) + 3 * timings.lease_ms + AFTER_MS
 }
 
 /// The probe's deadline is no setting that decisions read: the longest unanswered probe shows it.

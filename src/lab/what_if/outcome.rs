@@ -97,7 +97,7 @@ pub(super) fn ask(
         Kind::FailedOver if incident.taken_over_at(logs).is_none() => {
             Err("when another took over is not in these logs".to_owned())
         }
-        _ => Model::of(logs, incident, delay),
+        _ => Model::of(logs, incident, page.pause.as_ref(), delay),
     };
     let struck = model.as_ref().ok().map(|model| &model.struck);
     let happened = Happened::of(logs, incident, window, page, struck);

@@ -1,7 +1,7 @@
 //! Owns what struck a primary, and when, as its logs and the others' show it. It must never take for the fault what a
 //! guard or a daemon did about it.
 
-use crate::analysis::incidents::{Gathered, Incident, Mark, kept};
+use crate::analysis::incidents::{Gathered, Incident, Mark, Pause, kept, switchover_ordered};
 use crate::detection::What;
 use crate::events::{Event, MemberId, Observation, Settings, Verdict};
 use crate::lab::simulator::Fault;
@@ -9,6 +9,8 @@ use pgfo_replay::Seq;
 
 /// Longer than any simulation.
 const FOR_GOOD_MS: u64 = 3_600_000;
+/// About so long the simulator takes from the order to give over until PostgreSQL has ended, without open transactions.
+const SWITCHOVER_MS: u64 = 400;
 const SECOND: i64 = 1_000_000_000;
 
 /// A fault that was inferred.
@@ -21,19 +23,34 @@ pub(super) struct Struck {
     pub(super) earliest: i64,
     /// Common time at which it certainly was not any more.
     pub(super) latest: i64,
+    /// For how long an operator's pause went on after it; 0: there was none.
+    pub(super) paused_ms: u64,
 }
 
 impl Struck {
     /// Infers it from who saw what of the primary, and who lost whom.
-    pub(super) fn of(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Result<Self, String> {
+    pub(super) fn of(
+        logs: &[Gathered],
+        incident: &Incident,
+        settings: &Settings,
+        pause: Option<&Pause>,
+    ) -> Result<Self, String> {
         let name = settings.name(incident.about.0);
         let until = incident.taken_over_at(logs).unwrap_or(incident.ended);
         let scene = Scene { logs, incident, settings, name, own: log_of(logs, name, incident.began), until };
-        let found = scene.postmaster_ended().or_else(|| scene.host_lost()).or_else(|| scene.hung());
-        found
-            .or_else(|| scene.cut_off())
-            .ok_or_else(|| format!("what struck {name} can't be inferred from who lost whom"))
+        let found = scene.gave_over().or_else(|| scene.postmaster_ended()).or_else(|| scene.host_lost());
+        let found = found.or_else(|| scene.hung()).or_else(|| scene.cut_off());
+        let found =
+            found.ok_or_else(|| format!("what struck {name} can't be inferred from who lost whom"))?;
+        Ok(match pause {
+            Some(pause) => scene.within(pause, found),
+            None => found,
+        })
     }
+}
+
+fn millis(nanos: i64) -> u64 {
+    u64::try_from(nanos / 1_000_000).unwrap_or(0)
 }
 
 /// Returns the log of a member, if it is at hand; of several, the one that had begun at a common instant.
@@ -62,7 +79,29 @@ impl<'a> Scene<'a> {
 
     fn struck(&self, fault: Fault, told: String, last_well: Option<i64>) -> Struck {
         let latest = self.incident.began;
-        Struck { fault, told, earliest: last_well.unwrap_or(latest).min(latest), latest }
+        Struck { fault, told, earliest: last_well.unwrap_or(latest).min(latest), latest, paused_ms: 0 }
+    }
+
+    /// Open transactions and the checkpoint take as long as they did.
+    fn gave_over(&self) -> Option<Struck> {
+        let (at, to) = switchover_ordered(self.logs, self.incident)?;
+        let drain_ms = millis(self.incident.began - at).saturating_sub(SWITCHOVER_MS).max(1);
+        let fault = Fault::SwitchOver { at: self.incident.about.0, to: Some(to), drain_ms };
+        let told = format!("{} was told to give over to {}", self.name, self.settings.name(to));
+        Some(Struck { fault, told, earliest: at, latest: at, paused_ms: 0 })
+    }
+
+    /// Within a pause, a PostgreSQL that ended may come back as the primary.
+    fn within(&self, pause: &Pause, mut struck: Struck) -> Struck {
+        struck.paused_ms = pause.ended_ns.map_or(FOR_GOOD_MS, |ns| millis(ns).max(1));
+        let is_back =
+            self.incident.winner.is_none() && self.marks().any(|(_, k)| k.deed.what == What::SeenAgain);
+        if let (Fault::KillPostgres { member }, true) = (&struck.fault, is_back) {
+            struck.fault = Fault::RestartPostgres { member: *member, for_ms: self.for_ms(None) };
+            struck.told += ", and was started again";
+        }
+        struck.told += ", within an operator's pause";
+        struck
     }
 
     /// The postmaster ended by itself, as the daemon beside it saw before anything was ordered. One that is sealed by then
@@ -80,7 +119,13 @@ impl<'a> Scene<'a> {
                 return None;
             }
             let ended = Event::Observed(Observation::PostmasterGone { sealed: false });
-            return (first.record.event == ended).then_some(Struck { fault, told, earliest: at, latest: at });
+            return (first.record.event == ended).then_some(Struck {
+                fault,
+                told,
+                earliest: at,
+                latest: at,
+                paused_ms: 0,
+            });
         }
         // Its daemon says so at once; where the others had to find out first, it was fenced.
         let is_told = |what: What| matches!(what, What::Confirmed | What::HeldDown(Verdict::Unreachable));

@@ -14,6 +14,7 @@ mod synchronous;
 pub use certificates::{clients_certificate, servers_certificate};
 pub use disk::{fixed_settings, no_room, unarchived};
 pub use login::{Refused, refused};
+pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};
 pub use synchronous::{Quorum, quorum};
 
@@ -174,7 +175,7 @@ impl Looker {
     async fn identity(&mut self, deadline: Instant) -> Result<(Look, i32), LinkError> {
         let rows = self.rows(IDENTITY, deadline).await?;
         let text = |n: usize| rows.first().and_then(|row| row.get(n).cloned().flatten()).unwrap_or_default();
-        let alike = self.rows(settings::ALIKE, deadline).await?.into_iter();
+        let alike = self.rows(ALIKE, deadline).await?.into_iter();
         let pair = |row: Vec<Option<String>>| match <[Option<String>; 2]>::try_from(row) {
             Ok([Some(name), Some(value)]) => Some((name, value)),
             _ => None,

@@ -3,7 +3,7 @@
 use super::Check;
 
 /// What a standby must have as high as its primary, or pauses replay; all are numbers.
-pub(super) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', \
+pub(in crate::postgres) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', \
  'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction')";
 
 pub(super) const CHECKS: [Check; 9] = [

@@ -10,7 +10,8 @@ pub(crate) mod watch;
 pub(crate) mod watch_demo;
 
 use pgfo::lab::testbed::{
-    Builder, Client, ClientOptions, Cluster, Deadline, LogMark, Node, SandboxOptions, Signal, Status,
+    Builder, Client, ClientOptions, Cluster, Deadline, LogMark, Node, PostgresBin, SandboxOptions, Signal,
+    Status,
 };
 use serde_json::Value;
 use std::io::Write;
@@ -34,6 +35,20 @@ pub(crate) fn cluster() -> Builder {
 /// Returns a builder whose members run this build's daemon.
 pub(crate) fn cluster_with_daemons() -> Builder {
     cluster().pgfo(env!("CARGO_BIN_EXE_pgfo"))
+}
+
+/// Returns the programs of another major version, where `scripts/setup tests` puts them.
+pub(crate) fn postgres(major: u32) -> PostgresBin {
+    let root = rustix::process::geteuid().is_root();
+    let home = || {
+        std::env::var_os("XDG_CACHE_HOME")
+            .map(std::path::PathBuf::from)
+            .or_else(|| Some(std::env::home_dir()?.join(".cache")))
+    };
+    let cache = if root { std::path::PathBuf::from("/var/cache") } else { home().unwrap() };
+    let dir = cache.join(format!("pgfo/postgresql/{major}/bin"));
+    PostgresBin::find(Some(&dir))
+        .unwrap_or_else(|_| panic!("no PostgreSQL {major} in {}: run `scripts/setup tests`", dir.display()))
 }
 
 /// Returns whether network namespaces can be made here.

@@ -35,6 +35,10 @@ const REACHED: [Condition; Marks::ALL.len()] = [
     reached::<6>,
     reached::<7>,
     reached::<8>,
+    reached::<9>,
+    reached::<10>,
+    reached::<11>,
+    reached::<12>,
 ];
 
 impl Model for Explored {
@@ -231,4 +235,58 @@ pub fn log_lost() -> Bounds {
 /// The operator has the primary alone vote, while the others lose sight of it.
 pub fn voters() -> Bounds {
     Bounds { name: "voters change", wishes: vec![0b001], beats: 1, ticks: 1, crashes: 0, ..leases() }
+}
+
+/// Of two standbys, the one that may not be promoted has more WAL.
+pub fn catching_up() -> Bounds {
+    let (reluctant, candidates) = (0b0100, 0b0010);
+    Bounds {
+        name: "catching up",
+        reluctant,
+        candidates,
+        beating: candidates,
+        behind: vec![0, 1],
+        hasty: true,
+        ..gone()
+    }
+}
+
+/// The primary gives over while clients write, and its daemon may crash at any step.
+pub fn switchover() -> Bounds {
+    Bounds {
+        name: "a switchover",
+        switchovers: 1,
+        writes: 1,
+        ticks: 0,
+        outages: 0,
+        blind: 0,
+        beating: 0b010,
+        mortal: 0b001,
+        hasty: true,
+        ..leases()
+    }
+}
+
+/// The operator pauses the cluster and ends the pause, while the others lose sight of the primary, and its lease runs out.
+pub fn pause() -> Bounds {
+    Bounds { name: "a pause", pauses: 1, beats: 1, ticks: 3, crashes: 0, hasty: true, ..leases() }
+}
+
+/// Of a pause, the witness alone hears: so the standby may stand, and needs its vote.
+pub fn paused_at_the_witness(action: &Action) -> bool {
+    use pgfo::events::{MemberId, Message};
+    match action {
+        Action::Arrives(e) => match &e.message {
+            Message::PauseRequested(_)
+            | Message::Resumed(_)
+            | Message::VoteRequested(_)
+            | Message::RenewalRequested(_) => e.to == MemberId(2),
+            Message::PauseAgreed(_) | Message::VoteGranted(_) | Message::LeaseGranted(_) => true,
+            _ => false,
+        },
+        Action::Does(member, _) => *member == MemberId(1),
+        Action::Beats(member) => *member == MemberId(0),
+        Action::Streams(_) | Action::LooksAtOwn(_) | Action::Hears(..) => false,
+        _ => true,
+    }
 }

@@ -1,7 +1,7 @@
 //! The planted bugs that the model can express: for each a model in which it shows, kept small by what may happen in
 //! it, and the invariant that notices.
 
-use super::{cut_off, gone, killed, leases, log_lost, voters};
+use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, voters};
 use pgfo::core::Plant;
 use pgfo::events::{Deadline, MemberId, Message};
 use pgfo::lab::simulator::model::{Action, Bounds};
@@ -32,6 +32,7 @@ pub fn cases() -> Vec<Case> {
     vec![
         case(Plant::SeatLeftOut, "S1", Bounds { crashes: 0, terms: 2, hasty: true, ..killed() }, votes_alone),
         case(Plant::VotersBeforeIgnored, "S2", Bounds { ticks: 2, ..voters() }, heard_by_one),
+        case(Plant::VotesWhilePaused, "S2", pause(), paused_for_good),
         case(Plant::LeaseFromReceipt, "S2", renewed(), at_the_voter),
         case(Plant::VotesAfterRestart, "S2", Bounds { crashes: 1, ..renewed() }, at_the_voter),
         case(Plant::VotesAgainstPromise, "S2", leases(), at_the_voter),
@@ -141,6 +142,12 @@ fn votes_alone(action: &Action) -> bool {
         Action::Hears(..) => false,
         _ => true,
     }
+}
+
+/// The operator does not end the pause, and no lease is renewed.
+fn paused_for_good(action: &Action) -> bool {
+    let renews = matches!(action, Action::Arrives(e) if matches!(e.message, Message::RenewalRequested(_)));
+    paused_at_the_witness(action) && !renews && !matches!(action, Action::Resumes(_) | Action::Beats(_))
 }
 
 /// Only the witness hears whom the primary and the standby ask.

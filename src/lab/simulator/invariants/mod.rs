@@ -20,6 +20,7 @@ mod l5_lineage;
 mod l8_release;
 mod m6_members;
 mod memory;
+mod r1_rejoin;
 mod s10_recovery;
 mod s11_audit;
 mod s12_bounds;
@@ -159,6 +160,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e11_fresh_grants::invariant(),
         e12_started::invariant(),
         g4_successor::invariant(),
+        r1_rejoin::invariant(),
         h1_false_failover::invariant(),
         h2_one_per_cause::invariant(),
         h3_ping_pong::invariant(),

@@ -31,7 +31,10 @@ pub(super) fn invariant() -> Invariant {
         let writer = world.writers().first().copied();
         let right = views.first().copied().flatten().map(|(_, p)| p) == writer;
         if agree && right {
-            return Ok(());
+            // M6: `pgfo status` would wait for it for ever.
+            let leading = writer.and_then(|id| world.node(id).view());
+            let awaited = nodes.iter().find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
+            return awaited.map_or(Ok(()), |n| Err(format!("m{} is there, and has not joined", n.id.0)));
         }
         let held = |(node, view): (&&Node, _)| format!("{} by m{}", words(view), node.id.0);
         let held: Vec<String> = nodes.iter().zip(views).map(held).collect();

@@ -62,6 +62,12 @@ pub enum Action {
     Reloads(MemberId),
     /// The operator asks a primary that others vote.
     ChangesVoters(MemberId),
+    /// The operator asks a primary to give over to the best placed standby.
+    GivesOver(MemberId),
+    /// The operator asks a primary to pause the cluster.
+    Pauses(MemberId),
+    /// The operator asks the paused primary to go on.
+    Resumes(MemberId),
     TimePasses,
 }
 
@@ -128,6 +134,15 @@ impl ClusterModel {
         }
         if l.tenure.is_some() && usize::from(s.spent.wishes) < b.wishes.len() {
             out.push(Action::ChangesVoters(id));
+        }
+        if l.tenure.is_some() && s.spent.switchovers < b.switchovers {
+            out.push(Action::GivesOver(id));
+        }
+        if l.tenure.is_some() && s.spent.pauses < b.pauses {
+            out.push(Action::Pauses(id));
+        }
+        if l.hands_off() {
+            out.push(Action::Resumes(id));
         }
         let target = l.primary().unwrap_or(MemberId(0));
         let blind = Bounds::within(b.blind, id) && b.outages == 0;

@@ -96,6 +96,12 @@ pub struct Bounds {
     pub behind: Vec<u64>,
     /// Who is to vote, as bits, as the operator asks the primary one after the other (M6).
     pub wishes: Vec<u8>,
+    /// Members of priority 0, as bits: what only they have is streamed from them first (E7).
+    pub reluctant: u8,
+    /// How often the operator asks a primary to give over (G1).
+    pub switchovers: u8,
+    /// How often he asks one for a pause, which he may end at any time (M5).
+    pub pauses: u8,
 }
 
 impl Default for Bounds {
@@ -135,6 +141,9 @@ impl Default for Bounds {
             reloads: 0,
             behind: Vec::new(),
             wishes: Vec::new(),
+            reluctant: 0,
+            switchovers: 0,
+            pauses: 0,
         }
     }
 }
@@ -148,7 +157,7 @@ pub(super) const STEP_MAX: u64 = LEASE.0 / 2;
 /// Instants closer than this are one: what is not a lease waits for single nanoseconds.
 pub(super) const MOMENT: u64 = 1_000;
 /// Longer than any run: a heartbeat that was heard stays fresh until another one is.
-const FRESH: Nanos = Nanos::from_millis(1_000_000_000);
+pub(super) const FRESH: Nanos = Nanos::from_millis(1_000_000_000);
 
 impl Bounds {
     pub fn ids(&self) -> impl Iterator<Item = MemberId> + use<> {
@@ -190,7 +199,7 @@ impl Bounds {
             members,
             me,
             automatic: true,
-            priority: 100,
+            priority: if Self::within(self.reluctant, me) { 0 } else { 100 },
             lag_bytes_max: None,
             heartbeat_interval: FRESH,
             escalation_attempts: 1,

@@ -5,7 +5,8 @@ use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
 use crate::core::Nanos;
 use crate::events::{
-    FenceOutcome, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, PromotionOutcome, Term,
+    FenceOutcome, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, PromotionOutcome,
+    SwitchoverFailure, Term,
 };
 
 impl ClusterModel {
@@ -49,6 +50,8 @@ impl ClusterModel {
                 };
                 self.observe(s, id, &Observation::FreezeCompleted { term, outcome });
             }
+            Task::Drain => self.observe(s, id, &Observation::SwitchoverPrepared),
+            Task::StopInOrder => self.stop_in_order(s, id),
             Task::Promote(..) => {}
             Task::Follow(term, primary) => self.follow(s, id, term, primary),
             Task::CatchUp(term, from) => self.catch_up(s, id, term, from),
@@ -89,6 +92,16 @@ impl ClusterModel {
             None => PromotionOutcome::Failed { why: "it does not run".to_owned() },
         };
         self.observe(s, id, &Observation::PromotionCompleted { term, outcome, commands: vec![] });
+    }
+
+    /// G3: whoever streams from it has all of its WAL before it ends.
+    fn stop_in_order(&self, s: &mut State, id: MemberId) {
+        if !s.hosts[usize::from(id.0)].postgres.is_some_and(|p| p.writes()) {
+            let failure = SwitchoverFailure::GoesOn { why: "it is no primary any more".to_owned() };
+            return self.observe(s, id, &Observation::SwitchoverFailed(failure));
+        }
+        self.bounds.there().for_each(|standby| self.stream(s, standby));
+        Self::go_down(s, id, true);
     }
 
     fn follow(&self, s: &mut State, id: MemberId, term: Term, primary: MemberId) {

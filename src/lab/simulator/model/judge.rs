@@ -2,7 +2,7 @@
 //! anything. The predicates are those of the simulator's invariants, over a state instead of a run.
 
 use super::mind::Mind;
-use super::state::{Cast, Host, State};
+use super::state::{Cast, Host, State, Task};
 use super::steps::ClusterModel;
 use crate::core::{Effect, Quorum};
 use crate::events::{CandidacyKind, Decision, MemberId, Message, Term};
@@ -260,7 +260,7 @@ type Mark = (&'static str, fn(&State) -> bool);
 
 impl Marks {
     /// All of them.
-    pub const ALL: [Mark; 9] = [
+    pub const ALL: [Mark; 13] = [
         ("a standby was elected", |s| s.ghosts.winners.len() > 1),
         ("two elections were won", |s| s.ghosts.winners.len() > 2),
         ("a standby was promoted", |s| s.hosts[1..].iter().any(|h| h.postgres.is_some_and(|p| p.writes()))),
@@ -277,7 +277,7 @@ impl Marks {
             s.spent.deaths == 0
                 && s.spent.ticks > 0
                 && s.hosts[0].postgres.is_some_and(|p| p.sealed && !p.up)
-                && s.hosts[0].tasks.contains(&super::state::Task::TellItIsGone)
+                && s.hosts[0].tasks.contains(&Task::TellItIsGone)
         }),
         ("a tenure was released", |s| {
             s.network.iter().any(|e| matches!(e.message, Message::LeaseReleased { .. }))
@@ -290,6 +290,16 @@ impl Marks {
         ("a promotion's outcome was not known", |s| s.spent.promotion_faults > 0),
         ("a standby followed the winner", |s| {
             s.hosts.iter().any(|h| h.postgres.is_some_and(|p| p.in_recovery && p.line.0 > 0))
+        }),
+        ("a candidate streamed what it lacked", |s| {
+            s.hosts.iter().any(|h| h.tasks.iter().any(|task| matches!(task, Task::CatchUp(..))))
+        }),
+        ("the primary was stopped to give over", |s| {
+            s.hosts[0].mind.view().successor().is_some() && s.hosts[0].postgres.is_some_and(|p| !p.up)
+        }),
+        ("the guard stood down for a pause", |s| s.hosts[0].mind.view().hands_off()),
+        ("a pause was ended under a new lease", |s| {
+            s.hosts[0].mind.view().resumed.is_some() && s.hosts[0].guard.armed().is_some()
         }),
     ];
 

@@ -1,12 +1,13 @@
 //! What a thing that happens does to the daemons and to the world around them.
 
 use super::actions::Action;
+use super::bounds::FRESH;
 use super::judge::{LOST, RESTARTED};
 use super::state::{State, Task};
 use super::steps::ClusterModel;
-use crate::core::{CORE_REVISION, Effect, Plant, planted};
+use crate::core::{CORE_REVISION, Effect, Nanos, Plant, planted};
 use crate::events::{
-    BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest,
+    BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseWish,
     ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
 use crate::lab::simulator::wishes::wish_for_voters;
@@ -109,6 +110,23 @@ impl ClusterModel {
                 let asked = OperatorRequest::ChangeMembers(Arc::new(list));
                 self.observe(s, *id, &Observation::OperatorRequested(asked));
             }
+            Action::GivesOver(id) => {
+                s.spent.switchovers += 1;
+                let asked = OperatorRequest::SwitchOver { to: None, drain: Nanos(0) };
+                self.observe(s, *id, &Observation::OperatorRequested(asked));
+            }
+            Action::Pauses(id) => {
+                s.spent.pauses += 1;
+                let wish = PauseWish { lasts: FRESH, by: String::new(), why: String::new() };
+                self.observe(s, *id, &Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish))));
+            }
+            Action::Resumes(id) => {
+                self.observe(
+                    s,
+                    *id,
+                    &Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }),
+                );
+            }
             Action::TimePasses => self.pass_time(s),
         }
     }
@@ -173,7 +191,7 @@ impl ClusterModel {
         }
     }
 
-    /// L9: unsealed only with a standing lease of this boot.
+    /// L9: unsealed only with a standing lease of this boot, or within a pause.
     fn start(&self, s: &mut State, id: MemberId) {
         s.spent.starts += 1;
         s.touched = true;
@@ -181,11 +199,11 @@ impl ClusterModel {
         let host = &mut s.hosts[usize::from(id.0)];
         let l = host.mind.view();
         let stands = l.tenure.zip(l.lease).is_some_and(|(t, lease)| lease.term == t && boot < lease.until);
-        let armed = host.guard.armed().is_some();
+        let may = stands && host.guard.armed().is_some() || l.pause_protects() && l.tenure.is_some();
         let Some(p) = &mut host.postgres else { return };
         p.up = true;
         p.started += 1;
-        p.sealed |= !(p.in_recovery || stands && armed || planted(Plant::StartsUnsealed));
+        p.sealed |= !(p.in_recovery || may || planted(Plant::StartsUnsealed));
         p.in_recovery |= p.sealed;
         let sealed = p.sealed;
         host.tasks.remove(&Task::TellItIsGone);

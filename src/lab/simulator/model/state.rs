@@ -166,6 +166,10 @@ pub enum Task {
     Follow(Term, MemberId),
     /// Copy WAL from a standby.
     CatchUp(Term, MemberId),
+    /// Let open transactions end before a switchover.
+    Drain,
+    /// Seal the primary, and stop it in order.
+    StopInOrder,
 }
 
 /// One member: its daemon, its guard, its PostgreSQL.
@@ -293,6 +297,8 @@ pub(super) struct Spent {
     pub(super) outages: u8,
     pub(super) reloads: u8,
     pub(super) wishes: u8,
+    pub(super) switchovers: u8,
+    pub(super) pauses: u8,
 }
 
 /// A state.

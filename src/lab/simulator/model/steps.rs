@@ -151,19 +151,26 @@ impl ClusterModel {
                 }
                 return;
             }
+            Effect::StandDownGuard => {
+                s.touched = true;
+                if host.guard.stand_down() {
+                    self.observe(s, id, &Observation::GuardReported(GuardReport::StoodDown));
+                }
+                return;
+            }
+            Effect::PrepareSwitchover { .. } => Task::Drain,
+            Effect::SwitchOver { .. } => Task::StopInOrder,
             Effect::Fence { .. } => Task::Fence,
             Effect::Freeze { term } => Task::Freeze(*term),
             Effect::Promote { term, postmaster_started } => Task::Promote(*term, *postmaster_started),
             Effect::Follow { term, primary } => Task::Follow(*term, *primary),
             Effect::CatchUp { term, from, .. } => Task::CatchUp(*term, *from),
             Effect::WatchPrimary(_)
-            | Effect::StandDownGuard
             | Effect::Stop
             | Effect::StayRunning
             | Effect::Start { .. }
             | Effect::Restart { .. }
-            | Effect::PrepareSwitchover { .. }
-            | Effect::SwitchOver { .. }
+            | Effect::Rejoin(_)
             | Effect::StartAnew
             | Effect::ChangeMembers(_) => return,
         };

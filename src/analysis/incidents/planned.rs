@@ -1,0 +1,65 @@
+//! Owns what an operator had planned when an incident began: a pause, a restart. It must never take a pause that began later for one
+//! that kept members from acting.
+
+use super::clocks::tied;
+use super::gathered::Gathered;
+use super::incident::Incident;
+use crate::analysis::span;
+use crate::detection::What;
+use crate::events::MemberId;
+use crate::story::planned;
+use serde::Serialize;
+
+/// A stop in order that takes longer than this is not taken for the restart's.
+const RESTART_NANOS: i64 = 60_000_000_000;
+
+/// The operator's pause within which the primary went down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Pause {
+    pub by: String,
+    pub reason: String,
+    /// From the first sign until it ended, nanoseconds; `None`: not within these logs.
+    pub ended_ns: Option<i64>,
+    pub words: String,
+}
+
+pub(super) fn pause(logs: &[Gathered], incident: &Incident) -> Option<Pause> {
+    let of_log = |log: &'_ Gathered| {
+        let (before, after) =
+            log.pauses.split_at(log.pauses.partition_point(|p| log.at(p.seq) <= incident.began));
+        let held = before.last()?.planned.clone().filter(|held| held.pause.primary == incident.about.0)?;
+        let ended = after.iter().find(|p| p.planned.is_none()).map(|p| log.at(p.seq) - incident.began);
+        Some((held, ended))
+    };
+    let held = tied(logs, incident.tied).filter_map(of_log);
+    let (held, ended_ns) = held.min_by_key(|(_, ended)| ended.unwrap_or(i64::MAX))?;
+    let end = match (ended_ns, incident.winner) {
+        (Some(after), _) => format!("it ended {} after the first sign", span(after)),
+        (None, Some(_)) => "it ended with the election".to_owned(),
+        (None, None) => "it lasts as these logs end; `pgfo resume` ends it".to_owned(),
+    };
+    let words =
+        format!("the cluster was paused {}, so that nobody took over by itself; {end}", planned(&held));
+    Some(Pause { by: held.by.clone(), reason: held.why.clone(), ended_ns, words })
+}
+
+/// Returns whether the primary's PostgreSQL was stopped by `pgfo restart`.
+pub(super) fn is_restart(logs: &[Gathered], incident: &Incident) -> bool {
+    let own = tied(logs, incident.tied).filter(|log| log.me() == Some(incident.about.0));
+    let mut ordered = own.flat_map(|log| log.restarts.iter().map(|seq| log.at(*seq)));
+    ordered.any(|at| (0..=RESTART_NANOS).contains(&(incident.began - at)))
+}
+
+/// Returns when the primary was told to give over, if the incident is that switchover.
+pub fn switchover_ordered(logs: &[Gathered], incident: &Incident) -> Option<(i64, MemberId)> {
+    let (old, term) = incident.about;
+    let told = tied(logs, incident.tied).filter_map(|log| {
+        let of_it = log.kept.iter().filter(|k| k.deed.who == old && k.deed.term == Some(term));
+        let last = of_it.rev().find(|k| matches!(k.deed.what, What::GivesOver(_) | What::GoesOn))?;
+        Some((log.happened(last), last.deed.what))
+    });
+    match told.max_by_key(|(at, _)| *at)? {
+        (at, What::GivesOver(to)) => Some((at, to)),
+        _ => None,
+    }
+}

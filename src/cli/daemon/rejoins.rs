@@ -1,0 +1,212 @@
+//! What the rejoins of all members tell, as the records have it: for `pgfo status`, and for `pgfo rejoin NAME`, which is passed on from
+//! here. It starts none.
+
+use super::naming::unknown;
+use super::seen::is_primary;
+use crate::actors::Observer;
+use crate::cli::rejoin::SILENCE_MAX;
+use crate::config::Config;
+use crate::control::{ControlError, Replier};
+use crate::core::{MemberView, Nanos};
+use crate::events::rejoin::{News, Progress, Report, RunId, Step, Wish};
+use crate::events::{Event, MemberId, Message, Observation, OperatorRequest, Record};
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::time::{Instant, timeout_at};
+
+/// Reports that wait for a slow command line; a whole run tells some twenty, and its progress.
+const WAITING_MAX: usize = 64;
+
+/// One that got no further for so long hangs: the others wait for it no longer.
+const STUCK_AFTER: Duration = Duration::from_secs(600);
+
+/// A rejoin that works on a member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct UnderWay {
+    pub(super) step: Step,
+    pub(super) progress: Option<Progress>,
+}
+
+/// What was heard last of a member's run.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    run: RunId,
+    at: Instant,
+    advanced_at: Instant,
+    /// `None`: it only looks so far.
+    work: Option<UnderWay>,
+}
+
+#[derive(Clone)]
+pub(super) struct Rejoins {
+    last: Rc<RefCell<BTreeMap<MemberId, Heard>>>,
+    reports: broadcast::Sender<Arc<Report>>,
+}
+
+impl Rejoins {
+    pub(super) fn new() -> Self {
+        Self { last: Rc::default(), reports: broadcast::Sender::new(WAITING_MAX) }
+    }
+
+    /// Takes in a record of the member `me`.
+    pub(super) fn see(&self, record: &Record, me: MemberId) {
+        let (member, report) = match &record.event {
+            Event::Observed(Observation::RejoinReported(report)) => (me, report),
+            Event::Observed(Observation::MessageReceived {
+                from,
+                message: Message::RejoinReported(report),
+                ..
+            }) => (*from, report),
+            _ => return,
+        };
+        // Mostly nobody listens.
+        let _unheard = self.reports.send(Arc::clone(report));
+        self.note(member, report, Instant::now());
+    }
+
+    fn note(&self, member: MemberId, report: &Report, now: Instant) {
+        let mut last = self.last.borrow_mut();
+        let other = last.get(&member).copied();
+        let before = other.filter(|before| before.run == report.run);
+        let worked = before.and_then(|before| before.work);
+        let work = match report.news {
+            News::Step(step) => Some(UnderWay { step, progress: None }),
+            News::Progress(progress) => Some(UnderWay { step: progress.step, progress: Some(progress) }),
+            News::Busy(Some(step)) => {
+                worked.filter(|w| w.step == step).or(Some(UnderWay { step, progress: None }))
+            }
+            News::Busy(None) | News::Plan(_) | News::Note(_) => worked,
+            News::Result(_) => return last.retain(|_, heard| heard.run != report.run),
+        };
+        // A dry run beside one that works does not hide it.
+        if work.is_none() && other.is_some_and(|other| other.work.is_some() && now - other.at < SILENCE_MAX) {
+            return;
+        }
+        let place = |work: Option<UnderWay>| work.map(|w| (w.step, w.progress.map(|p| p.done_bytes)));
+        let advanced_at = before.filter(|_| place(worked) == place(work)).map_or(now, |b| b.advanced_at);
+        last.insert(member, Heard { run: report.run, at: now, advanced_at, work });
+    }
+
+    pub(super) fn under_way(&self) -> BTreeMap<MemberId, UnderWay> {
+        let last = self.last.borrow();
+        let heard = last.iter().filter(|(_, heard)| heard.at.elapsed() < SILENCE_MAX);
+        heard.filter_map(|(member, heard)| Some((*member, heard.work?))).collect()
+    }
+
+    /// R2: whether one is to be waited for. A stopped PostgreSQL has no position, and each copy takes of the primary's disk and network.
+    pub(super) fn is_busy(&self, now: Instant) -> bool {
+        self.last.borrow().values().any(|heard| {
+            let gets_on = now - heard.at < SILENCE_MAX && now - heard.advanced_at < STUCK_AFTER;
+            gets_on && heard.work.is_none_or(|work| work.step != Step::Start)
+        })
+    }
+
+    /// Returns every report from now on.
+    pub(super) fn listen(&self) -> broadcast::Receiver<Arc<Report>> {
+        self.reports.subscribe()
+    }
+}
+
+/// What the operator asked for.
+pub(super) struct Asked {
+    pub(super) name: String,
+    pub(super) dry_run: bool,
+    pub(super) rebuild: bool,
+    pub(super) timeout: Nanos,
+}
+
+/// Passes the operator's word on to another member, and whatever that one tells back to him.
+pub(super) async fn rejoin_there(
+    asked: Asked,
+    view: &MemberView,
+    config: &Config,
+    rejoins: &Rejoins,
+    daemon: &Observer,
+    reply: &Replier,
+) -> Result<Value, ControlError> {
+    let Asked { name, dry_run, rebuild, timeout } = asked;
+    let member = may_rejoin(&name, view, config)?;
+    let wish = Wish { run: RunId(rand::random()), term: view.announced_term(), dry_run, rebuild, timeout };
+    let mut reports = rejoins.listen();
+    daemon.tell(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })).await;
+    let mut heard_at = None;
+    let asked_at = Instant::now();
+    loop {
+        let report = match timeout_at(heard_at.unwrap_or(asked_at) + SILENCE_MAX, reports.recv()).await {
+            Ok(Ok(report)) if report.run == wish.run => report,
+            Ok(Ok(_) | Err(RecvError::Lagged(_))) => continue,
+            Ok(Err(RecvError::Closed)) | Err(_) => {
+                let what = match heard_at {
+                    Some(_) => format!("the rejoin of {name} is not heard any more, and may go on"),
+                    None => {
+                        format!("{name} was not heard to begin; it may lead by now, or run an older pgfo")
+                    }
+                };
+                return Err(ControlError::new("unknown-outcome", what, "look at `pgfo status`"));
+            }
+        };
+        heard_at = Some(Instant::now());
+        let is_last = matches!(report.news, News::Result(_));
+        // It goes on without a command line that was interrupted.
+        if reply.item(json!(report.news)).await.is_err() || is_last {
+            return Ok(Value::Null);
+        }
+    }
+}
+
+fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId, ControlError> {
+    let member = config.membership.id_of(name).ok_or_else(|| unknown(name, config))?;
+    let (why, remedy) = match view.primary().filter(|primary| is_primary(view, *primary)) {
+        _ if view.has_left(member) => (format!("{name} was removed"), "`pgfo member add` brings it back"),
+        _ if view.settings.is_witness(member) => {
+            (format!("{name} is a witness: it has no PostgreSQL"), "name another member")
+        }
+        None => ("there is no primary that it could follow".to_owned(), "`pgfo status` says why"),
+        Some(primary) if primary == member => (format!("{name} is the primary"), "name another member"),
+        Some(_) if !view.reaches(member) => (format!("the daemon of {name} is not heard"), "start it"),
+        Some(_) => return Ok(member),
+    };
+    Err(ControlError::new("no-rejoin", why, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::events::rejoin::Outcome;
+
+    /// Returns whether others wait after these reports, each so many seconds after the first.
+    fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
+        let (rejoins, begun) = (Rejoins::new(), Instant::now());
+        let mut now = begun;
+        for (after_s, run, news) in reports {
+            now = begun + Duration::from_secs(*after_s);
+            rejoins.note(MemberId(1), &Report::new(RunId(*run), news.clone()), now);
+        }
+        rejoins.is_busy(now)
+    }
+
+    #[test]
+    fn a_run_is_waited_for_from_its_first_look_until_it_starts_ends_or_hangs() {
+        let (rewind, ended) = ((0, 1, News::Step(Step::Rewind)), News::Result(Outcome::default()));
+        let copied = |done_bytes| {
+            News::Progress(Progress {
+                step: Step::Rewind,
+                done_bytes,
+                total_bytes: 9,
+                bytes_per_s: 0,
+                left_s: None,
+            })
+        };
+        assert!(is_waited_for(&[(0, 1, News::Busy(None))]));
+        assert!(!is_waited_for(&[rewind.clone(), (1, 1, News::Step(Step::Start))]));
+        assert!(!is_waited_for(&[rewind.clone(), (1, 1, ended.clone())]));
+        assert!(is_waited_for(&[rewind.clone(), (1, 2, News::Busy(None)), (2, 2, ended)]), "a dry run ended");
+        assert!(!is_waited_for(&[rewind, (600, 1, News::Busy(Some(Step::Rewind)))]));
+        assert!(is_waited_for(&[(0, 1, copied(1)), (600, 1, copied(2))]));
+    }
+}

@@ -1,0 +1,64 @@
+//! A simulated `pgfo rejoin`: the data becomes that of the primary, while daemon and log go on. It decides nothing.
+
+use super::postgres::{Fit, Postgres};
+use super::world::World;
+use crate::core::Nanos;
+use crate::events::rejoin::{News, Report, RunId, Step, Wish};
+use crate::events::{MemberId, Observation, OperatorRequest};
+use std::sync::Arc;
+
+/// From the stop of PostgreSQL until it is started again, microseconds.
+const REWINDS_US: (u64, u64) = (300_000, 4_000_000);
+
+impl World {
+    /// As the daemon of `at` has it: it passes on no word about itself, or about the primary.
+    pub(super) fn ask_for_rejoin(&mut self, at: MemberId, member: MemberId) {
+        let run = RunId(self.fresh());
+        let announced = self.node(at).view().and_then(|view| view.announced());
+        let Some(winner) = announced.filter(|winner| ![at, winner.primary].contains(&member)) else { return };
+        let wish = Wish { run, term: winner.term, dry_run: false, rebuild: true, timeout: Nanos(0) };
+        self.told(at, Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }));
+    }
+
+    /// Whether it streams from a primary, and rightly so.
+    pub(super) fn is_whole(&self, id: MemberId) -> bool {
+        let streams = |p: &Postgres| {
+            !p.spoilt && p.receiver.is_some_and(|r| !r.loops && self.writers().contains(&r.source))
+        };
+        self.node(id).postgres.as_ref().is_some_and(streams)
+    }
+
+    /// Whether another standby points there: PostgreSQL would have it go on from what it has, on whatever line of history (E3).
+    pub(super) fn is_upstream(&self, id: MemberId) -> bool {
+        let mut others = self.nodes.iter().filter(|n| n.id != id).filter_map(|n| n.postgres.as_ref());
+        others.any(|p| !p.held && p.in_recovery && p.upstream == Some(id))
+    }
+
+    /// The command follows whom its own daemon names, and refuses what the real one refuses.
+    pub(super) fn rejoin(&mut self, id: MemberId, run: RunId) {
+        let Some(view) = self.node(id).view().filter(|view| !view.lease_stands()) else { return };
+        let asked = |p: &MemberId| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id);
+        let Some(source) = view.primary().filter(asked) else { return };
+        let of = |m: MemberId| self.node(m).postgres.as_ref();
+        let Some((own, theirs)) = of(id).zip(of(source)) else { return };
+        if self.is_whole(id) || self.is_upstream(id) {
+            return;
+        }
+        let follows =
+            !own.spoilt && self.histories.fit(own.branch, own.lsn, theirs.branch, theirs.lsn) == Fit::Streams;
+        let (place, running) =
+            (if follows { (own.branch, own.lsn) } else { (theirs.branch, theirs.lsn) }, own.run);
+        self.tell(|_| format!("-- m{} rejoins m{}", id.0, source.0));
+        let until = self.now().plus(self.takes_us(id, REWINDS_US.0, REWINDS_US.1));
+        let report = Report::new(run, News::Step(if follows { Step::PutBack } else { Step::Rewind }));
+        self.told(id, Observation::RejoinReported(Arc::new(report)));
+        self.at_postgres(id, |p| (p.signal, p.stopped_until) = (true, p.stopped_until.max(until)));
+        self.postgres_killed(id, running);
+        self.at_postgres(id, |p| {
+            (p.branch, p.lsn, p.torn) = (place.0, place.1, 0);
+            (p.upstream, p.held, p.spoilt) = (Some(source), false, false);
+        });
+        self.node_mut(id).rebuilt_at = Some(until);
+        self.queue.at(until, super::queue::Event::StartPostgres(id));
+    }
+}

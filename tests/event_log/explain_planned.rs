@@ -1,0 +1,70 @@
+//! What `pgfo explain` and `pgfo replay --what-if` make of an operator's work: a switchover, a pause, a restart, a rejoin.
+
+use crate::replay_support;
+
+use pgfo::cli::replay::WhatIfArgs;
+use replay_support::*;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+/// Returns the logs of a simulated cluster with these faults.
+fn played(faults: &Value, dir: &Path) -> Vec<PathBuf> {
+    let logs = simulated(&json!({ "faults": faults, "heal_at_ms": 60_000, "end_at_ms": 120_000 }), dir);
+    ["node1", "node2", "node3"].map(|node| logs.join(node)).into()
+}
+
+fn page(logs: &[PathBuf]) -> Value {
+    explain_json(&page_args(logs)).1["incidents"][0].take()
+}
+
+/// Returns what the simulator makes of the incident with a shorter lease.
+fn modelled(logs: &[PathBuf]) -> Value {
+    let mut args = args(logs);
+    args.what_if =
+        WhatIfArgs { changes: vec!["lease.duration=4s".to_owned()], runs: Some(4), ..args.what_if };
+    replay_json(&args).1["cases"][0].take()
+}
+
+fn pause(at_ms: u64) -> Value {
+    json!({ "at_ms": at_ms, "fault": { "Pause": { "at": 1, "for_ms": 20_000 } } })
+}
+
+#[test]
+fn a_switchover_is_modelled_as_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let asked = json!({ "at_ms": 20_000, "fault": { "SwitchOver": { "at": 1, "to": 2, "drain_ms": 100 } } });
+    let logs = played(&json!([asked]), dir.path());
+    assert_eq!(page(&logs)["cause"]["words"], "node1 gave over to node3, as an operator asked");
+    let case = modelled(&logs);
+    assert_eq!(case["fault"], "node1 was told to give over to node3", "{case:#}");
+    assert_eq!(case["modelled_what_if"]["promoted"], 4, "{case:#}");
+    assert_eq!(case["happened"]["fenced"], false, "{case:#}");
+}
+
+#[test]
+fn a_pause_is_told_as_the_reason_why_nobody_took_over_sooner() {
+    let dir = tempfile::tempdir().unwrap();
+    let stopped = json!({ "at_ms": 20_000, "fault": { "StopPostgres": { "member": 0, "for_ms": 35_000 } } });
+    let logs = played(&json!([pause(15_000), stopped]), dir.path());
+    let told = page(&logs);
+    let ended_s = told["pause"]["ended_ns"].as_i64().unwrap() / 1_000_000_000;
+    assert!(told["pause"]["by"] == "dba" && (15..20).contains(&ended_s), "{:#}", told["pause"]);
+    assert!(explain(&page_args(&logs)).1.contains("\nPause: the cluster was paused by dba until "));
+    assert_eq!(modelled(&logs)["fault"], "the postmaster of node1 ended, within an operator's pause");
+}
+
+#[test]
+fn a_pause_that_was_over_is_not_told() {
+    let dir = tempfile::tempdir().unwrap();
+    let killed = json!({ "at_ms": 45_000, "fault": "KillPrimary" });
+    let told = page(&played(&json!([pause(15_000), killed]), dir.path()));
+    assert!(told["cause"].is_object() && told["pause"].is_null(), "{told:#}");
+}
+
+#[test]
+fn a_restart_is_told_as_pgfos_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let restarted = json!({ "at_ms": 20_000, "fault": { "Restart": { "at": 1, "member": 0 } } });
+    let told = page(&played(&json!([pause(15_000), restarted]), dir.path()));
+    assert_eq!(told["cause"]["words"], "PostgreSQL on node1 was stopped in order, by `pgfo restart`");
+}

@@ -1,0 +1,56 @@
+//! How an operator's wish for a rejoin gets to the member that is meant, and when that one obeys (R1).
+
+use crate::core_view::decided;
+use crate::member_support;
+
+use member_support::{A, B, C, Member, leads};
+use pgfo::core::{Effect, Nanos, Urgency, effects, urgency};
+use pgfo::events::rejoin::{News, Report, RunId, Step, Wish};
+use pgfo::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
+use pgfo::lab::simulator::Scenario;
+use std::sync::Arc;
+
+fn wish(term: u64) -> Wish {
+    Wish { run: RunId(7), term: Term(term), dry_run: false, rebuild: false, timeout: Nanos(1) }
+}
+
+fn standby() -> Member {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b
+}
+
+fn done_by(me: MemberId, decision: &Decision) -> Vec<Effect> {
+    let mut out = Vec::new();
+    effects(&decided(1, decision.clone()), &Scenario::default().settings(me), 1, &mut out);
+    out
+}
+
+#[test]
+fn the_wish_is_passed_on_to_the_member_that_is_named() {
+    let asked = Observation::OperatorRequested(OperatorRequest::Rejoin { member: C, wish: wish(1) });
+    let passed_on = Decision::RejoinForwarded { to: C, wish: wish(1) };
+    assert_eq!(done_by(B, &passed_on), [Effect::Send { to: C, message: Message::RejoinWished(wish(1)) }]);
+    assert_eq!(standby().see(asked), [passed_on]);
+}
+
+#[test]
+fn only_who_is_to_follow_the_primary_of_that_term_obeys() {
+    let ordered = Decision::RejoinOrdered(wish(1));
+    assert_eq!(done_by(B, &ordered), [Effect::Rejoin(wish(1))]);
+    assert_eq!(urgency(&Event::Decided(ordered.clone())), Urgency::Durable);
+    assert_eq!(standby().hear(C, Message::RejoinWished(wish(1))), [ordered]);
+    for term in [0, 2] {
+        assert_eq!(standby().hear(C, Message::RejoinWished(wish(term))), [], "of term {term}");
+    }
+    assert_eq!(leads().hear(C, Message::RejoinWished(wish(1))), []);
+}
+
+#[test]
+fn what_a_rejoin_reports_is_told_to_all() {
+    let report = Arc::new(Report::new(RunId(7), News::Step(Step::Rewind)));
+    let told = Decision::RejoinTold(Arc::clone(&report));
+    let to = |to| Effect::Send { to, message: Message::RejoinReported(Arc::clone(&report)) };
+    assert_eq!(done_by(B, &told), [to(A), to(C)]);
+    assert_eq!(standby().see(Observation::RejoinReported(report)), [told]);
+}
