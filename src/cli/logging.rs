@@ -6,7 +6,7 @@
 use crate::config::{LogFormat, LogLevel};
 use slog::{Drain, FnValue, Level, Logger, Never, OwnedKVList, Record, SendSyncRefUnwindSafeKV, o};
 use slog_async::{Async, AsyncGuard, OverflowStrategy};
-use slog_term::{Decorator, FullFormat, TermDecorator};
+use slog_term::{Decorator, FullFormat, PlainSyncDecorator, TermDecorator};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,12 +37,13 @@ where
     T: SendSyncRefUnwindSafeKV + 'static,
 {
     match format {
-        LogFormat::Terminal => {
-            let builder = TermDecorator::new().stderr();
-            let plain = anstream::AutoStream::choice(&io::stderr()) == anstream::ColorChoice::Never;
-            let decorator = if plain { builder.force_plain().build() } else { builder.build() };
-            start(level, terminal(decorator), values)
+        // One write a line: the decorator for colours makes some twenty, and a failover competes with them for the processor.
+        LogFormat::Terminal
+            if anstream::AutoStream::choice(&io::stderr()) == anstream::ColorChoice::Never =>
+        {
+            start(level, terminal(PlainSyncDecorator::new(io::stderr())), values)
         }
+        LogFormat::Terminal => start(level, terminal(TermDecorator::new().stderr().build()), values),
         LogFormat::Json => start(level, json(io::stderr()), values),
     }
 }
@@ -58,7 +59,8 @@ fn terminal<D: Decorator + Send + 'static>(decorator: D) -> impl Drain<Ok = (), 
 
 /// Returns the form of one JSON object a line, with `ts`, `level` and `msg`.
 fn json<W: Write + Send + 'static>(out: W) -> impl Drain<Ok = (), Err = Never> + Send {
-    let drain = slog_json::Json::new(out)
+    // One write a line, as above.
+    let drain = slog_json::Json::new(io::BufWriter::new(out))
         .set_flush(true)
         .add_key_value(o!(
             "ts" => FnValue(|_: &Record<'_>| now()),
