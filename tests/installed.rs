@@ -14,6 +14,8 @@ const NODES: [&str; 3] = ["node1", "node2", "node3"];
 const CONFIG: &str = "/etc/pgfo/pgfo.toml";
 /// A restart of PostgreSQL and all that follows, on a loaded machine.
 const WHOLE_WITHIN: Duration = Duration::from_secs(240);
+const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
+                  passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
 /// The steps of the set-up: on which hosts, and what is typed there.
 fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
@@ -81,6 +83,21 @@ fn postmaster(hosts: &Hosts, host: &str) -> String {
     hosts.run(host, "head -n 1 /var/lib/postgresql/15/main/postmaster.pid")
 }
 
+/// Has the primary write what nobody receives, and die; returns another host.
+fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
+    let left: Vec<_> = NODES.into_iter().filter(|node| *node != past).collect();
+    for standby in &left {
+        hosts.sql(standby, "alter system set primary_conninfo = ''").unwrap();
+        hosts.sql(standby, "select pg_reload_conf()").unwrap();
+    }
+    let alone = "runuser -u postgres -- psql -c 'select 1/(count(*) = 0)::int from pg_stat_replication'";
+    hosts.await_run(past, "alone", alone, WHOLE_WITHIN);
+    hosts.sql(past, "create table lost as select 1").unwrap();
+    hosts.run(past, "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
+    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
+    left[0]
+}
+
 #[test]
 fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure() {
     if !hosts::possible() {
@@ -92,10 +109,8 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
     for host in MADE {
         hosts.await_run(host, "healthy", "pgfo status", WHOLE_WITHIN);
     }
-    let writes = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
-                  passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
     hosts.kill("node1");
-    hosts.await_run("node2", "writable", writes, WHOLE_WITHIN);
+    hosts.await_run("node2", "writable", WRITES, WHOLE_WITHIN);
     hosts.boot_one("node1");
     for host in MADE {
         hosts.await_run(host, "healthy after a host was lost", "pgfo status", WHOLE_WITHIN);
@@ -126,33 +141,41 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
 
     hosts.kill(second);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != second).collect();
-    hosts.await_run(left[0], "writable", writes, WHOLE_WITHIN);
+    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
     hosts.boot_one(second);
     whole(&hosts, "a host lost its power");
 
     let third = primary(&hosts, &NODES);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != third).collect();
     hosts.cut(third);
-    hosts.await_run(left[0], "writable", writes, WHOLE_WITHIN);
+    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
     hosts.join(third);
     whole(&hosts, "the network was gone");
 
     // A primary that wrote what nobody received.
     let past = primary(&hosts, &NODES);
-    let left: Vec<_> = NODES.into_iter().filter(|node| *node != past).collect();
-    for standby in &left {
-        hosts.sql(standby, "alter system set primary_conninfo = ''").unwrap();
-        hosts.sql(standby, "select pg_reload_conf()").unwrap();
-    }
-    let alone = "runuser -u postgres -- psql -c 'select 1/(count(*) = 0)::int from pg_stat_replication'";
-    hosts.await_run(past, "alone", alone, WHOLE_WITHIN);
-    hosts.sql(past, "create table lost as select 1").unwrap();
-    hosts.run(past, "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
-    hosts.await_run(left[0], "writable", writes, WHOLE_WITHIN);
+    past_the_fork(&hosts, past);
     // The `[rejoin]` of `pgfo join` lets it come back by itself.
     whole(&hosts, "an old primary rejoined");
     let told = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
     assert!(told.contains("public.lost"), "{told}");
+
+    // Where it may not, the runbook's one command does it, from another host.
+    let past = primary(&hosts, &NODES);
+    hosts.run(
+        past,
+        &format!(r#"sed -i 's/^mode = "rewind"/mode = "manual"/' {CONFIG} && systemctl reload pgfo"#),
+    );
+    let other = past_the_fork(&hosts, past);
+    let named = format!("pgfo status | tr -s ' \\n' ' ' | grep 'pgfo rejoin {past}'");
+    hosts.await_run(other, "told the remedy", &named, WHOLE_WITHIN);
+    let told = hosts.run(other, &format!("pgfo rejoin {past}"));
+    assert!(told.contains("public.lost") && told.contains(&format!("{past} streams from")), "{told}");
+    hosts.run(
+        past,
+        &format!(r#"sed -i 's/^mode = "manual"/mode = "rewind"/' {CONFIG} && systemctl reload pgfo"#),
+    );
+    whole(&hosts, "an old primary was rejoined");
 
     // Planned work: another one leads, and the old primary is its standby.
     let gives = primary(&hosts, &NODES);
