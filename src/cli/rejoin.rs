@@ -24,6 +24,7 @@ use reporter::Reporter;
 use serde::Deserialize as _;
 use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 use told::Teller;
 
 /// How long an orderly stop may take.
@@ -32,6 +33,8 @@ const STOP_MAX: Duration = Duration::from_secs(600);
 const START_MAX: Duration = Duration::from_secs(600);
 /// A service manager starts what has ended within seconds.
 const UNIT_MAX: Duration = Duration::from_secs(20);
+/// The exit code that a shell gives to what SIGINT ends.
+const INTERRUPTED: i32 = 130;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo rejoin`.
@@ -81,6 +84,9 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
 pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
+        if !args.dry_run {
+            say_if_interrupted(format!("the rejoin of {name} goes on: `pgfo status` shows how far it is"))?;
+        }
         return Ok(rejoin_there(args, &config, name));
     }
     let Some(postgres) = &config.postgres else {
@@ -96,6 +102,9 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         command.args(args.run.map(|run| format!("--run={run}")));
         return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
+    }
+    if !args.dry_run {
+        say_if_interrupted("PostgreSQL may stay stopped: run `pgfo rejoin` again, which goes on".to_owned())?;
     }
     // A dry run here is nobody else's business.
     let run = args.run.or_else(|| (!args.dry_run).then(rand::random));
@@ -138,14 +147,14 @@ fn rejoin(
     let primary = primary(config)?;
     outcome.primary = Some(primary.clone());
     let job = job(config, postgres, &primary, args.rebuild)?;
+    if args.dry_run {
+        return foresee(&job, teller, outcome);
+    }
     let looked = if begun(&job, teller)? { None } else { Some(rejoin::look(&job)?) };
     let plan = looked.as_ref().map(|looked| &looked.plan);
     if let Some(plan) = plan {
         teller.tell(&News::Plan(plan.clone()));
         outcome.plan(plan);
-    }
-    if args.dry_run {
-        return Ok(());
     }
     if plan.is_some_and(|plan| plan.method == Method::Nothing) {
         outcome.streams = true;
@@ -206,6 +215,36 @@ fn rejoin(
             ),
         }),
     }
+}
+
+/// Tells what a rejoin would do.
+fn foresee(job: &Job, teller: &mut Teller, outcome: &mut Outcome) -> Result<(), Refusal> {
+    let news = match rejoin::standing(&job.state_dir).context("looking for a rejoin")? {
+        Standing::UnderWay => return refused("a rejoin is under way: `pgfo status` shows how far it is"),
+        Standing::Interrupted { doing } => News::Note(format!(
+            "an earlier rejoin was interrupted while {doing}: this one would go on from there"
+        )),
+        Standing::Free => {
+            let plan = rejoin::look(job)?.plan;
+            outcome.plan(&plan);
+            News::Plan(plan)
+        }
+    };
+    teller.tell(&news);
+    Ok(())
+}
+
+/// Ends the program at Ctrl-C, with a word on what that leaves.
+fn say_if_interrupted(leaves: String) -> anyhow::Result<()> {
+    let runtime = runtime()?;
+    let mut interrupts =
+        runtime.block_on(async { signal(SignalKind::interrupt()) }).context("awaiting Ctrl-C")?;
+    std::thread::spawn(move || {
+        runtime.block_on(interrupts.recv());
+        anstream::eprintln!("\npgfo: interrupted; {leaves}");
+        std::process::exit(INTERRUPTED);
+    });
+    Ok(())
 }
 
 /// Returns whether an earlier one has begun: what it left can only be gone on with.

@@ -3,6 +3,7 @@
 
 use super::schema::Postgres;
 use crate::postgres::program_major;
+use crate::rejoin::noted_in;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -19,8 +20,8 @@ pub(super) struct Doubt {
     pub(super) for_good: bool,
 }
 
-/// Looks at the data directory and what belongs to it.
-pub(super) fn doubts(postgres: &Postgres) -> Vec<Doubt> {
+/// Looks at the data directory and what belongs to it. A rejoin notes in `state_dir` that it has taken the data aside.
+pub(super) fn doubts(postgres: &Postgres, state_dir: &Path) -> Vec<Doubt> {
     let data = &postgres.data_directory;
     let doubt = |problem: String, remedy: &str| Doubt { problem, remedy: remedy.to_owned(), for_good: false };
     let Ok(metadata) = std::fs::metadata(data) else { return Vec::new() };
@@ -39,7 +40,14 @@ pub(super) fn doubts(postgres: &Postgres) -> Vec<Doubt> {
     let version = match read(&data.join("PG_VERSION")) {
         Ok(version) => version.trim().to_owned(),
         Err(e) if e.kind() == ErrorKind::NotFound => {
-            found.push(without_version(data));
+            // The configuration stays behind then, and only a daemon can tell the rejoin whom to follow.
+            found.push(match noted_in(state_dir).exists() {
+                true => doubt(
+                    format!("a rejoin has taken the data out of {data:?}"),
+                    "if none runs, `pgfo rejoin` goes on",
+                ),
+                false => without_version(data),
+            });
             return found;
         }
         // Its owner was told above.

@@ -103,7 +103,7 @@ impl Look {
                 return;
             }
         };
-        for doubt in data_directory::doubts(postgres) {
+        for doubt in data_directory::doubts(postgres, &config.log.directory) {
             match doubt.for_good {
                 true => self.error("postgres.data_directory", doubt.problem, doubt.remedy),
                 false => self.warn("postgres.data_directory", doubt.problem, doubt.remedy),

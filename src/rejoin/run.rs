@@ -239,9 +239,9 @@ impl Run<'_> {
         let line = control.timeline.max(control.replayed_timeline);
         let fork = histories::fork(&history_in(&work, line)?, &theirs).and_then(|fork| fork.at);
         let fork = fork.ok_or_else(|| RejoinError::Failed("the histories don't part any more".to_owned()));
-        self.step(Step::Checkpoint);
-        self.primary.checkpoint()?;
         self.step(Step::Rewind);
+        // Another primary may lead since the run that was interrupted.
+        self.primary.checkpoint()?;
         for (oid, location) in self.primary.tablespaces()? {
             // One that the new primary made since has the same place here.
             if std::fs::symlink_metadata(work.join("pg_tblspc").join(oid)).is_err() {

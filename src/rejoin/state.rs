@@ -132,7 +132,9 @@ impl Lock {
             let holders = holders(&file).map_err(at("looking who holds", &path))?;
             let owner = text.trim().parse().ok().map(ProcessId);
             if let Some(pid) = owner.filter(|pid| holders.contains(pid)) {
-                return Err(RejoinError::Refused(format!("a rejoin is under way already (process {pid})")));
+                return Err(RejoinError::Refused(format!(
+                    "a rejoin is under way already, as process {pid} of that member: `pgfo status` shows how far it is"
+                )));
             }
             for pid in holders {
                 end_leftover(pid).map_err(at("ending what an earlier rejoin left running, by", &path))?;

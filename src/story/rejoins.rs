@@ -10,7 +10,7 @@ pub const fn rejoin_step(step: Step) -> &'static str {
         Step::Stop => "stopping PostgreSQL",
         Step::Start => "starting PostgreSQL",
         Step::Settle => "letting the old data recover",
-        Step::Save => "saving what is undone",
+        Step::Save => "saving what only it has",
         Step::TellLoss => "reading what was lost",
         Step::Checkpoint => "checkpoint of the new primary",
         Step::Rewind => "rewinding",

@@ -320,6 +320,37 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     finish(&cluster);
 }
 
+/// A DBA may rely on this: a host that loses its power in the midst of a rejoin is whole again without a hand, though its data directory
+/// holds nothing but the configuration when its daemon starts.
+#[test]
+fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
+    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
+    let (code, told) = killed_at(old, "progress", &[]);
+    let data = old.data_directory().unwrap();
+    assert!(
+        code.is_none() && !data.join("PG_VERSION").exists() && data.join("postgresql.conf").exists(),
+        "{told}"
+    );
+    old.kill_node().unwrap();
+    old.start_daemon().unwrap();
+    let told = cluster.wait_until("the witness to tell what is left to do", within(30), || {
+        let complaints = witness.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
+        if complaints.contains("node1: its rejoin broke off (rewinding)") { Ok(()) } else { Err(complaints) }
+    });
+    told.unwrap();
+    let (code, lines) = rejoin(witness, &["node1", "--dry-run"]);
+    assert!(code == 0 && said(&lines, "note").to_string().contains("would go on"), "{lines:?}");
+    old.kill_daemon().unwrap();
+    let config = fs::read_to_string(old.config_file()).unwrap();
+    fs::write(old.config_file(), config + "\n[rejoin]\nmode = \"rewind\"\n").unwrap();
+    old.start_daemon().unwrap();
+    wait_followed(&cluster, primary, &["node1"], within(60));
+    cluster.wait_healthy(within(40)).unwrap();
+    finish(&cluster);
+}
+
 /// Keeps WAL for nobody, and archives it.
 fn archiving(builder: Builder, archive: &Path) -> Builder {
     let archive = archive.display();

@@ -122,8 +122,15 @@ fn a_vote_is_cast_again_only_while_it_binds() {
     type Case = (&'static str, CandidacyKind, MemberId, fn(&mut Member), Result<(), Refusal>);
     let over = |candidate| Err(Refusal::VotedInTerm { term: Term(2), candidate });
     let pauses = |c: &mut Member| assert!(agrees(c));
-    let cases: [Case; 9] = [
+    let cases: [Case; 10] = [
         ("nothing happened", Failover, B, |_| {}, Ok(())),
+        (
+            "its silence after a restart is owed to this very vote",
+            Failover,
+            B,
+            |c| c.start(LogFound::Intact),
+            Ok(()),
+        ),
         ("the candidacy is over", Failover, B, b_gives_up, over(B)),
         (
             "another won that term",

@@ -242,7 +242,7 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
         listening: Some(listening.clone()),
         stale_lock,
         rejoin,
-        rejoins: rejoins.under_way(),
+        rejoins: rejoins.seen(tokio::time::Instant::now()),
         poolers: poolers.borrow().clone(),
     };
     serde_json::to_value(status(&view, config, &beside)).map_err(|why| {

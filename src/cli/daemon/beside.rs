@@ -1,7 +1,7 @@
 //! What the daemon knows beside the view, and a status tells.
 
 use super::listen::Listening;
-use super::rejoins::UnderWay;
+use super::rejoins::RejoinsSeen;
 use crate::actors::PoolersSeen;
 use crate::events::{Foreseen, MemberId};
 use crate::postgres::Obstacle;
@@ -26,7 +26,7 @@ pub(super) struct Beside {
     /// A rejoin of this member that keeps PostgreSQL stopped.
     pub(super) rejoin: Option<Standing>,
     /// How far the rejoins of all members are.
-    pub(super) rejoins: BTreeMap<MemberId, UnderWay>,
+    pub(super) rejoins: RejoinsSeen,
     /// A `postmaster.pid` here that keeps PostgreSQL from starting.
     pub(super) stale_lock: Option<String>,
     /// The connection poolers, while this member leads.

@@ -215,7 +215,7 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
     let name = &m.name;
     let own = beside.rejoin.as_ref().filter(|_| id == view.me());
     let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
-    match (own, beside.rejoins.get(&id)) {
+    match (own, beside.rejoins.under_way.get(&id)) {
         _ if !is_down && m.state != State::NotStreaming => None,
         (Some(Standing::Interrupted { doing }), _) if is_down => Some(format!(
             "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin {name}`, which goes on"
@@ -226,7 +226,10 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
             Some(format!("{name}: a rejoin is under way: {far}"))
         }
         (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is under way")),
-        _ => None,
+        _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
+            let step = story::rejoin_step(*step);
+            format!("{name}: its rejoin broke off ({step}); run `pgfo rejoin {name}`, which goes on")
+        }),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::control::{ControlError, Replier};
 use crate::core::{MemberView, Nanos};
 use crate::events::rejoin::{News, Progress, Report, RunId, Step, Wish};
-use crate::events::{Event, MemberId, Message, Observation, OperatorRequest, Record};
+use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,6 +32,14 @@ pub(super) struct UnderWay {
     pub(super) progress: Option<Progress>,
 }
 
+/// What status tells of the members' rejoins.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RejoinsSeen {
+    pub(super) under_way: BTreeMap<MemberId, UnderWay>,
+    /// Those that failed or fell silent at this step, with PostgreSQL stopped.
+    pub(super) broken_off: BTreeMap<MemberId, Step>,
+}
+
 /// What was heard last of a member's run.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
@@ -40,6 +48,17 @@ struct Heard {
     advanced_at: Instant,
     /// `None`: it only looks so far.
     work: Option<UnderWay>,
+    has_failed: bool,
+}
+
+impl Heard {
+    fn goes_on(&self, now: Instant) -> bool {
+        !self.has_failed && now - self.at < SILENCE_MAX
+    }
+
+    fn only_starts(&self) -> bool {
+        self.work.is_some_and(|work| work.step == Step::Start)
+    }
 }
 
 #[derive(Clone)]
@@ -57,16 +76,25 @@ impl Rejoins {
     pub(super) fn see(&self, record: &Record, me: MemberId) {
         let (member, report) = match &record.event {
             Event::Observed(Observation::RejoinReported(report)) => (me, report),
-            Event::Observed(Observation::MessageReceived {
-                from,
-                message: Message::RejoinReported(report),
-                ..
-            }) => (*from, report),
+            Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
+                Message::RejoinReported(report) => (*from, report),
+                Message::Heartbeat(heartbeat) => return self.hear(*from, heartbeat),
+                _ => return,
+            },
+            Event::Decided(Decision::HeartbeatSent(heartbeat)) => return self.hear(me, heartbeat),
             _ => return,
         };
         // Mostly nobody listens.
         let _unheard = self.reports.send(Arc::clone(report));
         self.note(member, report, Instant::now());
+    }
+
+    /// Status goes by heartbeats: until one says that the member streams, its rejoin is the reason why not.
+    fn hear(&self, member: MemberId, heartbeat: &Heartbeat) {
+        if heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
+            let is_over = |heard: &Heard| heard.only_starts() || !heard.goes_on(Instant::now());
+            self.last.borrow_mut().retain(|of, heard| *of != member || !is_over(heard));
+        }
     }
 
     fn note(&self, member: MemberId, report: &Report, now: Instant) {
@@ -81,29 +109,35 @@ impl Rejoins {
                 worked.filter(|w| w.step == step).or(Some(UnderWay { step, progress: None }))
             }
             News::Busy(None) | News::Plan(_) | News::Note(_) => worked,
+            News::Result(_) if worked.is_some() => worked,
             News::Result(_) => return last.retain(|_, heard| heard.run != report.run),
         };
-        // A dry run beside one that works does not hide it.
-        if work.is_none() && other.is_some_and(|other| other.work.is_some() && now - other.at < SILENCE_MAX) {
+        // A dry run does not hide one that worked.
+        if work.is_none() && other.is_some_and(|other| other.work.is_some()) {
             return;
         }
         let place = |work: Option<UnderWay>| work.map(|w| (w.step, w.progress.map(|p| p.done_bytes)));
         let advanced_at = before.filter(|_| place(worked) == place(work)).map_or(now, |b| b.advanced_at);
-        last.insert(member, Heard { run: report.run, at: now, advanced_at, work });
+        let has_failed = matches!(&report.news, News::Result(outcome) if !outcome.streams);
+        last.insert(member, Heard { run: report.run, at: now, advanced_at, work, has_failed });
     }
 
-    pub(super) fn under_way(&self) -> BTreeMap<MemberId, UnderWay> {
-        let last = self.last.borrow();
-        let heard = last.iter().filter(|(_, heard)| heard.at.elapsed() < SILENCE_MAX);
-        heard.filter_map(|(member, heard)| Some((*member, heard.work?))).collect()
+    pub(super) fn seen(&self, now: Instant) -> RejoinsSeen {
+        let mut seen = RejoinsSeen::default();
+        for (member, heard) in &*self.last.borrow() {
+            match heard.work {
+                Some(work) if heard.goes_on(now) => seen.under_way.extend([(*member, work)]),
+                Some(work) if !heard.only_starts() => seen.broken_off.extend([(*member, work.step)]),
+                _ => {}
+            }
+        }
+        seen
     }
 
     /// R2: whether one is to be waited for. A stopped PostgreSQL has no position, and each copy takes of the primary's disk and network.
     pub(super) fn is_busy(&self, now: Instant) -> bool {
-        self.last.borrow().values().any(|heard| {
-            let gets_on = now - heard.at < SILENCE_MAX && now - heard.advanced_at < STUCK_AFTER;
-            gets_on && heard.work.is_none_or(|work| work.step != Step::Start)
-        })
+        let gets_on = |heard: &Heard| heard.goes_on(now) && now - heard.advanced_at < STUCK_AFTER;
+        self.last.borrow().values().any(|heard| gets_on(heard) && !heard.only_starts())
     }
 
     /// Returns every report from now on.
@@ -208,5 +242,16 @@ mod tests {
         assert!(is_waited_for(&[rewind.clone(), (1, 2, News::Busy(None)), (2, 2, ended)]), "a dry run ended");
         assert!(!is_waited_for(&[rewind, (600, 1, News::Busy(Some(Step::Rewind)))]));
         assert!(is_waited_for(&[(0, 1, copied(1)), (600, 1, copied(2))]));
+    }
+
+    #[test]
+    fn a_run_that_falls_silent_has_broken_off_unless_it_only_starts() {
+        for (step, broken_off) in [(Step::Rewind, Some(&Step::Rewind)), (Step::Start, None)] {
+            let (rejoins, now) = (Rejoins::new(), Instant::now());
+            rejoins.note(MemberId(1), &Report::new(RunId(1), News::Step(step)), now);
+            assert_eq!(rejoins.seen(now).under_way[&MemberId(1)].step, step);
+            let later = rejoins.seen(now + SILENCE_MAX);
+            assert_eq!((later.under_way.len(), later.broken_off.get(&MemberId(1))), (0, broken_off));
+        }
     }
 }

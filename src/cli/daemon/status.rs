@@ -181,7 +181,7 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
         unelectable_because: unelectable,
         sealed: postgres.map(|p| p.sealed),
         votes: view.settings.votes(member),
-        rejoin: beside.rejoins.get(&member).map(|rejoin| RejoinSeen {
+        rejoin: beside.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
             step: rejoin.step,
             percent: rejoin.progress.map(|p| p.percent()),
             bytes_per_s: rejoin.progress.map(|p| p.bytes_per_s),

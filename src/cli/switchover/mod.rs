@@ -148,6 +148,9 @@ fn ended(
         writeln!(pipe::stdout(), "{done}")?;
     } else {
         writeln!(pipe::stdout(), "{primary} is the primary of term {term}, {took_ms} ms after the request")?;
+        if primary != answer.primary {
+            writeln!(pipe::stdout(), "{} comes back as its standby, within seconds", answer.primary)?;
+        }
     }
     if primary == to {
         return Ok(Some(Exit::Ok));
