@@ -16,8 +16,8 @@ use member_support::{
 };
 use pgfo::core::Nanos;
 use pgfo::events::{
-    Answer, CandidacyKind, Deadline, Decision, GuardReport, Lineage, LogFound, Message, Observation,
-    ProbeReport, Refusal, SignOfLife, Switchover, Term, Testimony, Unelectable, Verdict,
+    Answer, CandidacyKind, Deadline, Decision, GuardReport, Lineage, LogFound, MemberId, Message,
+    Observation, ProbeReport, Refusal, SignOfLife, Switchover, Term, Testimony, Unelectable, Verdict,
 };
 
 fn opens(said: &[Decision]) -> Option<CandidacyKind> {
@@ -244,25 +244,35 @@ fn a_sign_of_life_begins_no_other_wait_for_a_standby_that_starts() {
 /// E12: the links of all were gone for a moment, and one host is lost since.
 #[test]
 fn a_short_cut_is_no_outage_after_which_all_are_waited_for() {
-    let waits = |cut_ms: u64| {
-        let mut b = Member::new(B, false);
-        b.led_by_a();
-        b.probe_own(streaming(1));
-        b.see(Observation::PostmasterGone { sealed: true });
-        b.a_confirms_down();
+    assert_eq!((waits_after(&[300]), waits_after(&[5_000])), (None, Some(A)));
+}
+
+/// E12: a link that goes and comes must not have the others wait for a lost host without end.
+#[test]
+fn another_outage_is_waited_for_only_eight_leases_later() {
+    assert_eq!((waits_after(&[5_000, 20_000]), waits_after(&[5_000, 41_000])), (None, Some(A)));
+}
+
+/// Returns whom `B` waits for after it was cut off so often, for so long, and `C` alone came back each time.
+fn waits_after(cuts_ms: &[u64]) -> Option<MemberId> {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b.probe_own(streaming(1));
+    b.see(Observation::PostmasterGone { sealed: true });
+    b.a_confirms_down();
+    for cut_ms in cuts_ms {
         for member in [A, C] {
             b.see(Observation::PeerDisconnected { member, refused: false });
         }
         b.now = b.now.plus_nanos(cut_ms * SECOND / 1_000);
         b.see(Observation::PeerConnected { member: C, process: process(C) });
-        b.see(Observation::PostmasterSeen { pid: 2, sealed: true });
-        b.probe_own(Answer { postmaster_started: 6, ..streaming(1) });
-        b.now = b.now.plus_nanos(3 * SECOND);
-        b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
-        let asked = b.flushed();
-        waits_for_missing(&testifies(&mut b, C, &asked, |_| {}))
-    };
-    assert_eq!((waits(300), waits(5_000)), (None, Some(A)));
+    }
+    b.see(Observation::PostmasterSeen { pid: 2, sealed: true });
+    b.probe_own(Answer { postmaster_started: 6, ..streaming(1) });
+    b.now = b.now.plus_nanos(3 * SECOND);
+    b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
+    let asked = b.flushed();
+    waits_for_missing(&testifies(&mut b, C, &asked, |_| {}))
 }
 
 /// E12: it has looked, and its PostgreSQL is down for good.

@@ -208,3 +208,16 @@ fn only_the_primary_acts_on_a_wish() {
     let list = Arc::new(wished(&a, |members| members[usize::from(C.0)].priority = Some(7)));
     assert!(!a.hear(B, Message::MembersWished(list)).is_empty());
 }
+
+/// A roster without a list is asked for by a primary that has not heard of other members yet.
+#[test]
+fn who_has_a_list_accepts_no_roster_without_one() {
+    let accepts = |mut b: Member| {
+        let next = Roster { number: 9, ..b.view.roster.clone() };
+        b.hear(A, Message::RosterProposed(next)).iter().any(|d| matches!(d, Decision::RosterAccepted { .. }))
+    };
+    let mut with_a_list = below_a();
+    let list = listed(&with_a_list, 2, &[], as_it_is);
+    with_a_list.hear(A, Message::MembersCommitted(list));
+    assert_eq!((accepts(below_a()), accepts(with_a_list)), (true, false));
+}

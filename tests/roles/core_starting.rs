@@ -144,3 +144,23 @@ fn what_answers_has_no_trouble_to_start() {
     b.probe_own(answer(true, 60));
     assert_eq!(b.view.start_trouble, None);
 }
+
+/// While the cluster has no other primary than this one, an election is due, and goes first.
+#[test]
+fn what_the_operator_restarts_is_started_at_once_unless_it_is_to_be_replaced() {
+    let at_once = |mut member: Member| {
+        member.see(Observation::PostmasterSeen { pid: 2, sealed: true });
+        member.probe_own(answer(true, 6));
+        let asked = OperatorRequest::Restart { member: member.me, postmaster_started: 6 };
+        let said = member.see(Observation::OperatorRequested(asked));
+        assert!(said.contains(&Decision::RestartOrdered { postmaster_started: 6 }), "{said:?}");
+        member.see(Observation::PostmasterGone { sealed: true });
+        starts(&member.see(Observation::PostgresLeft { in_order: true, end: None })).is_some()
+    };
+    let mut standby = Member::new(B, false);
+    standby.led_by_a();
+    let mut fenced = member_support::leads();
+    fenced.see(Observation::PostmasterGone { sealed: false });
+    fenced.see(member_support::fence_is_over(true));
+    assert_eq!((at_once(standby), at_once(fenced)), (true, false));
+}
