@@ -1,7 +1,7 @@
 //! What is asked of a rejoin, and what it tells while it works: the same values for a terminal, for `--json`, for the log and for the
 //! other members. No vote and no lease depends on them.
 //!
-//! Part of the log's format, as [`super::facts`] is.
+//! Part of the log's format, as `facts.rs` is.
 
 use super::foresight::bounded_to;
 use super::ids::Term;
