@@ -27,7 +27,16 @@ pub(super) fn settles_at(s: &Scenario) -> SimNanos {
     // Whoever stands may first wait for a standby that has more WAL and is just starting (E5).
     let awaits_ms = longest_lease_ms(s);
     let bound_ms = restart_ms + silent_ms + awaits_ms + elects_ms + lost_report_ms(s);
-    SimNanos::from_millis(s.heal_at_ms + bound_ms)
+    SimNanos::from_millis(left_alone_from_ms(s) + bound_ms)
+}
+
+/// Returns from when on nothing holds the cluster back: an operator's pause outlasts the mending, and with it what broke within it (M5).
+pub(super) fn left_alone_from_ms(s: &Scenario) -> u64 {
+    let pauses_end_ms = s.faults.iter().filter_map(|f| match f.fault {
+        Fault::Pause { for_ms, .. } => Some(f.at_ms + for_ms),
+        _ => None,
+    });
+    pauses_end_ms.fold(s.heal_at_ms, u64::max)
 }
 
 /// From a primary's death to the order to promote another, its lease aside.

@@ -8,6 +8,8 @@ use crate::lab::simulator::node::Node;
 
 /// Within that a member whose daemon was started with an empty log has heard of the winner.
 const REBUILT_MAX: Nanos = Nanos::from_millis(10_000);
+/// Within that its log is registered, for which the primary waits out the longest lease (M1).
+const REGISTERED_MAX: Nanos = Nanos::from_millis(60_000);
 
 pub(super) fn invariant() -> Invariant {
     let says = "once faults have ended, all agree on term and primary within a bound";
@@ -33,7 +35,9 @@ pub(super) fn invariant() -> Invariant {
         if agree && right {
             // M6: `pgfo status` would wait for it for ever.
             let leading = writer.and_then(|id| world.node(id).view());
-            let awaited = nodes.iter().find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
+            let registered = |n: &&&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REGISTERED_MAX));
+            let awaited =
+                nodes.iter().filter(registered).find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
             return awaited.map_or(Ok(()), |n| Err(format!("m{} is there, and has not joined", n.id.0)));
         }
         let held = |(node, view): (&&Node, _)| format!("{} by m{}", words(view), node.id.0);
