@@ -5,7 +5,7 @@ use crate::model_support;
 
 use model_support::{
     Found, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
-    paused_at_the_witness, switchover, voters,
+    paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
 };
 use pgfo::lab::simulator::model::{
     Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED,
@@ -89,6 +89,13 @@ fn a_pause_leaves_one_primary_though_the_standby_never_hears_of_it() {
         "a standby was promoted",
     ];
     check(pause(), Reach { may: paused_at_the_witness, ..Reach::all(GENERATED_MAX) }, 150_000, marks);
+}
+
+/// R1, E3: its log stays, and speaks of data that is gone.
+#[test]
+fn a_rejoin_leaves_one_primary_whenever_its_source_dies() {
+    let marks = &["the old primary was rewound", "the old primary was promoted after its rewind"];
+    check(rejoin(), Reach { may: rejoined_at_the_witness, ..Reach::all(GENERATED_MAX) }, 70_000, marks);
 }
 
 /// Actions of each sequence that is explored.
@@ -239,6 +246,11 @@ mod planted {
     #[test]
     fn bugs_of_leases_are_caught() {
         caught(&["L1", "L3", "L8", "H1"]);
+    }
+
+    #[test]
+    fn a_rejoin_of_who_leads_is_caught() {
+        caught(&["R1"]);
     }
 
     #[test]

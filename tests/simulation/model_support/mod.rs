@@ -39,6 +39,8 @@ const REACHED: [Condition; Marks::ALL.len()] = [
     reached::<10>,
     reached::<11>,
     reached::<12>,
+    reached::<13>,
+    reached::<14>,
 ];
 
 impl Model for Explored {
@@ -287,6 +289,40 @@ pub fn paused_at_the_witness(action: &Action) -> bool {
         Action::Does(member, _) => *member == MemberId(1),
         Action::Beats(member) => *member == MemberId(0),
         Action::Streams(_) | Action::LooksAtOwn(_) | Action::Hears(..) => false,
+        _ => true,
+    }
+}
+
+/// The old primary has WAL that its successor lacks, and is to rejoin; its daemon, and the successor, may die at any step of that.
+pub fn rejoin() -> Bounds {
+    Bounds {
+        name: "a rejoin",
+        data: 2,
+        behind: vec![0, 1],
+        rejoins: 1,
+        deaths: 1,
+        mortal: 0b001,
+        candidates: 0b011,
+        beating: 0b011,
+        hasty: true,
+        ..killed()
+    }
+}
+
+/// The witness alone is asked for votes, and gets the operator's word.
+pub fn rejoined_at_the_witness(action: &Action) -> bool {
+    use pgfo::events::{MemberId, Message};
+    match action {
+        Action::Arrives(e) => match &e.message {
+            Message::VoteRequested(_) => e.to == MemberId(2),
+            Message::VoteGranted(_)
+            | Message::PrimaryAnnounced(_)
+            | Message::ConfirmedDown { .. }
+            | Message::LeaseReleased { .. }
+            | Message::RejoinWished(_) => true,
+            _ => false,
+        },
+        Action::WantsRejoin { at, .. } => *at == MemberId(2),
         _ => true,
     }
 }

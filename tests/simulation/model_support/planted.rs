@@ -1,7 +1,7 @@
 //! The planted bugs that the model can express: for each a model in which it shows, kept small by what may happen in
 //! it, and the invariant that notices.
 
-use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, voters};
+use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, rejoin, voters};
 use pgfo::core::Plant;
 use pgfo::events::{Deadline, MemberId, Message};
 use pgfo::lab::simulator::model::{Action, Bounds};
@@ -121,6 +121,7 @@ pub fn cases() -> Vec<Case> {
         case(Plant::VotesWhileSeeing, "E1", Bounds { blind: 0b010, ..leases() }, at_the_voter),
         case(Plant::PromotesFromLog, "E11", winner(), votes_alone),
         case(Plant::CandidacyOutlivesProcess, "E11", Bounds { prompt: false, ..winner() }, votes_alone),
+        case(Plant::RejoinsWhoLeads, "R1", Bounds { terms: 2, deaths: 0, crashes: 0, ..rejoin() }, any),
         case(Plant::DeadlineActsEarly, "H1", Bounds { early: true, candidates: 0, ..leases() }, any),
     ]
 }

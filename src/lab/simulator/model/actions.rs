@@ -68,6 +68,11 @@ pub enum Action {
     Pauses(MemberId),
     /// The operator asks the paused primary to go on.
     Resumes(MemberId),
+    /// The operator asks at one member that another's data be made whole.
+    WantsRejoin {
+        at: MemberId,
+        member: MemberId,
+    },
     TimePasses,
 }
 
@@ -144,6 +149,10 @@ impl ClusterModel {
         if l.hands_off() {
             out.push(Action::Resumes(id));
         }
+        if let Some(winner) = l.announced().filter(|_| s.spent.rejoins < b.rejoins) {
+            let others = (0..b.data).map(MemberId).filter(|member| ![id, winner.primary].contains(member));
+            out.extend(others.map(|member| Action::WantsRejoin { at: id, member }));
+        }
         let target = l.primary().unwrap_or(MemberId(0));
         let blind = Bounds::within(b.blind, id) && b.outages == 0;
         if blind && target != id && !l.verdict.is_down() {
@@ -188,7 +197,9 @@ impl ClusterModel {
         if p.writes() && spent.deaths < b.deaths {
             out.push(Action::PostmasterDies(id));
         }
-        if !p.up && spent.starts < b.starts {
+        // A rejoin keeps whatever would start it from doing so.
+        let is_rewound = host.tasks.iter().any(|task| matches!(task, Task::PutBack(_)));
+        if !p.up && !is_rewound && spent.starts < b.starts {
             out.push(Action::PostgresStarts(id));
         }
     }

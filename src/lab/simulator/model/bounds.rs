@@ -102,6 +102,8 @@ pub struct Bounds {
     pub switchovers: u8,
     /// How often he asks one for a pause, which he may end at any time (M5).
     pub pauses: u8,
+    /// How often he asks that a member's data be made whole (R1).
+    pub rejoins: u8,
 }
 
 impl Default for Bounds {
@@ -144,6 +146,7 @@ impl Default for Bounds {
             reluctant: 0,
             switchovers: 0,
             pauses: 0,
+            rejoins: 0,
         }
     }
 }

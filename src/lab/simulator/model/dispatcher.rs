@@ -52,6 +52,8 @@ impl ClusterModel {
             }
             Task::Drain => self.observe(s, id, &Observation::SwitchoverPrepared),
             Task::StopInOrder => self.stop_in_order(s, id),
+            Task::Rejoin => Self::stop_to_rejoin(s, id),
+            Task::PutBack(source) => self.put_back(s, id, source),
             Task::Promote(..) => {}
             Task::Follow(term, primary) => self.follow(s, id, term, primary),
             Task::CatchUp(term, from) => self.catch_up(s, id, term, from),
@@ -102,6 +104,31 @@ impl ClusterModel {
         }
         self.bounds.there().for_each(|standby| self.stream(s, standby));
         Self::go_down(s, id, true);
+    }
+
+    /// R1: the command follows whom its daemon names by now, and leaves alone what streams from there.
+    fn stop_to_rejoin(s: &mut State, id: MemberId) {
+        let host = &s.hosts[usize::from(id.0)];
+        let view = host.mind.view();
+        let writes = |m: &MemberId| s.hosts[usize::from(m.0)].postgres.is_some_and(|p| p.writes());
+        let Some(source) = view.primary().filter(|m| *m != id && !view.lease_stands() && writes(m)) else {
+            return;
+        };
+        if host.postgres.is_some_and(|p| p.receiver != Some(source)) {
+            Self::go_down(s, id, true);
+            s.hosts[usize::from(id.0)].tasks.insert(Task::PutBack(source));
+        }
+    }
+
+    /// Where the source is lost before it was read, the data stays as it was.
+    fn put_back(&self, s: &mut State, id: MemberId, source: MemberId) {
+        let theirs = s.hosts[usize::from(source.0)].postgres.filter(|q| q.writes());
+        if let Some((p, q)) = s.hosts[usize::from(id.0)].postgres.as_mut().zip(theirs) {
+            (p.line, p.lsn, p.receiver) = (q.line, q.lsn, Some(source));
+        }
+        self.start(s, id);
+        self.observe(s, id, &Observation::ReceiverSeen { from: theirs.map(|_| source) });
+        self.look_at_own(s, id);
     }
 
     fn follow(&self, s: &mut State, id: MemberId, term: Term, primary: MemberId) {

@@ -9,7 +9,7 @@ use crate::events::{CandidacyKind, Decision, MemberId, Message, Term};
 use std::sync::atomic::Ordering;
 
 /// The invariants: name and what it says.
-pub const INVARIANTS: [(&str, &str); 15] = [
+pub const INVARIANTS: [(&str, &str); 16] = [
     ("S1", "at most one member wins an election in a term"),
     ("S2", "never two PostgreSQL accept writes at one instant"),
     ("S3", "the terms a member voted in never fall, across crashes too"),
@@ -24,6 +24,7 @@ pub const INVARIANTS: [(&str, &str); 15] = [
     ("E1", "who does not hold the primary down votes for no other"),
     ("E2", "who promised to freeze attaches to no older primary"),
     ("E11", "a promotion is ordered only under grants that the same process asked for"),
+    ("R1", "no rejoin is ordered at a member that writes under a lease"),
     ("H1", "nobody gives up a lease that stands"),
 ];
 
@@ -128,6 +129,15 @@ impl ClusterModel {
             }
             Decision::LeaseExpired { term, at } if *at > self.boot(s, id) => {
                 s.break_it("H1", format!("member {} gives up its lease of term {term} before its end", id.0));
+            }
+            Decision::RejoinOrdered(wish) => {
+                let host = &s.hosts[usize::from(id.0)];
+                if host.postgres.is_some_and(|p| p.writes()) && host.guard.armed().is_some() {
+                    s.break_it(
+                        "R1",
+                        format!("member {} leads, and is to rejoin the primary of term {}", id.0, wish.term),
+                    );
+                }
             }
             Decision::RosterCommitted(roster) => {
                 for member in self.bounds.ids() {
@@ -260,7 +270,7 @@ type Mark = (&'static str, fn(&State) -> bool);
 
 impl Marks {
     /// All of them.
-    pub const ALL: [Mark; 13] = [
+    pub const ALL: [Mark; 15] = [
         ("a standby was elected", |s| s.ghosts.winners.len() > 1),
         ("two elections were won", |s| s.ghosts.winners.len() > 2),
         ("a standby was promoted", |s| s.hosts[1..].iter().any(|h| h.postgres.is_some_and(|p| p.writes()))),
@@ -300,6 +310,11 @@ impl Marks {
         ("the guard stood down for a pause", |s| s.hosts[0].mind.view().hands_off()),
         ("a pause was ended under a new lease", |s| {
             s.hosts[0].mind.view().resumed.is_some() && s.hosts[0].guard.armed().is_some()
+        }),
+        ("the old primary was rewound", |s| s.hosts[0].postgres.is_some_and(|p| p.up && p.line.0 > 0)),
+        ("the old primary was promoted after its rewind", |s| {
+            let left_own = |line| s.lines.get(line).parent.is_some_and(|(from, _)| from.0 > 0);
+            s.hosts[0].postgres.is_some_and(|p| p.writes() && left_own(p.line))
         }),
     ];
 

@@ -6,6 +6,7 @@ use super::judge::{LOST, RESTARTED};
 use super::state::{State, Task};
 use super::steps::ClusterModel;
 use crate::core::{CORE_REVISION, Effect, Nanos, Plant, planted};
+use crate::events::rejoin::{RunId, Wish};
 use crate::events::{
     BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseWish,
     ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
@@ -85,7 +86,10 @@ impl ClusterModel {
                 s.spent.deaths += 1;
                 Self::go_down(s, *id, false);
             }
-            Action::PostgresStarts(id) => self.start(s, *id),
+            Action::PostgresStarts(id) => {
+                s.spent.starts += 1;
+                self.start(s, *id);
+            }
             Action::Crashes { member, keeps_all, host } => {
                 s.spent.crashes += 1;
                 self.restart(s, *member, *keeps_all, *host, None);
@@ -126,6 +130,14 @@ impl ClusterModel {
                     *id,
                     &Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }),
                 );
+            }
+            Action::WantsRejoin { at, member } => {
+                s.spent.rejoins += 1;
+                let (run, term) =
+                    (RunId(s.spent.rejoins.into()), s.hosts[usize::from(at.0)].mind.view().announced_term());
+                let wish = Wish { run, term, dry_run: false, rebuild: false, timeout: Nanos(0) };
+                let asked = OperatorRequest::Rejoin { member: *member, wish };
+                self.observe(s, *at, &Observation::OperatorRequested(asked));
             }
             Action::TimePasses => self.pass_time(s),
         }
@@ -192,8 +204,7 @@ impl ClusterModel {
     }
 
     /// L9: unsealed only with a standing lease of this boot, or within a pause.
-    fn start(&self, s: &mut State, id: MemberId) {
-        s.spent.starts += 1;
+    pub(super) fn start(&self, s: &mut State, id: MemberId) {
         s.touched = true;
         let boot = self.boot(s, id);
         let host = &mut s.hosts[usize::from(id.0)];

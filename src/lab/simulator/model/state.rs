@@ -170,6 +170,10 @@ pub enum Task {
     Drain,
     /// Seal the primary, and stop it in order.
     StopInOrder,
+    /// Ask who leads, and stop PostgreSQL for a rejoin.
+    Rejoin,
+    /// Start it again, on the data of this member.
+    PutBack(MemberId),
 }
 
 /// One member: its daemon, its guard, its PostgreSQL.
@@ -299,6 +303,7 @@ pub(super) struct Spent {
     pub(super) wishes: u8,
     pub(super) switchovers: u8,
     pub(super) pauses: u8,
+    pub(super) rejoins: u8,
 }
 
 /// A state.

@@ -160,6 +160,7 @@ impl ClusterModel {
             }
             Effect::PrepareSwitchover { .. } => Task::Drain,
             Effect::SwitchOver { .. } => Task::StopInOrder,
+            Effect::Rejoin(_) => Task::Rejoin,
             Effect::Fence { .. } => Task::Fence,
             Effect::Freeze { term } => Task::Freeze(*term),
             Effect::Promote { term, postmaster_started } => Task::Promote(*term, *postmaster_started),
@@ -170,7 +171,6 @@ impl ClusterModel {
             | Effect::StayRunning
             | Effect::Start { .. }
             | Effect::Restart { .. }
-            | Effect::Rejoin(_)
             | Effect::StartAnew
             | Effect::ChangeMembers(_) => return,
         };
