@@ -3,8 +3,10 @@
 
 mod reporter;
 pub(super) mod told;
+mod turn;
 
 pub(super) use reporter::SILENCE_MAX;
+pub(super) use turn::STUCK_AFTER;
 
 use super::exit::{Exit, Refusal};
 use super::postgres::control;
@@ -150,7 +152,7 @@ fn rejoin(
     if args.dry_run {
         return foresee(&job, teller, outcome);
     }
-    let looked = if begun(&job, teller)? { None } else { Some(rejoin::look(&job)?) };
+    let looked = if begun(&job, teller)? { None } else { Some(turn::look_in_turn(config, &job, teller)?) };
     let plan = looked.as_ref().map(|looked| &looked.plan);
     if let Some(plan) = plan {
         teller.tell(&News::Plan(plan.clone()));
@@ -257,13 +259,17 @@ pub(super) fn begun(job: &Job, teller: &mut Teller) -> Result<bool, Refusal> {
     Ok(standing != Standing::Free)
 }
 
-/// Asks the daemon who leads; that must be another member.
-fn primary(config: &Config) -> Result<String, Refusal> {
+fn status(config: &Config) -> Result<Report, Refusal> {
     let me = &config.node.name;
     let answer = connect(config).and_then(|mut client| client.call(&Request::Status));
     let answer = answer
         .map_err(|why| Refusal { exit: Exit::Unreachable, why: format!("the daemon of {me}: {why}") })?;
-    let report = Report::deserialize(&answer).context("the daemon runs another version than this program")?;
+    Ok(Report::deserialize(&answer).context("the daemon runs another version than this program")?)
+}
+
+/// Asks the daemon who leads; that must be another member.
+fn primary(config: &Config) -> Result<String, Refusal> {
+    let (me, report) = (&config.node.name, status(config)?);
     if report.mode == "shadow" {
         return refused("its daemon is a shadow, and who leads is somebody else's business");
     }

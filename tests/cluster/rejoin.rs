@@ -46,6 +46,23 @@ fn said<'l>(lines: &'l [Value], key: &str) -> &'l Value {
     lines.iter().rev().find_map(|line| line.get(key)).unwrap_or_else(|| panic!("no {key} in {lines:?}"))
 }
 
+/// Stops the checkpointer, and returns it: no rewind begins before the primary has written a checkpoint.
+fn hold_rewinds(primary: &Node) -> u32 {
+    let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
+    let checkpointer = primary.query_one(checkpointer).unwrap().parse().unwrap();
+    support::signal(checkpointer, Signal::STOP);
+    checkpointer
+}
+
+/// Waits until one member shows that the rejoin of another waits for that checkpoint.
+fn await_held(cluster: &Cluster, asked: &Node, name: &str) -> Result<(), String> {
+    let seen = cluster.wait_until("the rejoin to be shown", within(20), || {
+        let member = support::member_status(asked, name)?;
+        if member["rejoin"]["step"] == "checkpoint" { Ok(()) } else { Err(member.to_string()) }
+    });
+    seen.map_err(|why| why.to_string())
+}
+
 /// Opens the data that a rejoin kept by the commands that it names, and asks it.
 fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     let (open, kept) = (result["open_by"].as_str().unwrap(), result["kept"].as_str().unwrap());
@@ -132,16 +149,10 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
     assert_eq!(old.query_one("SELECT count(*) FROM lost").unwrap(), "3", "a dry run changes nothing");
 
-    // The rewind can't begin before the primary has written a checkpoint.
-    let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
-    let checkpointer = primary.query_one(checkpointer).unwrap().parse().unwrap();
-    support::signal(checkpointer, Signal::STOP);
+    let checkpointer = hold_rewinds(primary);
     let (seen, (code, lines)) = std::thread::scope(|scope| {
         let asked = scope.spawn(|| rejoin(witness, &["node1"]));
-        let seen = cluster.wait_until("the primary to show the rejoin", within(20), || {
-            let member = support::member_status(primary, "node1")?;
-            if member["rejoin"]["step"] == "checkpoint" { Ok(()) } else { Err(member.to_string()) }
-        });
+        let seen = await_held(&cluster, primary, "node1");
         support::signal(checkpointer, Signal::CONT);
         (seen, asked.join().unwrap())
     });
@@ -152,6 +163,47 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     assert_eq!(said(&lines, "progress")["step"], "rewind");
     wait_followed(&cluster, primary, &["node1"], within(20));
     cluster.wait_healthy(within(40)).unwrap();
+    finish(&cluster);
+}
+
+/// R2: an operator who rejoins two members at once has one PostgreSQL stopped at a time.
+#[test]
+fn a_second_rejoin_waits_for_the_first() {
+    let cluster = healthy(support::quick_cluster().data(3).witness(2));
+    let (old, other, primary) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
+    // node2 receives what node3 does not, and is away for the election, as node1 is: either would win it.
+    primary.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    primary.query("SELECT pg_reload_conf()").unwrap();
+    cluster.wait_streaming(old, 1, within(10)).unwrap();
+    old.query("CREATE TABLE lost AS SELECT 1").unwrap();
+    support::wait_received(&cluster, old, other);
+    [other, old].iter().for_each(|node| node.kill_node().unwrap());
+    assert_eq!(cluster.wait_primary(Some("node1"), within(30)).unwrap().name(), "node3");
+    for node in [old, other] {
+        let mark = node.log_mark();
+        node.start_daemon().unwrap();
+        support::await_said(&cluster, node, mark, "can't follow the primary");
+    }
+
+    let checkpointer = hold_rewinds(primary);
+    let (seen, first, second) = std::thread::scope(|scope| {
+        let first = scope.spawn(|| rejoin(old, &[]).0);
+        let held = await_held(&cluster, other, "node1");
+        let config = other.config_file();
+        let mut second =
+            other.spawn_pgfo(&["rejoin", "--json", "--config", &config.to_string_lossy()]).unwrap();
+        let mut lines = BufReader::new(second.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let told = lines.find(|line| line.contains("note") || line.contains("step"));
+        let seen = (held, told, other.query_one("SELECT count(*) FROM lost"));
+        support::signal(checkpointer, Signal::CONT);
+        lines.for_each(|line| println!("{line}"));
+        (seen, first.join().unwrap(), second.wait().unwrap().code())
+    });
+    let (held, told, rows) = seen;
+    held.unwrap();
+    assert!(told.as_ref().is_some_and(|told| told.contains("waiting for the rejoin of node1")), "{told:?}");
+    assert_eq!((rows.unwrap().as_str(), first, second), ("1", 0, Some(0)));
+    wait_followed(&cluster, primary, &["node1", "node2"], within(20));
     finish(&cluster);
 }
 

@@ -4,7 +4,7 @@
 use super::naming::unknown;
 use super::seen::is_primary;
 use crate::actors::Observer;
-use crate::cli::rejoin::SILENCE_MAX;
+use crate::cli::rejoin::{SILENCE_MAX, STUCK_AFTER};
 use crate::config::Config;
 use crate::control::{ControlError, Replier};
 use crate::core::{MemberView, Nanos};
@@ -15,15 +15,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, timeout_at};
 
 /// Reports that wait for a slow command line; a whole run tells some twenty, and its progress.
 const WAITING_MAX: usize = 64;
-
-/// One that got no further for so long hangs: the others wait for it no longer.
-const STUCK_AFTER: Duration = Duration::from_secs(600);
 
 /// A rejoin that works on a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,6 +208,7 @@ fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId
 mod tests {
     use super::*;
     use crate::events::rejoin::Outcome;
+    use std::time::Duration;
 
     /// Returns whether others wait after these reports, each so many seconds after the first.
     fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
