@@ -21,17 +21,20 @@ pub(super) fn settles_at(s: &Scenario) -> SimNanos {
     });
     let elects_ms = retimed.chain([&s.timings]).map(|t| elects_ms(t, s.members.len())).max().unwrap_or(0);
     let restart_ms = s.postgres_restart_ms.unwrap_or(0) + STARTS_MS;
-    // A voter that comes back is silent for the longest promise there ever was (L4). A log that was lost is registered
-    // only after the primary waited for as long once more (M1).
-    let silent_ms = 2 * longest_lease_ms(s);
     // Whoever stands may first wait for a standby that has more WAL and is just starting (E5).
     let awaits_ms = longest_lease_ms(s);
-    let bound_ms = restart_ms + silent_ms + awaits_ms + elects_ms + lost_report_ms(s);
+    let bound_ms = restart_ms + silent_ms(s) + awaits_ms + elects_ms + lost_report_ms(s);
     SimNanos::from_millis(left_alone_from_ms(s) + bound_ms)
 }
 
+/// A voter that comes back is silent for the longest promise there ever was (L4). A log that was lost is registered only after the
+/// primary waited for as long once more (M1).
+pub(super) fn silent_ms(s: &Scenario) -> u64 {
+    2 * longest_lease_ms(s)
+}
+
 /// Returns from when on nothing holds the cluster back: an operator's pause outlasts the mending, and with it what broke within it (M5).
-pub(super) fn left_alone_from_ms(s: &Scenario) -> u64 {
+fn left_alone_from_ms(s: &Scenario) -> u64 {
     let pauses_end_ms = s.faults.iter().filter_map(|f| match f.fault {
         Fault::Pause { for_ms, .. } => Some(f.at_ms + for_ms),
         _ => None,

@@ -7,7 +7,6 @@ use super::{Fact, Invariant, REST, World};
 use crate::core::{Nanos, Quorum};
 use crate::events::{CandidacyKind, Decision, MemberId};
 use crate::lab::simulator::fault::{Fault, Trait};
-use crate::lab::simulator::liveness_bound::left_alone_from_ms;
 use crate::lab::simulator::time::SimNanos;
 use std::collections::BTreeMap;
 
@@ -34,9 +33,13 @@ impl FalseFailover {
             Fact::FaultBegan(timed) if timed.fault.may_disturb() => {
                 self.felt(world, &timed.fault, world.scenario.end_of(timed).max(world.now()).plus(SETTLES));
             }
-            Fact::Healed => {
-                let from = world.now().max(SimNanos::from_millis(left_alone_from_ms(&world.scenario)));
-                self.by_all = self.by_all.max(Some(from.plus(SETTLES)));
+            Fact::Healed => self.by_all = self.by_all.max(Some(world.now().plus(SETTLES))),
+            // M5: what broke within a pause is acted upon when that ends.
+            Fact::Decided {
+                decision: Decision::PauseOver(_) | Decision::PauseVouchedOver(_) | Decision::PauseEnded(_),
+                ..
+            } if world.now() > SimNanos::from_millis(world.scenario.heal_at_ms) => {
+                self.by_all = self.by_all.max(Some(world.now().plus(SETTLES)));
             }
             Fact::FenceBegan { member, was_writable: true, .. } if self.is_healthy(world, *member) => {
                 return Err(format!("m{} is fenced, and nothing was wrong with it", member.0));

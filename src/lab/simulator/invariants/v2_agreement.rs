@@ -4,12 +4,11 @@
 use super::{Invariant, SETTLED, is_live};
 use crate::core::Nanos;
 use crate::events::{MemberId, Term};
+use crate::lab::simulator::liveness_bound::silent_ms;
 use crate::lab::simulator::node::Node;
 
 /// Within that a member whose daemon was started with an empty log has heard of the winner.
 const REBUILT_MAX: Nanos = Nanos::from_millis(10_000);
-/// Within that its log is registered, for which the primary waits out the longest lease (M1).
-const REGISTERED_MAX: Nanos = Nanos::from_millis(60_000);
 
 pub(super) fn invariant() -> Invariant {
     let says = "once faults have ended, all agree on term and primary within a bound";
@@ -35,7 +34,9 @@ pub(super) fn invariant() -> Invariant {
         if agree && right {
             // M6: `pgfo status` would wait for it for ever.
             let leading = writer.and_then(|id| world.node(id).view());
-            let registered = |n: &&&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REGISTERED_MAX));
+            let silent = Nanos::from_millis(silent_ms(&world.scenario));
+            let registered =
+                |n: &&&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX).plus(silent));
             let awaited =
                 nodes.iter().filter(registered).find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
             return awaited.map_or(Ok(()), |n| Err(format!("m{} is there, and has not joined", n.id.0)));

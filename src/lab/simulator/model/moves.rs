@@ -253,7 +253,8 @@ impl ClusterModel {
         }
         let host = &mut s.hosts[usize::from(id.0)];
         host.runs += 1;
-        host.tasks.clear();
+        // A rejoin is a process of its own.
+        host.tasks.retain(|task| matches!(task, Task::PutBack(_)) && !host_too);
         host.asking = None;
         host.beats = (0, 0);
         host.granted = (Term(0), 0);
