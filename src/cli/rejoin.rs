@@ -6,7 +6,6 @@ pub(super) mod told;
 mod turn;
 
 pub(super) use reporter::SILENCE_MAX;
-pub(super) use turn::STUCK_AFTER;
 
 use super::exit::{Exit, Refusal};
 use super::postgres::control;
@@ -65,6 +64,9 @@ pub struct RejoinArgs {
     /// How the daemon that starts this command knows its reports.
     #[arg(long, hide = true)]
     run: Option<u64>,
+    /// The daemon has waited for other members' rejoins, and no pause held it back: waiting here would outlast that.
+    #[arg(long, hide = true)]
+    in_turn: bool,
 }
 
 impl From<RejoinError> for Refusal {
@@ -100,7 +102,12 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
         command.arg("rejoin").arg("--config").arg(std::path::absolute(&args.target.config)?);
         command.arg("--timeout").arg(format!("{}ms", args.timeout.as_millis())).current_dir("/");
-        let options = [(args.dry_run, "--dry-run"), (args.rebuild, "--rebuild"), (args.json, "--json")];
+        let options = [
+            (args.dry_run, "--dry-run"),
+            (args.rebuild, "--rebuild"),
+            (args.json, "--json"),
+            (args.in_turn, "--in-turn"),
+        ];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         command.args(args.run.map(|run| format!("--run={run}")));
         return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
@@ -152,7 +159,11 @@ fn rejoin(
     if args.dry_run {
         return foresee(&job, teller, outcome);
     }
-    let looked = if begun(&job, teller)? { None } else { Some(turn::look_in_turn(config, &job, teller)?) };
+    let looked = match begun(&job, teller)? {
+        true => None,
+        false if args.in_turn => Some(rejoin::look(&job)?),
+        false => Some(turn::look_in_turn(config, &job, teller)?),
+    };
     let plan = looked.as_ref().map(|looked| &looked.plan);
     if let Some(plan) = plan {
         teller.tell(&News::Plan(plan.clone()));

@@ -74,7 +74,7 @@ impl Rejoining {
                 continue;
             }
             self.observer.tell(Observation::RejoinBegun).await;
-            failed = (!self.run(RunId(rand::random()), &[]).await).then(|| {
+            failed = (!self.run(RunId(rand::random()), &["--in-turn".to_owned()]).await).then(|| {
                 let pause =
                     failed.filter(|f| f.term == term).map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
                 Failed { term, again_at: Instant::now() + pause, pause }

@@ -4,7 +4,7 @@
 use super::naming::unknown;
 use super::seen::is_primary;
 use crate::actors::Observer;
-use crate::cli::rejoin::{SILENCE_MAX, STUCK_AFTER};
+use crate::cli::rejoin::SILENCE_MAX;
 use crate::config::Config;
 use crate::control::{ControlError, Replier};
 use crate::core::{MemberView, Nanos};
@@ -12,14 +12,18 @@ use crate::events::rejoin::{News, Progress, Report, RunId, Step, Wish};
 use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, timeout_at};
 
 /// Reports that wait for a slow command line; a whole run tells some twenty, and its progress.
 const WAITING_MAX: usize = 64;
+
+/// One that got no further for so long hangs: the others wait for it no longer.
+const STUCK_AFTER: Duration = Duration::from_secs(600);
 
 /// A rejoin that works on a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +36,8 @@ pub(super) struct UnderWay {
 #[derive(Clone, Debug, Default)]
 pub(super) struct RejoinsSeen {
     pub(super) under_way: BTreeMap<MemberId, UnderWay>,
+    /// Those of them that hang.
+    pub(super) stuck: BTreeSet<MemberId>,
     /// Those that failed or fell silent at this step, with PostgreSQL stopped.
     pub(super) broken_off: BTreeMap<MemberId, Step>,
 }
@@ -50,6 +56,10 @@ struct Heard {
 impl Heard {
     fn goes_on(&self, now: Instant) -> bool {
         !self.has_failed && now - self.at < SILENCE_MAX
+    }
+
+    fn is_stuck(&self, now: Instant) -> bool {
+        now - self.advanced_at >= STUCK_AFTER
     }
 
     fn only_starts(&self) -> bool {
@@ -122,7 +132,10 @@ impl Rejoins {
         let mut seen = RejoinsSeen::default();
         for (member, heard) in &*self.last.borrow() {
             match heard.work {
-                Some(work) if heard.goes_on(now) => seen.under_way.extend([(*member, work)]),
+                Some(work) if heard.goes_on(now) => {
+                    seen.under_way.insert(*member, work);
+                    seen.stuck.extend(heard.is_stuck(now).then_some(*member));
+                }
                 Some(work) if !heard.only_starts() => seen.broken_off.extend([(*member, work.step)]),
                 _ => {}
             }
@@ -132,7 +145,7 @@ impl Rejoins {
 
     /// R2: whether one is to be waited for. A stopped PostgreSQL has no position, and each copy takes of the primary's disk and network.
     pub(super) fn is_busy(&self, now: Instant) -> bool {
-        let gets_on = |heard: &Heard| heard.goes_on(now) && now - heard.advanced_at < STUCK_AFTER;
+        let gets_on = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
         self.last.borrow().values().any(|heard| gets_on(heard) && !heard.only_starts())
     }
 
@@ -208,7 +221,6 @@ fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId
 mod tests {
     use super::*;
     use crate::events::rejoin::Outcome;
-    use std::time::Duration;
 
     /// Returns whether others wait after these reports, each so many seconds after the first.
     fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
@@ -239,6 +251,17 @@ mod tests {
         assert!(is_waited_for(&[rewind.clone(), (1, 2, News::Busy(None)), (2, 2, ended)]), "a dry run ended");
         assert!(!is_waited_for(&[rewind, (600, 1, News::Busy(Some(Step::Rewind)))]));
         assert!(is_waited_for(&[(0, 1, copied(1)), (600, 1, copied(2))]));
+    }
+
+    #[test]
+    fn status_tells_which_run_hangs() {
+        let (rejoins, begun) = (Rejoins::new(), Instant::now());
+        let busy = Report::new(RunId(1), News::Busy(Some(Step::Rewind)));
+        let stuck = [Duration::ZERO, STUCK_AFTER / 2, STUCK_AFTER].map(|after| {
+            rejoins.note(MemberId(1), &busy, begun + after);
+            rejoins.seen(begun + after).stuck.contains(&MemberId(1))
+        });
+        assert_eq!(stuck, [false, false, true]);
     }
 
     #[test]

@@ -186,6 +186,7 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
             percent: rejoin.progress.map(|p| p.percent()),
             bytes_per_s: rejoin.progress.map(|p| p.bytes_per_s),
             left_s: rejoin.progress.and_then(|p| p.left_s),
+            stuck: beside.rejoins.stuck.contains(&member),
         }),
     }
 }

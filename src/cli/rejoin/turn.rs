@@ -2,15 +2,14 @@
 
 use super::told::Teller;
 use crate::cli::exit::Refusal;
-use crate::cli::status::report::RejoinSeen;
 use crate::config::Config;
 use crate::events::rejoin::{Method, News, Step};
 use crate::rejoin::{self, Job, Looked};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// One that got no further for so long hangs: the others wait for it no longer.
-pub(in crate::cli) const STUCK_AFTER: Duration = Duration::from_secs(600);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Of those that waited together, each leaves the member before it so long to be seen at work.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Returns what is to be done, once no other member's data is worked on.
 pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> Result<Looked, Refusal> {
@@ -20,32 +19,22 @@ pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> R
             return Ok(looked);
         }
         let Some(other) = under_way(config)? else { return Ok(looked) };
-        let name = other.0.clone();
-        teller.tell(&News::Note(format!("waiting for the rejoin of {name}: members take turns")));
-        if !await_end(config, other)? {
-            teller.tell(&News::Note(format!("the rejoin of {name} gets no further: this one goes ahead")));
-            return Ok(rejoin::look(job)?);
+        teller.tell(&News::Note(format!("waiting for the rejoin of {other}: members take turns")));
+        while under_way(config)?.as_ref() == Some(&other) {
+            std::thread::sleep(LOOK_INTERVAL);
         }
+        let before = config.membership.members().iter().take_while(|member| member.name != job.member);
+        let may_wait_too =
+            before.filter(|m| m.conninfo.is_some() && ![&other, &job.primary].contains(&&m.name));
+        may_wait_too.for_each(|_| std::thread::sleep(HEAD_START));
     }
 }
 
-/// Returns whether it ended, rather than hung.
-fn await_end(config: &Config, (name, mut seen): (String, RejoinSeen)) -> Result<bool, Refusal> {
-    let mut advanced_at = Instant::now();
-    while advanced_at.elapsed() < STUCK_AFTER {
-        std::thread::sleep(LOOK_INTERVAL);
-        let Some((_, now)) = under_way(config)?.filter(|(of, _)| *of == name) else { return Ok(true) };
-        if now != seen {
-            (seen, advanced_at) = (now, Instant::now());
-        }
-    }
-    Ok(false)
-}
-
-/// Returns another member whose PostgreSQL is stopped for a rejoin, and how far that is.
-fn under_way(config: &Config) -> Result<Option<(String, RejoinSeen)>, Refusal> {
-    let others = super::status(config)?.members.into_iter().filter(|member| member.name != config.node.name);
-    Ok(others
-        .filter_map(|member| Some((member.name, member.rejoin?)))
-        .find(|(_, seen)| seen.step != Step::Start))
+/// Returns another member whose PostgreSQL is stopped for a rejoin that gets on.
+fn under_way(config: &Config) -> Result<Option<String>, Refusal> {
+    let mut others =
+        super::status(config)?.members.into_iter().filter(|member| member.name != config.node.name);
+    let at_work =
+        others.find(|member| member.rejoin.as_ref().is_some_and(|r| r.step != Step::Start && !r.stuck));
+    Ok(at_work.map(|member| member.name))
 }

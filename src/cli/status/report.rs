@@ -236,4 +236,7 @@ pub(crate) struct RejoinSeen {
     pub(crate) percent: Option<u64>,
     pub(crate) bytes_per_s: Option<u64>,
     pub(crate) left_s: Option<u64>,
+    /// It got no further for long: other rejoins do not wait for it.
+    #[serde(default)]
+    pub(crate) stuck: bool,
 }
