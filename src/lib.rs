@@ -28,4 +28,5 @@ pub mod retention;
 pub mod runbook;
 pub mod set_up;
 pub mod story;
+pub mod tcp;
 pub mod text;

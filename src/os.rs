@@ -121,17 +121,6 @@ pub fn cwd_inode(pid: i32) -> io::Result<(u64, u64)> {
     Ok((makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino))
 }
 
-/// Has TCP send a lost packet again every 200 ms or so, at first. It would double that pause each time, so that four losses in
-/// a row take most of a lease.
-pub fn resend_steadily(socket: impl std::os::fd::AsFd) -> io::Result<()> {
-    use rustix::io::Errno;
-    match rustix::net::sockopt::set_tcp_thin_linear_timeouts(socket, true) {
-        // A sandbox with a TCP of its own may not have it, and connects all the same.
-        Err(Errno::NOPROTOOPT | Errno::OPNOTSUPP) => Ok(()),
-        set => Ok(set?),
-    }
-}
-
 /// Returns the wall clock, for people.
 pub fn wall_now() -> WallNanos {
     let t = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);

@@ -90,7 +90,7 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
         if material.is_none() && !is_loopback(remote.ip()) {
             return Err(DialError::Refused(remote, RefusedReason::NotLoopback));
         }
-        match timeout(timing.connect_timeout, TcpStream::connect(remote)).await {
+        match timeout(timing.connect_timeout, crate::tcp::connect(remote)).await {
             Err(_) => failure = format!("{remote}: no answer within {:?}", timing.connect_timeout),
             Ok(Err(e)) => failure = format!("{remote}: {e}"),
             Ok(Ok(stream)) => {

@@ -17,7 +17,7 @@ pub(crate) type BoxedDuplex = Box<dyn Duplex>;
 /// as the session does.
 pub(crate) fn tune(stream: &TcpStream, idle: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    crate::os::resend_steadily(stream)?;
+    crate::tcp::resend_steadily(stream)?;
     let idle_ms = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
     Ok(rustix::net::sockopt::set_tcp_user_timeout(stream, idle_ms)?)
 }
