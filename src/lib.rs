@@ -4,6 +4,7 @@
 //! commands that rehearse and measure need it.
 
 pub mod actors;
+pub mod allocator;
 pub mod analysis;
 pub mod cli;
 pub mod config;

@@ -111,6 +111,9 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
     }
     let path = std::path::absolute(&args.config).context("the configuration's path")?;
     let me = format!("{}{}", config.node.name, if config.shadow { SHADOW } else { "" });
+    if !crate::allocator::return_large_buffers() {
+        anstream::eprintln!("pgfo: the allocator keeps large buffers that were freed: the daemon may grow");
+    }
     let (logger, guard) = logging::to_stderr(config.log.level, config.log.format, o!("member" => me));
     for warning in &warnings {
         warn!(logger, "{}", warning);
