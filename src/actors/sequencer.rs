@@ -11,7 +11,7 @@ use super::injected::{Doom, Step};
 use super::not_injected::{Doom, Step};
 use super::observer::Observe;
 use super::role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
-use crate::core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, remedy, urgency};
+use crate::core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, is_sweep, remedy, urgency};
 use crate::events::{Actor as ActorName, Decision, Event, Observation, Record, Settings};
 use crate::log::{AppendError, Durability, EventLog};
 use crate::os;
@@ -61,6 +61,8 @@ pub struct Sequencer {
     stored: watch::Receiver<Seq>,
     /// A first grant whose flush is awaited: until then no renewal overtakes it (L5).
     grant_pending: Option<Seq>,
+    /// The last batch whose effects had to wait until it is stored.
+    last_ordered: Seq,
 }
 
 impl Sequencer {
@@ -76,7 +78,7 @@ impl Sequencer {
             let appender = Appender::new(with.log.clone(), waiting, with.logger.clone());
             let performing = perform_in_order(queue, stored_in, dispatcher.clone(), with.logger.clone());
             spawn_vital("queue of effects", &with.logger, performing);
-            Self { with, dispatcher, appender, stored, grant_pending: None }
+            Self { with, dispatcher, appender, stored, grant_pending: None, last_ordered: Seq(0) }
         })
     }
 
@@ -110,10 +112,14 @@ impl Sequencer {
             }
         }
         // A fence is safe whether it is remembered or not (E11): a stalled disk must not delay it.
-        if self.with.view.log_stalled {
+        let none_waits = *self.stored.borrow() >= self.last_ordered;
+        if self.with.view.log_stalled || none_waits && batch.iter().any(|record| is_sweep(&batch, record)) {
             let (fences, rest) = ordered.into_iter().partition(|e| matches!(e, Effect::Fence { .. }));
             now.extend::<Vec<Effect>>(fences);
             ordered = rest;
+        }
+        if !ordered.is_empty() {
+            self.last_ordered = last;
         }
         let durability = if highest == Urgency::Durable { Durability::Flushed } else { Durability::Buffered };
         let beat = matches!(batch.first(), Some(r) if matches!(r.event, Event::Observed(Observation::HeartbeatDue { .. })));

@@ -159,6 +159,15 @@ pub fn urgency(event: &Event) -> Urgency {
     }
 }
 
+/// Returns whether a record orders the fence for a postmaster that its batch saw end. That need not wait for its own flush (L7): a crash
+/// that forgets the order leaves the postmaster gone, which brings the same one about.
+pub fn is_sweep(batch: &[Record], record: &Record) -> bool {
+    matches!(record.event, Event::Decided(Decision::FenceOrdered { why: FenceReason::PostmasterGone, .. }))
+        && batch
+            .first()
+            .is_some_and(|first| matches!(first.event, Event::Observed(Observation::PostmasterGone { .. })))
+}
+
 /// Appends what the I/O actors are to do about a record.
 pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &mut Vec<Effect>) {
     let Event::Decided(decision) = &record.event else { return };

@@ -19,7 +19,7 @@ mod witness;
 pub use crate::planted::Planting;
 pub use crate::planted::{PLANTS_BUILT_IN, Plant, planted};
 pub use assertions::{Forbidden, assert_allowed};
-pub use effects::{Effect, Urgency, effects, urgency};
+pub use effects::{Effect, Urgency, effects, is_sweep, urgency};
 pub use escalation_tracker::EscalationTracker;
 pub use pgfo_replay::{BootNanos, Nanos};
 pub use promoter::Promoter;

@@ -215,7 +215,6 @@ impl Pass<'_> {
     fn kill_until_clear(&mut self, until: BootNanos) -> bool {
         let mut empty = 0;
         loop {
-            let scanned_at = boot_now();
             empty = if self.scan() && !self.head_lives() { empty + 1 } else { 0 };
             if empty >= EMPTY_SCANS_MIN {
                 return true;
@@ -224,12 +223,9 @@ impl Pass<'_> {
                 return false;
             }
             self.kill();
-            match empty {
-                0 => self.pause(),
-                // Nobody is left who needs the processor to end: the scan's own time counts towards the pause.
-                _ => std::thread::sleep(
-                    SCAN_PAUSE.saturating_sub(Duration::from_nanos(boot_now().nanos_since(scanned_at))),
-                ),
+            // After an empty scan nobody is waited for: whom a fork hid from it is there for the next.
+            if empty == 0 {
+                self.pause();
             }
         }
     }

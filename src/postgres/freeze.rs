@@ -3,7 +3,7 @@
 
 use super::answer::StartupWait;
 use super::outcome::{OperationError, Outcome};
-use super::session::{LOOK_INTERVAL, Look, RELOAD, Session, alter_set, pause, since};
+use super::session::{LOOK_INTERVAL, Look, Session, alter_set, pause, since};
 use super::{archive, process};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
@@ -83,19 +83,27 @@ impl Session {
         if !before.primary_conninfo.is_empty() {
             changes.push(alter_set("primary_conninfo", ""));
         }
-        changes.push(RELOAD.to_owned());
-        // PostgreSQL stores this one while its processes read the others; the second reload puts it into force.
         if before.retry_interval != RETRY_INTERVAL {
             changes.push(alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL));
         }
-        self.run(&changes, deadline).await?;
+        self.alter(&changes, deadline).await?;
         let first = self.await_load(before.load_time, deadline).await?;
-        // The postmaster signals this session before it signals the startup process. It handles one reload after
-        // the other, so that when a second one is seen here, the startup process has had the first signal.
-        self.alter(&[], deadline).await?;
-        let look = self.await_load(first.load_time, deadline).await?;
+        let look = self.look_after_startup_heard(&first, deadline).await?;
         let received = before.seen_tli().max(first.seen_tli());
         self.await_no_receiver(look, received, started, deadline).await
+    }
+
+    /// Returns a look that was taken after the startup process was signalled to read the configuration: the postmaster signals this
+    /// session before it.
+    async fn look_after_startup_heard(&mut self, loaded: &Look, deadline: Instant) -> Outcome<Look> {
+        let signal = |startup| process::signal_member(self.data_dir(), startup, Signal::HUP);
+        if matches!(loaded.startup_pid.map(signal), Some(Ok(true))) {
+            return self.look(deadline).await;
+        }
+        // Out of this process's reach, it takes a reload of all. The postmaster handles one after the other, so that when a second one
+        // is seen here, the startup process has had the first signal.
+        self.alter(&[], deadline).await?;
+        self.await_load(loaded.load_time, deadline).await
     }
 
     /// Waits until this session has read the configuration again since `load_time`, and finds no upstream in it that would send

@@ -21,7 +21,7 @@ use tokio_postgres::{Row, Statement};
 /// against the quarter of a millisecond that a look costs.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) const RELOAD: &str = "SELECT pg_reload_conf()";
+const RELOAD: &str = "SELECT pg_reload_conf()";
 
 /// What the control operations look at while they wait, in one round trip. The backend's own view of the
 /// settings, the process list rather than `pg_stat_wal_receiver` for the receiver (which hides one that is starting).

@@ -15,7 +15,7 @@ use super::shared_view::Team;
 use super::sight::Sight;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, urgency};
+use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
 use crate::events::{
     Actor, Decision, Event as LogEvent, Fencing, GuardReport, Incarnation, ListedRoster, LogFound, MemberId,
     Message, Observation, ProbeReport, ProcessIdentity, ProcessStart, Record,
@@ -137,6 +137,13 @@ impl World {
             match urgency {
                 Urgency::Overtakes => at_once.push((sent_by, added)),
                 Urgency::InOrder if daemon.waiting.is_empty() => at_once.push((sent_by, added)),
+                Urgency::Durable
+                    if self.scenario.sweeps_at_once
+                        && daemon.waiting.is_empty()
+                        && is_sweep(&batch, record) =>
+                {
+                    at_once.push((sent_by, added));
+                }
                 Urgency::InOrder | Urgency::Durable => {
                     let needs = if urgency == Urgency::Durable { last } else { Seq(0) };
                     let waiting = out.drain(before..).map(|effect| Waiting { needs, sent_by, effect });

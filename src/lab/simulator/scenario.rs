@@ -131,6 +131,10 @@ pub struct Scenario {
     /// Whether the operator rebuilds by `pgfo rejoin`, which keeps daemon and log.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rejoins: bool,
+    /// Whether the fence after a postmaster's end goes before its flush where nothing else waits, as a daemon's does (L7); else it waits
+    /// as behind another effect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sweeps_at_once: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
@@ -160,6 +164,7 @@ impl Default for Scenario {
             started_by_pgfo: false,
             postgres_unit: false,
             rejoins: false,
+            sweeps_at_once: false,
         }
     }
 }

@@ -7,7 +7,8 @@ use super::rare_faults::more_faults;
 use super::scenario::{Scenario, ScenarioMember, Timings};
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
-    serving_faults, starts_again, strange_standbys, switchovers, torn_records, unseen, untold,
+    serving_faults, starts_again, strange_standbys, sweeps_at_once, switchovers, torn_records, unseen,
+    untold,
 };
 use crate::events::{Fencing, MemberId};
 
@@ -132,6 +133,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         started_by_pgfo: starts_again(seed),
         postgres_unit: knows_unit(seed),
         rejoins: rejoins(seed),
+        sweeps_at_once: sweeps_at_once(seed),
     }
 }
 

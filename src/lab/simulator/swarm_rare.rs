@@ -48,6 +48,11 @@ pub(super) fn rejoins(seed: u64) -> bool {
     Dice::new(seed ^ 0x02E7_0135, Domain::Swarm).one_in(5)
 }
 
+/// Whether the fence after a postmaster's end goes before its flush.
+pub(super) fn sweeps_at_once(seed: u64) -> bool {
+    Dice::new(seed ^ 0x005E_EE95, Domain::Swarm).one_in(10)
+}
+
 fn starts(seed: u64, next: u64) -> Dice {
     Dice { next, ..Dice::new(seed ^ 0x0057_A275, Domain::Swarm) }
 }
