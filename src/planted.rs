@@ -117,6 +117,7 @@ ruled! {
     DeadlineActsEarly, "H4", "A deadline that fires early, or twice, acts.";
     ArchiveUnasked, "E3", "A promotion does not ask the WAL archive which timelines exist.";
     RejoinsWhoLeads, "R1", "A wish for a rejoin that comes late is heeded, though its member has won since.";
+    RejoinForgotten, "R3", "Data that left the history counts as such after its rejoin, too.";
 }
 
 /// Whether this build knows planted bugs.

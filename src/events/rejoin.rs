@@ -1,5 +1,5 @@
 //! What is asked of a rejoin, and what it tells while it works: the same values for a terminal, for `--json`, for the log and for the
-//! other members. No vote and no lease depends on them.
+//! other members. Only a run's good end changes what a member decides (R3).
 //!
 //! Part of the log's format, as `facts.rs` is.
 
@@ -172,6 +172,11 @@ pub struct Table {
 }
 
 impl Report {
+    /// Whether it is the end of a run that found the data on the primary's history, and streaming.
+    pub const fn made_whole(&self) -> bool {
+        matches!(&self.news, News::Result(outcome) if outcome.streams)
+    }
+
     /// Returns a report within bounds; it holds no line breaks.
     pub fn new(run: RunId, mut news: News) -> Self {
         let (mut names, mut texts, mut loss) = (Vec::new(), Vec::new(), None);

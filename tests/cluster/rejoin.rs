@@ -442,31 +442,91 @@ fn wal_that_the_new_primary_lacks_comes_from_the_archive() {
     finish(&cluster);
 }
 
+/// R3: its log holds that it was promoted beside the primary, onto the same timeline number. After a rejoin it may take over all the same.
+#[test]
+fn a_standby_that_was_promoted_by_hand_may_be_elected_after_its_rejoin() {
+    let cluster = healthy(support::quick_cluster().data(3));
+    let (first, stray) = (cluster.node("node1"), cluster.node("node3"));
+    let mark = stray.log_mark();
+    // The fence may end the session.
+    let _promoted = stray.query("SELECT pg_promote()");
+    support::await_said(&cluster, stray, mark, "without a valid lease");
+    first.kill_postmaster().unwrap();
+    let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    assert_eq!(primary.name(), "node2");
+    for node in [stray, first] {
+        await_told_of(&cluster, node, primary);
+        let (code, lines) = rejoin(node, &["--rebuild"]);
+        assert_eq!(code, 0, "{lines:?}");
+    }
+    let electable = cluster.wait_until("node3 to be electable", within(10), || {
+        let member = support::member_status(primary, "node3")?;
+        if member["electable"] == true { Ok(()) } else { Err(member.to_string()) }
+    });
+    electable.unwrap();
+    finish(&cluster);
+}
+
+/// Has node1 fail, and be promoted by hand beside its successor, to write this many rows. Returns that successor.
+fn twin(cluster: &Cluster, rows: u32) -> &Node {
+    let old = cluster.node("node1");
+    old.query("CREATE TABLE common AS SELECT 1 AS id").unwrap();
+    support::wait_received(cluster, old, cluster.node("node2"));
+    old.kill_node().unwrap();
+    let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    // Nobody is there to prevent it.
+    fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
+    old.start_postgres().unwrap();
+    old.query("SELECT pg_promote()").unwrap();
+    assert_eq!(old.timeline().unwrap(), primary.timeline().unwrap());
+    old.query(&format!("CREATE TABLE twins AS SELECT generate_series(1, {rows}) AS id")).unwrap();
+    primary
+}
+
+fn await_told_of(cluster: &Cluster, node: &Node, primary: &Node) {
+    let knows = cluster.wait_until("its daemon to know the primary", within(20), || {
+        let status = node.status().map_err(|e| e.to_string())?;
+        status
+            .primary
+            .filter(|name| name == primary.name())
+            .map(drop)
+            .ok_or_else(|| format!("{:#}", status.raw))
+    });
+    knows.unwrap();
+}
+
+/// R3: a twin that an operator has pointed at the primary shows "streaming", and the primary's WAL in the place of its own.
+#[test]
+fn a_twin_that_streams_is_not_taken_for_whole() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let (old, primary) = (cluster.node("node1"), twin(&cluster, 50_000));
+    let upstream = format!("host=127.0.0.1 port={} user=pgfo", primary.postgres_port().unwrap());
+    old.query(&format!("ALTER SYSTEM SET primary_conninfo = '{upstream}'")).unwrap();
+    old.query("CHECKPOINT").unwrap();
+    // A stop in order may begin another segment.
+    old.kill_postmaster().unwrap();
+    fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
+    primary.query("CREATE TABLE more AS SELECT generate_series(1, 1000) AS id").unwrap();
+    old.start_postgres().unwrap();
+    cluster.wait_streaming(primary, 1, within(20)).unwrap();
+    old.start_daemon().unwrap();
+    await_told_of(&cluster, old, primary);
+    let (code, lines) = rejoin(old, &[]);
+    let why = said(&lines, "result")["why"].to_string();
+    assert!(code == 5 && why.contains("the same timeline number"), "{code}: {lines:?}");
+    finish(&cluster);
+}
+
 /// A DBA may rely on this: a member that was promoted by hand, and so chose the same timeline number as the new primary, is not taken
 /// for one that follows it. It gets a new base backup if that is allowed, and its old data can still be read.
 #[test]
 fn a_twin_of_the_new_primarys_timeline_is_rebuilt() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
-    let old = cluster.node("node1");
-    old.query("CREATE TABLE common AS SELECT 1 AS id").unwrap();
-    support::wait_received(&cluster, old, cluster.node("node2"));
-    old.kill_node().unwrap();
-    let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    let (old, primary) = (cluster.node("node1"), twin(&cluster, 7));
     let data = old.data_directory().unwrap();
-    // Nobody is there to prevent it.
-    fs::write(data.join("standby.signal"), "").unwrap();
-    old.start_postgres().unwrap();
-    old.query("SELECT pg_promote()").unwrap();
-    assert_eq!(old.timeline().unwrap(), primary.timeline().unwrap());
-    old.query("CREATE TABLE twins AS SELECT generate_series(1, 7) AS id").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
     old.start_daemon().unwrap();
-    cluster
-        .wait_until("its daemon to know the primary", within(20), || {
-            let status = old.status().map_err(|e| e.to_string())?;
-            status.primary.map(|_| ()).ok_or_else(|| format!("{:#}", status.raw))
-        })
-        .unwrap();
+    await_told_of(&cluster, old, primary);
     let (code, lines) = rejoin(old, &[]);
     let why = said(&lines, "result")["why"].as_str().unwrap().to_owned();
     assert!(

@@ -411,6 +411,7 @@ fn cases() -> Vec<Case> {
         }),
         case(Plant::SuccessorPassedOver, 2, &["G4"], kept("184_successor_ranked_below_another")),
         case(Plant::RejoinsWhoLeads, 0, &["R1"], kept("244_a_wish_for_a_rejoin_comes_late")),
+        case(Plant::RejoinForgotten, 0, &["V3"], kept("258_rejoin_after_a_promotion_of_the_same_number")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -252,7 +252,13 @@ pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<Strin
     let past = if member == view.me() {
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
         match view.past_fork_bytes() {
-            None if view.lineage.is_none() && !view.diverged() => return None,
+            // One that is frozen, and past a fork, has no way left to learn its line.
+            None if view.lineage.is_none()
+                && !view.diverged()
+                && (view.frozen_at().is_none() || view.before_any_fork()) =>
+            {
+                return None;
+            }
             past => past,
         }
     } else {

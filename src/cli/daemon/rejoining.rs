@@ -102,7 +102,9 @@ impl Rejoining {
     }
 
     async fn is_apart(&self, view: &MemberView) -> bool {
-        if cannot_follow(view, view.me()).is_some() {
+        // R3: it may have been made whole by other means, or while this daemon was away.
+        let unconfirmed = view.awaits_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
+        if unconfirmed || cannot_follow(view, view.me()).is_some() {
             return !self.replays_late().await;
         }
         if view.local.runs != Some(false) {

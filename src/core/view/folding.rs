@@ -174,6 +174,10 @@ impl MemberView {
             Observation::FollowCompleted { outcome: FollowOutcome::Diverged { .. }, .. } => {
                 self.strayed = true
             }
+            // R3: the rejoin has compared the histories themselves. Which line it is, is told as with a new log.
+            Observation::RejoinReported(report) if report.made_whole() && self.awaits_rejoin() => {
+                (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
+            }
             Observation::MembersKept(list) => self.keep_listed(list),
             Observation::LogStalled { .. } => self.log_stalled = true,
             Observation::LogRecovered => self.log_stalled = false,

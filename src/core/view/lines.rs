@@ -202,6 +202,18 @@ impl MemberView {
         self.left_history() || self.on_unknown_timeline()
     }
 
+    /// R3: whether nothing but a rejoin can tell that the data is on the announced history again.
+    pub fn awaits_rejoin(&self) -> bool {
+        // The lines that the newest came off have lower numbers.
+        let beside = |(mine, newest): (Lineage, &Announcement)| {
+            mine != newest.lineage && mine.timeline >= newest.lineage.timeline
+        };
+        let left = self.left_history() || self.lineage.zip(self.announced()).is_some_and(beside);
+        // Only the winner's own stream tells the line afterwards.
+        let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
+        left && direct && self.tenure.is_none() && !planted(Plant::RejoinForgotten)
+    }
+
     fn left_history(&self) -> bool {
         // The line that it opened tells as well that it was announced: that winner may be forgotten since (E9).
         let opened = |term| self.lineage.is_some_and(|line| line.opened == term);

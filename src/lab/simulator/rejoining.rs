@@ -3,7 +3,7 @@
 use super::postgres::{Fit, Postgres};
 use super::world::World;
 use crate::core::Nanos;
-use crate::events::rejoin::{News, Report, RunId, Step, Wish};
+use crate::events::rejoin::{News, Outcome, Report, RunId, Step, Wish};
 use crate::events::{MemberId, Observation, OperatorRequest};
 use std::sync::Arc;
 
@@ -41,7 +41,11 @@ impl World {
         let Some(source) = view.primary().filter(asked) else { return };
         let of = |m: MemberId| self.node(m).postgres.as_ref();
         let Some((own, theirs)) = of(id).zip(of(source)) else { return };
-        if self.is_whole(id) || self.is_upstream(id) {
+        if self.is_whole(id) {
+            let report = Report::new(run, News::Result(Outcome { streams: true, ..Outcome::default() }));
+            return self.told(id, Observation::RejoinReported(Arc::new(report)));
+        }
+        if self.is_upstream(id) {
             return;
         }
         let follows =

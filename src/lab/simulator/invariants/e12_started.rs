@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 /// nothing there is a pause.
 const STARTED_AFTER: Nanos = Nanos::from_millis(15_000);
 
+/// A unit that ran it is left that long to start it, before that.
+const UNIT_HAS: Nanos = Nanos::from_millis(30_000);
+
 /// The invariant: since when each daemon runs, since when nothing of its PostgreSQL does, and when it last heard no quorum.
 #[derive(Default)]
 struct Started {
@@ -72,7 +75,9 @@ impl Started {
                 && long(self.daemon_since.get(&n.id));
             let more = p.branch == won.branch && p.lsn > won.lsn;
             let may = now >= p.full_until && now >= p.orphans_until && !n.guard.fencing;
-            let only_down = hears(node, n.id) && long(self.down_since.get(&n.id));
+            let left_to_unit = if l.unit.is_some() { UNIT_HAS } else { Nanos(0) };
+            let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
+            let only_down = hears(node, n.id) && long(pgfos_since.as_ref());
             let soon_back =
                 reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
             more && may && awake && !rests && (only_down || soon_back)
