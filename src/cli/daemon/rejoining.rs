@@ -103,7 +103,7 @@ impl Rejoining {
 
     async fn is_apart(&self, view: &MemberView) -> bool {
         // R3: it may have been made whole by other means, or while this daemon was away.
-        let unconfirmed = view.awaits_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
+        let unconfirmed = view.needs_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
         if unconfirmed || cannot_follow(view, view.me()).is_some() {
             return !self.replays_late().await;
         }

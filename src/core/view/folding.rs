@@ -175,7 +175,7 @@ impl MemberView {
                 self.strayed = true
             }
             // R3: the rejoin has compared the histories themselves. Which line it is, is told as with a new log.
-            Observation::RejoinReported(report) if report.made_whole() && self.awaits_rejoin() => {
+            Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
             }
             Observation::MembersKept(list) => self.keep_listed(list),

@@ -203,7 +203,7 @@ impl MemberView {
     }
 
     /// R3: whether nothing but a rejoin can tell that the data is on the announced history again.
-    pub fn awaits_rejoin(&self) -> bool {
+    pub fn needs_rejoin(&self) -> bool {
         // The lines that the newest came off have lower numbers.
         let beside = |(mine, newest): (Lineage, &Announcement)| {
             mine != newest.lineage && mine.timeline >= newest.lineage.timeline

@@ -456,7 +456,7 @@ impl World {
     /// The operator makes a fresh base backup of the primary, and a fresh log with it; or he asks for a rejoin until it streams,
     /// and its daemon knows that it may.
     pub(super) fn rebuild(&mut self, id: MemberId) {
-        let knows = self.node(id).view().is_some_and(|view| !view.awaits_rejoin());
+        let knows = self.node(id).view().is_some_and(|view| !view.needs_rejoin());
         if self.scenario.rejoins && self.is_whole(id) && knows {
             return self.node_mut(id).rebuild_queued = false;
         }
