@@ -23,6 +23,8 @@ use toml::de::DeTable;
 const RUN_DIRECTORY: &str = "/run/pgfo";
 /// Event logs; systemd's `StateDirectory=` makes it.
 const STATE_DIRECTORY: &str = "/var/lib/pgfo";
+/// Times that differ from the defaults may have been chosen for the lease that earlier releases gave them.
+const LEASE_BESIDE_OWN_TIMES: Nanos = Nanos::from_millis(5_000);
 
 /// Reads, resolves and validates a parsed file.
 pub(super) fn resolve(
@@ -42,7 +44,7 @@ pub(super) fn resolve(
 fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Config, Vec<Member>) {
     let mut root = Section::root(table, findings);
     let cluster = cluster(root.section("cluster"));
-    let config = Config {
+    let mut config = Config {
         shadow: false,
         node: node(root.section("node"), &cluster.name),
         log: log(root.section("log"), &cluster.name),
@@ -60,8 +62,20 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
     };
+    if config.lease.is_default && has_own_times(&config, findings) {
+        config.lease.duration = LEASE_BESIDE_OWN_TIMES;
+    }
     let members = root.sections("member").into_iter().map(member).collect();
     (config, members)
+}
+
+fn has_own_times(config: &Config, findings: &RefCell<Findings<'_>>) -> bool {
+    let nothing = DeTable::default();
+    let unwritten = || Section::root(&nothing, findings);
+    config.heartbeat != heartbeat(unwritten())
+        || config.escalation != escalation(unwritten())
+        || config.election != election(unwritten())
+        || config.fencing.reserve != fencing(unwritten()).reserve
 }
 
 fn written<'r, 'f, T>(section: Section<'r, 'f>, read: fn(Section<'r, 'f>) -> T) -> Option<T> {
@@ -161,7 +175,8 @@ fn election(mut section: Section<'_, '_>) -> Election {
 }
 
 fn lease(mut section: Section<'_, '_>) -> Lease {
-    Lease { duration: section.or("duration", values::duration, Nanos::from_millis(5_000)) }
+    let written = section.optional("duration", values::duration);
+    Lease { duration: written.unwrap_or(Nanos::from_millis(4_000)), is_default: written.is_none() }
 }
 
 fn fencing(mut section: Section<'_, '_>) -> Fencing {

@@ -204,8 +204,10 @@ pub struct Election {
 /// `[lease]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// `duration`: what the primary asks of the voters; it counts 98 % of it (L1); default 5 s.
+    /// `duration`: what the primary asks of the voters; it counts 98 % of it (L1); default 4 s, or 5 s beside other times.
     pub duration: Nanos,
+    /// Whether the file leaves it out.
+    pub is_default: bool,
 }
 
 impl Lease {

@@ -19,12 +19,7 @@ pub(super) fn validate(config: &Config, findings: &mut Findings<'_>) {
     if config.fencing.mode == FencingMode::Off || !findings.are_sound(&LEASE_KEYS) {
         return;
     }
-    let times = LeaseTimes {
-        lease: config.lease.duration,
-        reserve: config.fencing.reserve,
-        heartbeat: config.heartbeat.interval,
-        timeout: config.heartbeat.timeout,
-    };
+    let times = LeaseTimes::of(config);
     if let Err(fault) = times.reserve_fits() {
         findings.error("fencing.reserve", fault);
         return;
@@ -69,7 +64,29 @@ pub(crate) struct LeaseTimes {
     pub(crate) timeout: Nanos,
 }
 
+impl Config {
+    /// Returns it as it is reloaded over `running`. Another default of the lease would take a restart, so the one in force stays where
+    /// the new times fit into it.
+    pub fn keeping_default_lease(mut self, running: &Self) -> Self {
+        let times = LeaseTimes { lease: running.lease.duration, ..LeaseTimes::of(&self) };
+        let fits = self.fencing.mode == FencingMode::Off || times.outlasts_one_lost_heartbeat().is_ok();
+        if self.lease.is_default && running.lease.is_default && fits {
+            self.lease.duration = times.lease;
+        }
+        self
+    }
+}
+
 impl LeaseTimes {
+    const fn of(config: &Config) -> Self {
+        Self {
+            lease: config.lease.duration,
+            reserve: config.fencing.reserve,
+            heartbeat: config.heartbeat.interval,
+            timeout: config.heartbeat.timeout,
+        }
+    }
+
     /// The fence has its time within the lease, and leaves most of it.
     pub(crate) fn reserve_fits(self) -> Result<(), Fault> {
         let Self { lease, reserve, .. } = self;
@@ -88,7 +105,7 @@ impl LeaseTimes {
     /// One lost heartbeat does not cost the lease.
     pub(crate) fn outlasts_one_lost_heartbeat(self) -> Result<(), Fault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
-        let counted = Lease { duration: lease }.counted();
+        let counted = Lease { duration: lease, is_default: false }.counted();
         let usable = Nanos(counted.0.saturating_sub(reserve.0));
         let needed = Nanos(heartbeat.0.saturating_mul(2).saturating_add(timeout.0));
         if usable > needed {

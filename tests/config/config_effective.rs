@@ -95,6 +95,41 @@ fn members_are_sorted_by_name_and_typed() {
     assert_eq!(config.postgres.unwrap().data_directory, Path::new("/d"));
 }
 
+/// Loads a file that has these times alone.
+fn timed(times: &str) -> Config {
+    let good = include_str!("../config_good.toml");
+    let (from, to) = (good.find("[heartbeat]").unwrap(), good.find("[replication]").unwrap());
+    load(&[&good[..from], times, &good[to..]].join("\n"))
+}
+
+#[test]
+fn a_file_with_times_of_its_own_keeps_the_lease_that_they_were_chosen_for() {
+    for (times, lease_ms) in [
+        ("", 4_000),
+        ("[heartbeat]\ninterval = \"1s\"\n[lease]\n[fencing]\nmode = \"daemon\"", 4_000),
+        ("[heartbeat]\ninterval = \"1500ms\"", 5_000),
+        ("[escalation]\nattempts = 5", 5_000),
+        ("[election]\nrank_delay = \"1s\"", 5_000),
+        ("[fencing]\nreserve = \"1s\"", 5_000),
+        ("[escalation]\nattempts = 5\n[lease]\nduration = \"9s\"", 9_000),
+    ] {
+        assert_eq!(timed(times).lease.duration, Nanos::from_millis(lease_ms), "{times}");
+    }
+}
+
+#[test]
+fn a_time_is_reloaded_under_the_default_lease_in_force_where_it_fits() {
+    let reloads = |old: &str, new: &str| {
+        let old = timed(old);
+        reload_changes(&old, &timed(new).keeping_default_lease(&old)).map(|changes| changes.len()).ok()
+    };
+    assert_eq!(reloads("", "[escalation]\nattempts = 4"), Some(1));
+    assert_eq!(reloads("[escalation]\nattempts = 4", ""), Some(1));
+    assert_eq!(reloads("", "[heartbeat]\ninterval = \"1500ms\""), None, "it takes 5 s");
+    assert_eq!(reloads("", "[lease]\nduration = \"5s\""), None);
+    assert_eq!(reloads("[lease]\nduration = \"9s\"", ""), None);
+}
+
 #[test]
 fn effective_text_has_every_key_and_reads_back_to_itself() {
     let config = load(EVERY_KEY);

@@ -454,6 +454,7 @@ impl Running {
                 for warning in warnings {
                     warn!(logger, "{}", warning);
                 }
+                let new = new.keeping_default_lease(old);
                 if old.shadow { new.into_shadow() } else { new }
             }
             Err(errors) => {

@@ -42,7 +42,7 @@ pub struct SweepArgs {
     #[arg(long, value_name = "LIST", default_value = "1x100ms/300ms,3x300ms/1s,5x500ms/1s")]
     pub escalation: String,
     /// `lease.duration`: a list or a range.
-    #[arg(long, value_name = "LIST", default_value = "3s,5s,10s")]
+    #[arg(long, value_name = "LIST", default_value = "3s,4s,5s,10s")]
     pub lease: String,
     /// Failures, and stretches of noise, for each row.
     #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=100_000))]

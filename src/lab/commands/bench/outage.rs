@@ -25,7 +25,7 @@ pub(super) const POSTMASTER: Kind =
     Kind { key: "postmaster", name: "postmaster killed", fault: Fault::Postmaster, over_max_ms: 100 };
 /// A lease by default, and some.
 pub(super) const NODE: Kind =
-    Kind { key: "node", name: "node killed", fault: Fault::Node, over_max_ms: 5_000 + 300 };
+    Kind { key: "node", name: "node killed", fault: Fault::Node, over_max_ms: 4_000 + 300 };
 
 pub(super) const SWITCHOVER: Kind =
     Kind { key: "switchover", name: "switchover", fault: Fault::Switchover, over_max_ms: 200 };
