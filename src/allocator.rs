@@ -1,7 +1,7 @@
-//! Has glibc give large buffers back to the system. This is the one place with `unsafe`: no crate offers the call without it.
+//! Has glibc give large buffers back to the system. This is the one place with `unsafe`: rustix does not offer the call.
 //!
 //! Once a large buffer was freed, glibc takes the next ones from its heaps, and keeps what they leave. sled's are aligned, and never fit
-//! the hole of the one before: a daemon grew by megabytes an hour that it did not use.
+//! the hole of the one before: a daemon would keep megabytes that it does not use.
 
 /// Makes every large buffer a mapping of its own, from now on; returns whether it does. Call it before any thread starts.
 #[cfg(target_env = "gnu")]

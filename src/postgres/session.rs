@@ -198,17 +198,17 @@ impl Session {
         Ok(Look::decode(&self.row(LOOK, &[], deadline).await?)?)
     }
 
-    /// Runs `statements`, and a reload after them.
+    /// Runs `statements` that change settings, each alone, and a reload after them, all in one round trip.
     pub(super) async fn alter(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
-        self.run(&[statements, &[RELOAD.to_owned()]].concat(), deadline).await
-    }
-
-    /// Runs `statements` that change settings, each alone, all in one round trip.
-    pub(super) async fn run(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
         let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no session".to_owned()))?;
         // Each is sent when it is first polled, and the server takes them in this order: no waiting in between. It
         // refuses ALTER SYSTEM in the implicit transaction of a joint query.
-        let all = statements.iter().map(|s| Box::pin(link.client.simple_query(s))).collect();
+        let all = statements
+            .iter()
+            .map(String::as_str)
+            .chain([RELOAD])
+            .map(|s| Box::pin(link.client.simple_query(s)))
+            .collect();
         let together = async { answers(all).await.into_iter().collect::<Result<Vec<_>, _>>() };
         let result = link.within(together, deadline).await.map(drop);
         self.checked(result, "a change of settings")
