@@ -1,5 +1,8 @@
-//! From decisions to deeds: what the I/O actors are to do, and whether it may only be done once the
-//! decision is durable. The one place where this is written; live daemon and simulator share it.
+//! Maps each decision to its effects, and says whether the decision must be durable before they are performed.
+//! The daemon and the simulator share this table.
+//!
+//! No match has a wildcard arm, so a new decision does not compile until it has an urgency and a list of effects.
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
@@ -101,16 +104,55 @@ pub enum Urgency {
     Durable,
 }
 
-/// Returns whether a decision binds this node, so that the log must be flushed before its effects.
+/// Returns whether a record binds this node, so that the log must be flushed before its effects.
 pub fn urgency(event: &Event) -> Urgency {
-    let Event::Decided(decision) = event else {
-        return match event {
-            Event::Observed(Observation::ProcessStarted(_) | Observation::UpstreamRecorded { .. }) => {
-                Urgency::Durable
-            }
-            _ => Urgency::InOrder,
-        };
-    };
+    match event {
+        Event::Observed(observation) => observation_urgency(observation),
+        Event::Decided(decision) => decision_urgency(decision),
+    }
+}
+
+const fn observation_urgency(observation: &Observation) -> Urgency {
+    match observation {
+        Observation::ProcessStarted(_) | Observation::UpstreamRecorded { .. } => Urgency::Durable,
+        Observation::HeartbeatDue { .. }
+        | Observation::DeadlinePassed(_)
+        | Observation::ProbeCompleted { .. }
+        | Observation::ReceiverEnded
+        | Observation::PostmasterSeen { .. }
+        | Observation::PostmasterGone { .. }
+        | Observation::MessageReceived { .. }
+        | Observation::PeerConnected { .. }
+        | Observation::PeerDisconnected { .. }
+        | Observation::FenceCompleted(_)
+        | Observation::FreezeCompleted { .. }
+        | Observation::PromotionCompleted { .. }
+        | Observation::FollowCompleted { .. }
+        | Observation::CatchUpCompleted { .. }
+        | Observation::GuardReported(_)
+        | Observation::OperatorRequested(_)
+        | Observation::LogStalled { .. }
+        | Observation::LogRecovered
+        | Observation::SettingsChanged { .. }
+        | Observation::ReceiverSeen { .. }
+        | Observation::ServiceSeen { .. }
+        | Observation::Foreseen(_)
+        | Observation::PostgresIdentified { .. }
+        | Observation::PostmasterUnit { .. }
+        | Observation::PostgresLeft { .. }
+        | Observation::StartCompleted { .. }
+        | Observation::FenceDated(_)
+        | Observation::SwitchoverFailed(_)
+        | Observation::SwitchoverPrepared
+        | Observation::RejoinBegun
+        | Observation::RejoinEnded(_)
+        | Observation::PoolerReported(_)
+        | Observation::MembersKept(_)
+        | Observation::RejoinReported(_) => Urgency::InOrder,
+    }
+}
+
+fn decision_urgency(decision: &Decision) -> Urgency {
     match decision {
         Decision::VoteGranted { .. } if planted(Plant::VoteUnflushed) => Urgency::Overtakes,
         Decision::LeaseGranted { first: false, .. }
@@ -155,7 +197,47 @@ pub fn urgency(event: &Event) -> Urgency {
         | Decision::RejoinOrdered(_)
         | Decision::PauseVouchedOver(_)
         | Decision::RoleFailed { .. } => Urgency::Durable,
-        _ => Urgency::InOrder,
+        Decision::SuspicionRaised { .. }
+        | Decision::MassageOrdered { .. }
+        | Decision::VerdictChanged { .. }
+        | Decision::FreezeReported { .. }
+        | Decision::FreezeRefused { .. }
+        | Decision::VoteRefused { .. }
+        | Decision::LeaseExpired { .. }
+        | Decision::PauseRequested(_)
+        | Decision::StopAllowed
+        | Decision::StopRefused { .. }
+        | Decision::RosterProposed(_)
+        | Decision::TestimonyRequested { .. }
+        | Decision::ElectionPlanned { .. }
+        | Decision::ElectionAbandoned { .. }
+        | Decision::CandidacyWithheld { .. }
+        | Decision::CandidacyOpened { .. }
+        | Decision::CandidacyYielded { .. }
+        | Decision::VoteRequested(_)
+        | Decision::Testified { .. }
+        | Decision::AdoptionForwarded { .. }
+        | Decision::RosterShared { .. }
+        | Decision::HistoryShared { .. }
+        | Decision::AdoptionRefused { .. }
+        | Decision::ResumeRepeated { .. }
+        | Decision::CandidacyClosed { .. }
+        | Decision::VouchForwarded { .. }
+        | Decision::ForesightTold { .. }
+        | Decision::SwitchoverForwarded { .. }
+        | Decision::SwitchoverRefused { .. }
+        | Decision::SwitchoverGivenUp { .. }
+        | Decision::PauseForwarded { .. }
+        | Decision::PauseNotAgreed { .. }
+        | Decision::PauseTold { .. }
+        | Decision::PauseOver(_)
+        | Decision::ResumeForwarded { .. }
+        | Decision::RestartForwarded { .. }
+        | Decision::MembersForwarded { .. }
+        | Decision::MembersProposed(_)
+        | Decision::MembersShared { .. }
+        | Decision::RejoinForwarded { .. }
+        | Decision::RejoinTold(_) => Urgency::InOrder,
     }
 }
 
@@ -358,6 +440,29 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             everybody(Message::SwitchoverGivenUp { term: *term, why: why.clone() }, out);
         }
         Decision::VouchForwarded { to } => unless_me(*to, Message::AdoptionVouched, out),
-        _ => {}
+        // These decisions change only the state of the roles.
+        Decision::SuspicionRaised { .. }
+        | Decision::VerdictChanged { .. }
+        | Decision::FreezePromised { .. }
+        | Decision::PauseEnded(_)
+        | Decision::LeaseExpired { .. }
+        | Decision::ElectionPlanned { .. }
+        | Decision::ElectionAbandoned { .. }
+        | Decision::CandidacyWithheld { .. }
+        | Decision::LineageConfirmed(_)
+        | Decision::AdoptionRefused { .. }
+        | Decision::RoleFailed { .. }
+        | Decision::PausePlanned(_)
+        | Decision::PauseNotAgreed { .. }
+        | Decision::PauseOver(_)
+        | Decision::CandidacyOpened {
+            kind:
+                CandidacyKind::Incumbent
+                | CandidacyKind::FirstAdoption
+                | CandidacyKind::OperatorAdoption
+                | CandidacyKind::OperatorVouched,
+            ..
+        }
+        | Decision::SwitchoverRefused { to: None, .. } => {}
     }
 }
