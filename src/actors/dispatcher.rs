@@ -5,7 +5,7 @@ use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
 use crate::core::Effect;
-use crate::events::{ListedRoster, in_older_words, rejoin, speaks_older_words};
+use crate::events::{ListedRoster, for_release, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
 use pgfo_replay::Seq;
@@ -43,10 +43,7 @@ impl EffectDispatcher {
     pub fn perform(&self, effect: Effect, sent_by: Seq) {
         let taken = match effect {
             Effect::Send { to, message } => {
-                let older = self.peers.says(to, |hello| speaks_older_words(&hello.software));
-                let Some(message) = (if older { in_older_words(message) } else { Some(message) }) else {
-                    return;
-                };
+                let Some(message) = for_release(message, self.peers.release(to)) else { return };
                 match self.peers.send(to, &Envelope { sent_by, message }) {
                     SendOutcome::Queued | SendOutcome::NotConnected => {}
                     lost => debug!(self.logger, "a message was dropped"; "to" => to.0, "why" => ?lost),

@@ -5,7 +5,7 @@ use crate::events::{Deadline, Event, Record, Settings};
 use pgfo_replay::{Ensemble, Machine};
 
 /// Revision of the deciding code: bumped whenever `decide` changes its meaning for any input.
-pub const CORE_REVISION: u32 = 5;
+pub const CORE_REVISION: u32 = 6;
 
 /// A role as the loop sees it.
 pub type Role = dyn Machine<Event = Event, Deadline = Deadline> + Send;

@@ -17,7 +17,7 @@ pub use foresight::{Foreseen, Foresight, printable};
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
 pub use message::{CandidacyKind, Heartbeat, Message, PostgresState, Testimony, VoteAsk};
 pub use observation::{Deadline, GuardReport, LogFound, Observation, OperatorRequest, ProcessStart};
-pub use older::{in_older_words, speaks_older_words};
+pub use older::{Release, for_release};
 pub use preference::{preference_words, preferred, priority_of};
 pub use settings::{Fencing, MemberSettings, SHADOW, Settings};
 

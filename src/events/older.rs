@@ -1,37 +1,55 @@
-//! What a member of release 0.1.0 can read. A cluster is upgraded member by member, and an enum variant that such a member
-//! does not know ends its connection: so what it is told is put into its words, or left out. A lost message is normal.
+//! Translates messages for members of earlier releases. A cluster is upgraded member by member, and an unknown enum variant ends
+//! the connection. Such a variant is therefore replaced by the nearest older one, or the message is dropped; lost messages are normal.
 //!
-//! Each match is complete on purpose: whoever adds a variant says here what it is called in older words.
+//! Each match is complete on purpose: the author of a new variant has to say here what earlier releases receive.
 
 use super::facts::{Ability, Refusal, Unelectable, Verdict};
 use super::message::{CandidacyKind, Heartbeat, Message, Testimony, VoteAsk};
 use std::sync::Arc;
 
-/// Returns whether a member that names its software so, in its handshake, knows the words of release 0.1.0 only.
-pub fn speaks_older_words(software: &str) -> bool {
-    software.strip_prefix("pgfo ").is_some_and(|version| version.starts_with("0.1."))
+/// The release of another member, as far as it determines which messages that member can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Release {
+    V0_1,
+    V0_2,
+    /// This release or a later one.
+    Current,
 }
 
-/// Returns `message` in the words of release 0.1.0; `None`: it has none for it.
-pub fn in_older_words(message: Message) -> Option<Message> {
+impl Release {
+    /// Returns the release of a member that names its software so in the handshake.
+    pub fn of(software: &str) -> Self {
+        match software.strip_prefix("pgfo ") {
+            Some(version) if version.starts_with("0.1.") => Self::V0_1,
+            Some(version) if version.starts_with("0.2.") => Self::V0_2,
+            _ => Self::Current,
+        }
+    }
+}
+
+/// Returns `message` in a form that a member of release `to` can read, or `None` if there is no such form.
+pub fn for_release(message: Message, to: Release) -> Option<Message> {
+    if to == Release::Current {
+        return Some(message);
+    }
     Some(match message {
-        Message::Heartbeat(heartbeat) => Message::Heartbeat(of_heartbeat(heartbeat)),
-        Message::Testified(testimony) => Message::Testified(Box::new(of_testimony(*testimony))),
-        Message::LeaseRefused(ask, why) => Message::LeaseRefused(ask, of_refusal(why)),
-        Message::VoteRefused(ask, why) => Message::VoteRefused(ask, of_refusal(why)),
+        Message::Heartbeat(heartbeat) => Message::Heartbeat(of_heartbeat(heartbeat, to)),
+        Message::Testified(testimony) => Message::Testified(Box::new(of_testimony(*testimony, to))),
+        Message::LeaseRefused(ask, why) => Message::LeaseRefused(ask, of_refusal(why, to)),
+        Message::VoteRefused(ask, why) => Message::VoteRefused(ask, of_refusal(why, to)),
         Message::FreezeRefused { term, nonce, why } => {
-            Message::FreezeRefused { term, nonce, why: of_refusal(why) }
+            Message::FreezeRefused { term, nonce, why: of_refusal(why, to) }
         }
         Message::FreezeReported { term, nonce, position, electable, priority } => {
-            let electable = electable.map_err(of_unelectable);
+            let electable = electable.map_err(|why| of_unelectable(why, to));
             Message::FreezeReported { term, nonce, position, electable, priority }
         }
         Message::VoteRequested(ask) => {
             let kind = of_kind(ask.kind)?;
             Message::VoteRequested(Box::new(VoteAsk { kind, ..*ask }))
         }
-        // Only good to know. The primary of a switchover or pause is not asked for it if it knows none.
-        Message::Foreseen(_)
+        // Release 0.2 added these. A member of 0.1 is not asked for a switchover or a pause, and members are not changed beside it.
+        added @ (Message::Foreseen(_)
         | Message::SwitchoverRequested { .. }
         | Message::SwitchoverRefused(_)
         | Message::SwitchoverBegun(_)
@@ -43,11 +61,10 @@ pub fn in_older_words(message: Message) -> Option<Message> {
         | Message::RejoinWished(_)
         | Message::RejoinReported(_)
         | Message::PauseVouchedOver(_)
-        // Members are not changed while one of them knows no other than its configuration's.
         | Message::MembersWished(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
-        | Message::MembersCommitted(_) => return None,
+        | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }
@@ -73,26 +90,27 @@ pub fn in_older_words(message: Message) -> Option<Message> {
 }
 
 /// Heartbeats are shared by all that are told: one that is older words already is not copied.
-fn of_heartbeat(heartbeat: Arc<Heartbeat>) -> Arc<Heartbeat> {
-    let (verdict, electable) = (of_verdict(heartbeat.verdict), heartbeat.electable.map_err(of_unelectable));
-    let able = of_ability(heartbeat.able);
+fn of_heartbeat(heartbeat: Arc<Heartbeat>, to: Release) -> Arc<Heartbeat> {
+    let (verdict, electable) =
+        (of_verdict(heartbeat.verdict), heartbeat.electable.map_err(|why| of_unelectable(why, to)));
+    let able = of_ability(heartbeat.able, to);
     if (verdict, electable, able) == (heartbeat.verdict, heartbeat.electable, heartbeat.able) {
         return heartbeat;
     }
     Arc::new(Heartbeat { verdict, electable, able, ..Arc::unwrap_or_clone(heartbeat) })
 }
 
-fn of_testimony(testimony: Testimony) -> Testimony {
+fn of_testimony(testimony: Testimony, to: Release) -> Testimony {
     Testimony {
         verdict: of_verdict(testimony.verdict),
-        able: of_ability(testimony.able),
-        electable: testimony.electable.map_err(of_unelectable),
+        able: of_ability(testimony.able, to),
+        electable: testimony.electable.map_err(|why| of_unelectable(why, to)),
         ..testimony
     }
 }
 
-fn of_ability(able: Ability) -> Ability {
-    able.map_err(of_refusal)
+fn of_ability(able: Ability, to: Release) -> Ability {
+    able.map_err(|why| of_refusal(why, to))
 }
 
 const fn of_verdict(verdict: Verdict) -> Verdict {
@@ -117,8 +135,9 @@ const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
 }
 
 /// The nearest older reason. What others do about it must be the same: wait, yield, or stream first (E5, E7).
-const fn of_unelectable(why: Unelectable) -> Unelectable {
+fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
     match why {
+        Unelectable::PostgresNotShown | Unelectable::Unguarded if to >= Release::V0_2 => why,
         Unelectable::PostgresNotShown => Unelectable::PostgresDown,
         Unelectable::Unguarded => Unelectable::PromotionFailed,
         known @ (Unelectable::Witness
@@ -140,8 +159,9 @@ const fn of_unelectable(why: Unelectable) -> Unelectable {
 }
 
 /// The nearest older reason, which has the candidate or holder that hears it do the same.
-const fn of_refusal(why: Refusal) -> Refusal {
+fn of_refusal(why: Refusal, to: Release) -> Refusal {
     match why {
+        Refusal::PostgresNotShown { .. } if to >= Release::V0_2 => why,
         Refusal::PostgresNotShown { member } => Refusal::PostgresUnknown { member },
         known @ (Refusal::NoVoter
         | Refusal::SeesPrimary(_)

@@ -360,7 +360,10 @@ mod tests {
             local
         };
         let files = |now: u8| KnownMembers::new([now; 32], [5; 32], false);
-        assert!(!crate::events::speaks_older_words(&with(0, 1, files(1)).hello.software));
+        assert_eq!(
+            crate::events::Release::of(&with(0, 1, files(1)).hello.software),
+            crate::events::Release::V0_2
+        );
         let (left, right) = shake(with(0, 1, files(7)), with(1, 2, files(7)), Identity::Claimed).await;
         assert!(left.is_ok() && right.is_ok(), "{left:?} {right:?}");
         let (left, _) = shake(with(0, 1, files(7)), with(1, 2, files(8)), Identity::Claimed).await;

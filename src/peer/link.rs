@@ -4,7 +4,7 @@
 //! ways, so it is enough that one side can reach the other. A lost message is normal: nothing here
 //! repeats, orders across reconnects, or promises delivery.
 
-use crate::events::MemberId;
+use crate::events::{MemberId, Release};
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
@@ -216,6 +216,13 @@ impl<M> PeerHandle<M> {
     pub fn says(&self, member: MemberId, that: impl FnOnce(&Hello) -> bool) -> bool {
         let peers = self.owner.shared.peers();
         peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref()).is_some_and(that)
+    }
+
+    /// Returns the release of the process that is connected as `member`; without a connection, the current release.
+    pub fn release(&self, member: MemberId) -> Release {
+        let peers = self.owner.shared.peers();
+        let hello = peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref());
+        hello.map_or(Release::Current, |hello| Release::of(&hello.software))
     }
 
     /// Returns what is known of the link to `member`, `None` if there is no such member.

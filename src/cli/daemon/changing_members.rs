@@ -9,7 +9,7 @@ use crate::cli::member::report::{Listed, Members};
 use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
 use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
-use crate::events::{ListedMember, MemberId, Observation, OperatorRequest, speaks_older_words};
+use crate::events::{ListedMember, MemberId, Observation, OperatorRequest, Release};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -141,7 +141,7 @@ fn possible(
     if view.paused.is_some() || view.planned_pause.is_some() {
         return refused("paused", "the cluster is paused".to_owned(), "`pgfo resume` ends it");
     }
-    let older = |m: &MemberId| peers.says(*m, |hello| speaks_older_words(&hello.software));
+    let older = |m: &MemberId| peers.release(*m) == Release::V0_1;
     if let Some(old) = view.settings.others().find(older) {
         let why = format!("{} runs a release that can't change its members", view.settings.name(old));
         return refused("older-release", why, "upgrade pgfo there first");

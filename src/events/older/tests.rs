@@ -76,16 +76,19 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
 fn a_member_of_the_release_before_is_told_nothing_that_it_can_not_read() {
     for new in UNELECTABLE {
         assert!(tag(&new) > tag(&LAST_UNELECTABLE), "{new:?} is of release 0.1.0 itself");
-        assert!(tag(&of_unelectable(new)) <= tag(&LAST_UNELECTABLE), "{new:?}");
+        assert!(tag(&of_unelectable(new, Release::V0_1)) <= tag(&LAST_UNELECTABLE), "{new:?}");
     }
     for new in REFUSALS {
         assert!(tag(&new) > tag(&LAST_REFUSAL), "{new:?} is of release 0.1.0 itself");
-        assert!(tag(&of_refusal(new)) <= tag(&LAST_REFUSAL), "{new:?}");
+        assert!(tag(&of_refusal(new, Release::V0_1)) <= tag(&LAST_REFUSAL), "{new:?}");
     }
     for electable in UNELECTABLE {
         for why in REFUSALS {
-            let sent = carriers(Err(electable), why).into_iter().map(in_older_words);
-            let wanted = carriers(Err(of_unelectable(electable)), of_refusal(why)).into_iter().map(Some);
+            let sent = carriers(Err(electable), why).into_iter().map(|m| for_release(m, Release::V0_1));
+            let wanted =
+                carriers(Err(of_unelectable(electable, Release::V0_1)), of_refusal(why, Release::V0_1))
+                    .into_iter()
+                    .map(Some);
             for (sent, wanted) in sent.zip(wanted) {
                 assert_eq!(bincode::serialize(&sent).unwrap(), bincode::serialize(&wanted).unwrap());
             }
@@ -95,19 +98,28 @@ fn a_member_of_the_release_before_is_told_nothing_that_it_can_not_read() {
 
 #[test]
 fn what_a_failover_would_stumble_over_is_not_told_to_the_release_before() {
-    assert_eq!(in_older_words(Message::Foreseen(Arc::default())), None);
+    assert_eq!(for_release(Message::Foreseen(Arc::default()), Release::V0_1), None);
 }
 
 #[test]
 fn what_the_release_before_knows_is_sent_as_it_is() {
     for said in carriers(Err(LAST_UNELECTABLE), LAST_REFUSAL).into_iter().chain([Message::HistoryRequested]) {
-        assert_eq!(in_older_words(said.clone()), Some(said));
+        assert_eq!(for_release(said.clone(), Release::V0_1), Some(said));
     }
 }
 
 #[test]
-fn only_the_release_before_is_spoken_to_in_older_words() {
-    assert!(speaks_older_words("pgfo 0.1.0"));
-    assert!(!speaks_older_words(concat!("pgfo ", env!("CARGO_PKG_VERSION"))));
-    assert!(!speaks_older_words("pgfo 0.10.0"));
+fn release_0_2_receives_its_own_variants_unchanged() {
+    let messages = carriers(Err(Unelectable::Unguarded), Refusal::PostgresNotShown { member: MemberId(1) });
+    for message in messages.into_iter().chain([Message::Foreseen(Arc::default())]) {
+        assert_eq!(for_release(message.clone(), Release::V0_2), Some(message));
+    }
+}
+
+#[test]
+fn the_release_is_read_from_the_handshake() {
+    assert_eq!(Release::of("pgfo 0.1.0"), Release::V0_1);
+    assert_eq!(Release::of("pgfo 0.2.0"), Release::V0_2);
+    assert_eq!(Release::of(concat!("pgfo ", env!("CARGO_PKG_VERSION"))), Release::Current);
+    assert_eq!(Release::of("pgfo 0.10.0"), Release::Current);
 }
