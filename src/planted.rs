@@ -81,6 +81,8 @@ ruled! {
     UnsettledCounts, "E4", "The position of a restarted standby counts before it is settled.";
     ReceiveAlone, "E4", "A position is what was received since the start, whatever was replayed.";
     MissingPassedOver, "E12", "After an outage, the first that hear each other elect without who is back a moment later.";
+    ReturnedPassedOver, "E12", "A voter that has just heard of a member with more WAL votes for another candidate.";
+    StaleStandbyTakesOver, "E14", "A standby takes over although it lacks more than 16 MB of a reachable old primary's WAL.";
     FencedStaysDown, "E12", "Nobody starts a PostgreSQL again that was fenced or died.";
     StartingLeftBehind, "E5", "A standby that was just started is not waited for, though it has the most WAL.";
     VotesTwice, "E6", "A voter votes for a second candidate of the same term.";

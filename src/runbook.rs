@@ -44,6 +44,7 @@ headings! {
     StaleLock = "stale-lock", "postmaster.pid names another process";
     CannotFollow = "cannot-follow", "A standby can't follow the primary";
     NotStreaming = "not-streaming", "A standby does not stream";
+    StandbysBehind = "standbys-behind", "All standbys are far behind";
     PrimaryOutOfReach = "primary-out-of-reach", "One member alone can't reach the primary";
     UnelectedPrimary = "unelected-primary", "A primary that nobody elected";
     Unidentified = "unidentified", "A member is unidentified";

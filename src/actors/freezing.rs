@@ -10,6 +10,9 @@ use tokio::time::{Instant, timeout_at};
 impl Tools {
     pub(super) async fn freeze(&self, term: Term) {
         let outcome = self.freeze_now().await;
+        if outcome == FreezeOutcome::NothingRuns {
+            self.report_wal_end().await;
+        }
         self.observer.tell(Observation::FreezeCompleted { term, outcome }).await;
     }
 

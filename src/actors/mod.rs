@@ -46,6 +46,7 @@ mod switching_over;
 mod tidying;
 mod unguarded;
 mod unseen_outcome;
+mod wal_end;
 mod watchdog;
 mod whole_records;
 

@@ -79,6 +79,7 @@ async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint:
         Ok(Some(found)) => found,
         Ok(None) => {
             held.left.take();
+            observer.tell(Observation::WalEndRead { end: None }).await;
             return true;
         }
         Err(why) => {

@@ -89,6 +89,11 @@ pub(super) struct Beside {
     pub(super) delayed: bool,
 }
 
+const LAG_MAX_COMMENT: &str = "\
+If the primary's host is lost, this standby takes over only if it lacks at most this much WAL.
+A lower value loses fewer commits. A higher value, or none, keeps the cluster writable more often:
+beyond the limit it has no primary until the old one is back or you run `pgfo adopt NAME`.";
+
 /// Returns the text of the configuration.
 pub(super) fn config_text(
     cluster: &str,
@@ -104,8 +109,9 @@ pub(super) fn config_text(
         file.key("data_directory", beside.data_dir.to_string_lossy().into_owned());
         file.key("bin_directory", beside.bin_dir.to_string_lossy().into_owned());
         file.section("[rejoin]").key("mode", "rewind");
+        file.section("[failover]").comment(LAG_MAX_COMMENT).key("lag_max", "16MB");
         if beside.delayed {
-            file.section("[failover]").key("priority", 0);
+            file.key("priority", 0);
         }
     }
     file.section("[tls]").key("ca", format!("{TLS_DIR}/ca.crt"));

@@ -140,6 +140,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
         | Observation::PostgresLeft { .. }
+        | Observation::WalEndRead { .. }
         | Observation::StartCompleted { .. }
         | Observation::FenceDated(_)
         | Observation::SwitchoverFailed(_)

@@ -30,7 +30,10 @@ pub(crate) use shape::request;
 pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
-pub use view::{Freeze, Lease, Local, MemberView, Peer, Promise, RoleFailures, Unserved, Vote};
+pub use view::{
+    Freeze, Lease, Local, MemberView, Peer, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX, Unserved,
+    Vote,
+};
 pub use voter::Voter;
 pub use watch::Watch;
 pub use witness::Witness;

@@ -4,7 +4,9 @@
 //! Volatile parts (connections, heartbeats, the local PostgreSQL) are emptied by each process start;
 //! binding parts (votes, promises, rosters, announcements) are not.
 
+mod earlier_position;
 mod folding;
+mod former_primary;
 mod identity;
 mod lines;
 mod members;
@@ -19,6 +21,9 @@ use crate::events::{
     ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState, ProbeReport,
     ProcessIdentity, Refusal, Roster, Settings, Term, Verdict,
 };
+use earlier_position::PrimarySamples;
+use former_primary::Outage;
+pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
 use pgfo_replay::{Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
@@ -108,6 +113,9 @@ pub struct Peer {
     /// What a failover would stumble over at its place, as it said over the connection that stands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreseen: Option<Arc<Foresight>>,
+    /// When the current connection was made.
+    #[serde(default, skip_serializing_if = "never")]
+    pub connected_at: BootNanos,
 }
 
 /// How often the roles of one process failed, and were rebuilt.
@@ -248,6 +256,12 @@ pub struct MemberView {
     /// Where the WAL ended of a PostgreSQL that was killed or crashed, when it was last found not to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_at: Option<Lsn>,
+    /// The outage of the local PostgreSQL, while this member is the announced primary (E14).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+    /// Where the primary was a moment ago.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary_samples: Option<PrimarySamples>,
     /// The last switchover that the newest primary began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub giving_over: Option<GivingOver>,
@@ -322,6 +336,8 @@ impl MemberView {
             start_trouble: None,
             cut_off_at: None,
             left_at: None,
+            outage: None,
+            primary_samples: None,
             giving_over: None,
             not_given_over: None,
             planned_pause: None,

@@ -48,7 +48,7 @@ impl Witness {
             flushed: FlushedMark { incarnation: l.process.incarnation, seq: l.flushed },
             heard_flushed: l.peers.iter().map(|p| p.flushed).collect(),
             postgres: l.postgres_state(),
-            electable: l.electable(),
+            electable: l.electable_in_heartbeat(),
             priority: l.settings.priority,
             able: l.ability(),
             paused: l.paused,
@@ -159,6 +159,12 @@ impl Machine for Witness {
                 }
             }
             Event::Observed(Observation::Foreseen(_)) => self.tell_foresight(None, out),
+            // E14: a candidate must have the end of the WAL before it has this member's answer to its freeze request.
+            Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
+                if self.view.outage.is_some() =>
+            {
+                out.push(self.heartbeat());
+            }
             // Others wait for this to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
                 out.push(self.heartbeat());

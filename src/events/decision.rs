@@ -36,6 +36,8 @@ pub enum NoElection {
     BetterStarts { member: MemberId, position: Position },
     /// Nobody heard enough others for a while, and not all are back: who is still missing may have the most WAL (E12).
     NotAllBack { member: MemberId },
+    /// The old primary is restarting, and the candidate lacks more than 16 MB of its WAL (E14).
+    OldPrimaryRestarts { member: MemberId, lacking_bytes: u64 },
 }
 
 /// How a tie between candidates was ordered: what this candidate compared (E5).

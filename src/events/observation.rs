@@ -278,4 +278,9 @@ pub enum Observation {
     MembersKept(Arc<MemberList>),
     /// What a rejoin of the local data tells, whoever began it.
     RejoinReported(Arc<rejoin::Report>),
+    /// The end of the WAL was read from the data directory of a PostgreSQL that does not run (E14).
+    WalEndRead {
+        /// `None`: the directory holds no data that could be started.
+        end: Option<Lsn>,
+    },
 }

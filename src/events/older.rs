@@ -140,6 +140,7 @@ fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
         Unelectable::PostgresNotShown | Unelectable::Unguarded if to >= Release::V0_2 => why,
         Unelectable::PostgresNotShown => Unelectable::PostgresDown,
         Unelectable::Unguarded => Unelectable::PromotionFailed,
+        Unelectable::Restarting { .. } => Unelectable::PostgresDown,
         known @ (Unelectable::Witness
         | Unelectable::PriorityZero
         | Unelectable::Manual
@@ -163,6 +164,7 @@ fn of_refusal(why: Refusal, to: Release) -> Refusal {
     match why {
         Refusal::PostgresNotShown { .. } if to >= Release::V0_2 => why,
         Refusal::PostgresNotShown { member } => Refusal::PostgresUnknown { member },
+        Refusal::MoreWalElsewhere { .. } => Refusal::CatchingUp,
         known @ (Refusal::NoVoter
         | Refusal::SeesPrimary(_)
         | Refusal::VotedInTerm { .. }

@@ -220,7 +220,9 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::StartOrdered { attempt, unit } => {
             let again = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
             let unit = unit.as_ref().map_or_else(String::new, |unit| format!("; its unit {unit} did not"));
-            let text = format!("{me} starts its PostgreSQL{again}: it was fenced, died or gave over{unit}");
+            let text = format!(
+                "{me} starts its PostgreSQL{again}: it was fenced, crashed, switched over, or has WAL that the standbys lack{unit}"
+            );
             told(Level::Info, "start ordered", text)
         }
         Decision::PrimaryAnnounced(winner) => {

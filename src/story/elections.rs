@@ -139,6 +139,11 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
             "too few members heard each other until now, and {} is not back yet, or has not looked at its data: it is waited for, two leases at most",
             w.name(*member)
         ),
+        NoElection::OldPrimaryRestarts { member, lacking_bytes } => format!(
+            "it lacks {} bytes of the WAL of {}, more than 16 MB, and waits for that member's PostgreSQL to restart",
+            super::grouped(*lacking_bytes),
+            w.name(*member)
+        ),
         NoElection::NotFrozen => "it could not be seen to have stopped receiving WAL".to_owned(),
         NoElection::TooFewVotes { granted, refused, needed } => {
             let refused = match refused.as_slice() {

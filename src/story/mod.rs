@@ -165,6 +165,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
         | Observation::PostgresLeft { .. }
+        | Observation::WalEndRead { .. }
         | Observation::StartCompleted { .. }
         | Observation::PostmasterSeen { .. }
         | Observation::PostmasterGone { .. }

@@ -57,13 +57,20 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         }
         Observation::PostgresLeft { in_order: true, .. } => {
             let text = format!(
-                "PostgreSQL of {me} was stopped in order: unless it gave over, it stays down until somebody starts it"
+                "PostgreSQL of {me} was stopped in order: pgfo starts it only after a switchover, or if no standby may take over"
             );
             told(Level::Info, "postgres left", text)
         }
         Observation::PostgresLeft { in_order: false, end } => {
             let end = end.map_or_else(String::new, |end| format!("; its WAL ends at {end}"));
             told(Level::Info, "postgres left", format!("PostgreSQL of {me} was killed, or crashed{end}"))
+        }
+        Observation::WalEndRead { end: Some(end) } => {
+            told(Level::Info, "wal end read", format!("the WAL of {me} ends at {end}"))
+        }
+        Observation::WalEndRead { end: None } => {
+            let text = format!("the data directory of {me} holds no data that could be started");
+            told(Level::Warning, "wal end read", text)
         }
         Observation::StartCompleted { outcome: StartOutcome::Runs } => {
             told(Level::Info, "start completed", format!("PostgreSQL of {me} runs again"))

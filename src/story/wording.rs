@@ -132,6 +132,12 @@ impl<'a> Words<'a> {
                     "the PostgreSQL that answers {name} was not shown to be the one that {name} would fence"
                 )
             }
+            Refusal::MoreWalElsewhere { member, lsn } => {
+                format!(
+                    "{who} knows that {} has more WAL, up to {lsn}, and waits for that member",
+                    self.name(*member)
+                )
+            }
             Refusal::CatchingUp => format!("{who} comes before it, and is streaming what it lacks"),
             Refusal::Overtaken { term } => {
                 format!("it comes late: {who} has promised its vote for the later term {term} already")
@@ -228,6 +234,9 @@ pub fn unelectable(why: &Unelectable) -> String {
         Unelectable::PromotionFailed => "its last promotion failed".to_owned(),
         Unelectable::PostgresNotShown => {
             "its PostgreSQL was not shown to be the one that would be fenced".to_owned()
+        }
+        Unelectable::Restarting { wal_end } => {
+            format!("its PostgreSQL has to start and replay its WAL, which ends at {wal_end}")
         }
         Unelectable::Unguarded => "its guard is missing".to_owned(),
     }

@@ -34,5 +34,6 @@ mod restart;
 mod role_panics;
 mod secrets;
 mod shadow;
+mod stale_standby;
 mod support;
 mod switchover;

@@ -22,6 +22,7 @@ mod core_pause_ends;
 mod core_reasons;
 mod core_rejoin;
 mod core_rules;
+mod core_stale_standby;
 mod core_starting;
 mod core_streams;
 mod core_switchover;

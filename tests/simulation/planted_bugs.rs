@@ -310,7 +310,7 @@ fn cases() -> Vec<Case> {
             let timings = Timings { escalation_ms: 3_000, ..Timings::default() };
             Scenario { timings, ..scenario(with_witness(), vec![cut, daemon(A, 20_000, 20_000)]) }
         }),
-        case(Plant::PreVotePositionCounts, 13, &["S6"], {
+        case(Plant::PreVotePositionCounts, 14, &["S6"], {
             let s = scenario(
                 vec![data(), priority(50), priority(150)],
                 vec![lag(C, 20_300, 60_000), kill(21_000)],
@@ -329,7 +329,7 @@ fn cases() -> Vec<Case> {
             Scenario { timings, write_every_ms: 3_600_000, ..s }
         }),
         case(Plant::ArchiveUnasked, 0, &["E3"], archived_twice()),
-        case(Plant::UnsettledCounts, 0, &["S6"], {
+        case(Plant::UnsettledCounts, 2, &["S6"], {
             let stop = (19_000, Fault::StopPostgres { member: B, for_ms: 100 });
             quick(scenario(three(), vec![lag(C, 14_000, 60_000), stop, kill(20_500)]))
         }),
@@ -342,6 +342,8 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, Fault::TornRecord { bytes: 1_000_000 })])
         }),
         case(Plant::FencedStaysDown, 0, &["E12"], all_apart()),
+        case(Plant::ReturnedPassedOver, 117_172, &["E12"], kept("320_old_primary_returns_before_the_vote")),
+        case(Plant::StaleStandbyTakesOver, 0, &["E14"], kept("322_stale_standby_beside_a_crashed_primary")),
         case(Plant::MissingPassedOver, 0, &["E12"], all_apart()),
         case(Plant::PositionNotCompared, 0, &["S6"], {
             let members = vec![data(), priority(0), priority(150)];
@@ -432,7 +434,8 @@ fn first(case: &Case, seeds: std::ops::Range<u64>) -> Option<(u64, &'static str)
 fn each_planted_bug_is_caught_by_the_invariant_of_its_rule() {
     let mut missed = Vec::new();
     for case in cases() {
-        assert!(case.seed < SEEDS);
+        // A kept scenario may bring the seed that it was found with.
+        assert!(case.seed < SEEDS || case.seed == case.scenario.seed);
         if first(&case, case.seed..case.seed + 1).is_none() {
             let s = Scenario { seed: case.seed, planted: Some(case.plant), ..case.scenario.clone() };
             let instead = run(&s).broken.map(|b| format!("{}: {}", b.id, b.how));

@@ -3,6 +3,7 @@
 
 use super::apart::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::beside::Beside;
+use super::exposure::old_primary_awaited;
 use super::foreseen;
 use super::renumbered::removed_primary;
 use super::seen::{is_unshown, past_fork_of};
@@ -115,6 +116,9 @@ fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> 
             quorum.voters,
             quorum.needed()
         ));
+    }
+    if let Some(why) = old_primary_awaited(view, members) {
+        return Some(why);
     }
     if members.iter().any(|m| m.electable == Some(true)) {
         return None;

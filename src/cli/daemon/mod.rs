@@ -10,6 +10,7 @@ mod certificate;
 mod changing_members;
 mod disk;
 mod ending;
+mod exposure;
 mod faults;
 mod foreseen;
 mod guarding;

@@ -2,6 +2,7 @@
 
 use super::apart::is_apart;
 use super::beside::Beside;
+use super::exposure::failover_loss;
 use super::faults::faults;
 use super::foreseen;
 use super::pausing;
@@ -10,7 +11,9 @@ use super::seen::{is_primary, is_unshown, past_fork_of, takes_writes};
 use super::sites::{sites, words};
 use super::switching;
 use crate::actors::postgres_of;
-use crate::cli::status::report::{Health, Member, Pooler, RejoinSeen, Report, Role, SeesPrimary, State};
+use crate::cli::status::report::{
+    FailoverLoss, Health, Member, Pooler, RejoinSeen, Report, Role, SeesPrimary, State,
+};
 use crate::config::{Config, MemberRole};
 use crate::core::{MemberView, Nanos};
 use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
@@ -20,7 +23,10 @@ use crate::story::refusal;
 pub(super) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Report {
     let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, beside)).collect();
     let primary = view.primary().filter(|p| is_primary(view, *p));
-    let faults = faults(view, primary, &members, beside);
+    let failover_loss = primary.filter(|_| !is_apart(view)).and_then(|_| failover_loss(view, &members));
+    let mut faults = faults(view, primary, &members, beside);
+    faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
+    let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary
     } else if faults.is_empty() {
@@ -45,7 +51,8 @@ pub(super) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
         out_of_touch: is_apart(view),
         complaints: faults.iter().map(ToString::to_string).collect(),
         faults,
-        hints: hints.chain(words(&sites)).collect(),
+        failover_loss,
+        hints: small_loss.into_iter().chain(hints).chain(words(&sites)).collect(),
         sites,
         foreseen: foreseen::details(view),
         paused: view.paused.map(|p| name(p.primary)),

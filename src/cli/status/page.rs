@@ -1,7 +1,7 @@
 //! The page that `pgfo status` prints for people. What is wrong comes first. Where a line is too narrow for the whole table, the
 //! columns that are needed least give way.
 
-use super::report::{Health, Member, Report, Role, SeesPrimary};
+use super::report::{Health, Member, Report, Role, SeesPrimary, bytes};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
 use crate::events::Lsn;
@@ -176,14 +176,6 @@ fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1000, ms % 1000 / 100)
 }
 
-fn bytes(n: u64) -> String {
-    match n {
-        0..=9_999 => format!("{n} B"),
-        10_000..=9_999_999 => format!("{} kB", n / 1024),
-        _ => format!("{} MB", n / 1024 / 1024),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::report::{Fault, State};
@@ -226,6 +218,7 @@ mod tests {
             complaints: faults.iter().map(ToString::to_string).collect(),
             faults,
             hints: Vec::new(),
+            failover_loss: None,
             foreseen: Vec::new(),
             paused: None,
             pause: None,

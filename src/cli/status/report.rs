@@ -104,6 +104,9 @@ pub(crate) struct Report {
     pub(crate) complaints: Vec<String>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) hints: Vec<String>,
+    /// What a failover would lose now, if that is more than a moment's lag.
+    #[serde(default)]
+    pub(crate) failover_loss: Option<FailoverLoss>,
     pub(crate) foreseen: Vec<ForeseenBy>,
     pub(crate) paused: Option<String>,
     /// The pause that an operator asked for.
@@ -126,6 +129,25 @@ pub(crate) struct Report {
     /// What the member that leads knows of the poolers; none on others.
     #[serde(default)]
     pub(crate) poolers: Vec<Pooler>,
+}
+
+/// The WAL that only the primary has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FailoverLoss {
+    pub(crate) bytes: u64,
+    /// The standby with the most WAL.
+    pub(crate) standby: String,
+    /// Whether `failover.lag_max` keeps that standby from taking over.
+    pub(crate) beyond_lag_max: bool,
+}
+
+/// Returns an amount of WAL as people read it.
+pub(crate) fn bytes(n: u64) -> String {
+    match n {
+        0..=9_999 => format!("{n} B"),
+        10_000..=9_999_999 => format!("{} kB", n / 1024),
+        _ => format!("{} MB", n / 1024 / 1024),
+    }
 }
 
 /// One location.

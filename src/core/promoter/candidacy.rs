@@ -49,6 +49,9 @@ impl Promoter {
         {
             return self.abandon_refused(*term, *member, Refusal::CatchingUp, out);
         }
+        if let Some(why) = self.old_primary_restarts(own) {
+            return self.abandon(Some(*term), why, out);
+        }
         let waits = self.settings().others().any(|m| {
             !self.settings().is_witness(m)
                 && self.view.peer(m).is_some_and(|p| p.connected)
@@ -66,6 +69,10 @@ impl Promoter {
                 let until = position.lsn;
                 return out.push(decided(Decision::CatchUpOrdered { term: *term, from: to, until }));
             }
+        }
+        // E14: so much WAL is not given up automatically, however often fetching it has failed.
+        if let Some((from, until)) = self.view.standby_far_ahead(own.lsn) {
+            return out.push(decided(Decision::CatchUpOrdered { term: *term, from, until }));
         }
         self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
     }
@@ -179,7 +186,8 @@ impl Promoter {
         let Phase::Standing { ask, refused, kind, granted, .. } = &self.candidate.phase else { return };
         // E7, as in `ask_for_votes`: the others' votes would give up what it has soon.
         let waits = *kind == CandidacyKind::Failover && !self.candidate.tries.named;
-        let streams = waits && refused.values().any(|why| *why == Refusal::CatchingUp);
+        let more_soon = |why: &Refusal| matches!(why, Refusal::CatchingUp | Refusal::MoreWalElsewhere { .. });
+        let streams = waits && refused.values().any(more_soon);
         // As there, too: its voter may have voted for another on the very news that had it ask.
         let competes = self.vote_for_another(ask.term).is_some();
         if streams || competes {

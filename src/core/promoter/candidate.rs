@@ -268,7 +268,9 @@ impl Candidate {
                 self.tries.withheld = Some(*why);
                 // A PostgreSQL that starts may be the one that the others wait for (E5).
                 let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled);
-                let retries = if starts { 0 } else { WITHHELD_RETRIES };
+                // Under heavy load, the next probe may show that the lag was only the age of the last one.
+                let lags = matches!(why, Unelectable::Lagging { .. });
+                let retries = if starts || lags { 0 } else { WITHHELD_RETRIES };
                 self.idle_until(l.after(Nanos(retries * l.settings.retry_interval.0)));
             }
             Decision::ElectionAbandoned {

@@ -132,6 +132,14 @@ impl Promoter {
             out.push(decided(Decision::CandidacyWithheld { why, holders, rank }));
             return;
         }
+        // The last probe may be a heartbeat old, so the first attempt goes on to the freeze, which finds the exact position.
+        let exact = self
+            .view
+            .frozen_position(Term(0))
+            .map(|own| self.view.rough_position().map_or(own, |p| p.max(own)));
+        if let Some(why) = exact.and_then(|own| self.old_primary_restarts(own)) {
+            return self.abandon(None, why, out);
+        }
         if let Some(member) = self.not_back(answers) {
             return self.abandon(None, NoElection::NotAllBack { member }, out);
         }
@@ -146,6 +154,12 @@ impl Promoter {
         let free_at = free_at.max(own_free);
         let at = free_at.max(self.now()).plus_nanos(delay);
         out.push(decided(Decision::ElectionPlanned { at, rank, holders, placements, free_at }));
+    }
+
+    /// E14: returns the reason to wait, if the old primary is restarting and has far more WAL than `own`.
+    pub(super) fn old_primary_restarts(&self, own: Position) -> Option<NoElection> {
+        let (member, end) = self.view.restarting_far_ahead(own.lsn)?;
+        Some(NoElection::OldPrimaryRestarts { member, lacking_bytes: end.bytes_since(own.lsn) })
     }
 
     /// What a voter testified: about which term, its verdict, when it will be free, its ability.

@@ -158,8 +158,9 @@ impl Promoter {
         s.maybe("phase_ends", ends);
     }
 
-    /// Two refusals are more than a refusal: they tell who is better placed.
+    /// These refusals also say which member is better placed.
     fn matters(why: &Refusal) -> Option<Refusal> {
-        matches!(why, Refusal::PositionBehind { .. } | Refusal::CatchingUp).then_some(*why)
+        matches!(why, Refusal::PositionBehind { .. } | Refusal::CatchingUp | Refusal::MoreWalElsewhere { .. })
+            .then_some(*why)
     }
 }

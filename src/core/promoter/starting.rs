@@ -1,5 +1,5 @@
 //! Starting the local PostgreSQL again after it was fenced or died: while it is down it has no position, and an election may
-//! pass over the only copy of acknowledged writes (E5). Who stopped it in order starts it himself. Whether it may take writes is
+//! pass over the only copy of acknowledged writes (E5). A clean stop is not undone, unless no standby may take over (E14). Whether it may take writes is
 //! not decided here (L9).
 
 use super::{Promoter, decided};
@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 const CALM_HEARTBEATS: u64 = 2;
 /// A unit that starts it by itself has done so by then.
 const UNIT_PATIENCE: Nanos = Nanos::from_millis(30_000);
+/// A cleanly stopped primary that no standby may replace is left alone for this long.
+const OPERATOR_PATIENCE: Nanos = Nanos::from_millis(3_000);
 /// After each start without an answer the pause is doubled, up to this.
 const PAUSE_MAX: Nanos = Nanos::from_millis(120_000);
 /// Who was told to end answers nobody after so many.
@@ -136,7 +138,9 @@ impl Promoter {
 
     fn start(&self, out: &mut Vec<Event>) {
         let (l, s) = (&self.view, &self.starting);
-        let Some(left_at) = s.left_at.filter(|_| l.local.runs == Some(false)) else { return };
+        // E14: an operator who restarts PostgreSQL gets to start it first.
+        let needed = || Some(l.stopped_though_needed()?.plus_nanos(OPERATOR_PATIENCE.0));
+        let Some(left_at) = s.left_at.or_else(needed).filter(|_| l.local.runs == Some(false)) else { return };
         // A fence is under way, or was not complete: something of it may be left.
         let restarts = s.restarts();
         let fenced = self.orders.fencing || l.tenure.is_some() && !(restarts && l.hands_off());

@@ -39,6 +39,7 @@ impl MemberView {
             Event::Observed(o) => self.observe(o),
             Event::Decided(d) => self.conclude(d),
         }
+        self.track_outage(&record.event);
     }
 
     fn observe(&mut self, observation: &Observation) {
@@ -46,7 +47,10 @@ impl MemberView {
         self.see_switchover(observation);
         match observation {
             Observation::ProcessStarted(start) => self.restart(start),
-            Observation::HeartbeatDue { flushed } => self.flushed = *flushed,
+            Observation::HeartbeatDue { flushed } => {
+                self.flushed = *flushed;
+                self.sample_primary();
+            }
             Observation::ServiceSeen { service, allowed } => self.see_service(*service, *allowed),
             Observation::ProbeCompleted { target, report, .. } if *target == self.me() => {
                 self.see_local(*report)
@@ -99,6 +103,9 @@ impl MemberView {
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = true;
                     p.process = Some(*process);
+                    if self.revision >= 6 {
+                        p.connected_at = self.now;
+                    }
                 }
             }
             Observation::PeerDisconnected { member, .. } => {
@@ -214,6 +221,7 @@ impl MemberView {
         self.foreseen = None;
         self.cut_off_at = None;
         self.left_at = None;
+        self.primary_samples = None;
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
         // L4: grants are not flushed, so the log may not know the last one.

@@ -229,7 +229,9 @@ impl MemberView {
         if term != self.announced_term() {
             return None;
         }
-        Some(heard.bytes_since(self.answer()?.lsn()?))
+        // A freeze is later than the last probe.
+        let frozen = self.frozen_at().and_then(|f| f.lsn).filter(|_| self.revision >= 6);
+        Some(heard.bytes_since(self.answer()?.lsn().max(frozen)?))
     }
 
     /// Returns where local data left the announced history, in bytes past the fork; 0 if the

@@ -24,7 +24,7 @@ impl Hash for MemberView {
         (&self.tenure, &self.lease).hash(state);
         (&self.local, &self.last_answer, self.streamed_until_frozen.is_some()).hash(state);
         self.own_unserved().hash(state);
-        (&self.unit, self.cut_off_at, self.left_at).hash(state);
+        (&self.unit, self.cut_off_at, self.left_at, self.returning_wal_end()).hash(state);
         self.peers.hash(state);
         (&self.stranger, &self.giving_over, &self.not_given_over, &self.planned_pause).hash(state);
         (&self.listed, &self.listed_agreed).hash(state);
@@ -116,6 +116,13 @@ impl MemberView {
         let above = h.map(|h| h.term_seen).filter(|t| *t > self.term_seen().max(self.released));
         s.put("peer_term", above);
         s.put("peer", h.map(|h| (h.incarnation, h.postgres.is_some_and(|p| p.alive))));
+        // The WAL of a model is too short for E14, so only the position of a member that has just reconnected matters.
+        let until = p.connected_at.plus_nanos(self.settings.lease_duration.0);
+        if p.connected_at.0 > 0 && self.now < until {
+            let standby = h.filter(|h| h.electable.is_ok()).and_then(|h| h.postgres);
+            s.put("peer_returned", standby.map(|p| (p.timeline, p.received.max(p.replayed))));
+            s.instant("peer_returned", until);
+        }
         // Only a primary asks who could take over from it, and who holds its pause.
         let h = h.filter(|_| self.tenure.is_some());
         let streams = h.and_then(|h| h.postgres).map(|p| p.streaming);

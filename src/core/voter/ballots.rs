@@ -156,6 +156,11 @@ impl Voter {
         {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
+        // E12, E14: the candidate may not hear that member.
+        let far_ahead = l.restarting_far_ahead(position.lsn).filter(|(member, _)| *member != from);
+        if let Some((member, lsn)) = far_ahead.or_else(|| l.returned_ahead(from, position)) {
+            return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
+        }
         if planted(Plant::FreezeLeftOut) {
             return self.compare(position, ask.accepts_loss, l.rough_position());
         }

@@ -2,7 +2,7 @@
 
 use super::history::{Lineage, Position};
 use super::sights::Verdict;
-use crate::events::{MemberId, Term};
+use crate::events::{Lsn, MemberId, Term};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,10 @@ pub enum Unelectable {
     PostgresNotShown,
     /// No guard answers, which has to be armed before a promotion (L6).
     Unguarded,
+    /// It is the old primary, and its PostgreSQL is expected back (E14). Only heartbeats say this.
+    Restarting {
+        wal_end: Lsn,
+    },
 }
 
 /// Why a vote, a freeze or a grant was refused (E6, L3).
@@ -133,6 +137,11 @@ pub enum Refusal {
     /// The PostgreSQL that answers a member was not shown to be the one that it would fence (I1).
     PostgresNotShown {
         member: MemberId,
+    },
+    /// The voter hears a member that has more WAL than the candidate and is about to run for election (E12, E14).
+    MoreWalElsewhere {
+        member: MemberId,
+        lsn: Lsn,
     },
 }
 

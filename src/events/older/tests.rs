@@ -123,3 +123,16 @@ fn the_release_is_read_from_the_handshake() {
     assert_eq!(Release::of(concat!("pgfo ", env!("CARGO_PKG_VERSION"))), Release::Current);
     assert_eq!(Release::of("pgfo 0.10.0"), Release::Current);
 }
+
+#[test]
+fn earlier_releases_receive_older_reasons_for_waiting_for_the_old_primary() {
+    let (member, lsn) = (MemberId(1), crate::events::Lsn(1));
+    let sent =
+        carriers(Err(Unelectable::Restarting { wal_end: lsn }), Refusal::MoreWalElsewhere { member, lsn });
+    for (sent, wanted) in sent.into_iter().zip(carriers(Err(Unelectable::PostgresDown), Refusal::CatchingUp))
+    {
+        for release in [Release::V0_1, Release::V0_2] {
+            assert_eq!(for_release(sent.clone(), release), Some(wanted.clone()));
+        }
+    }
+}

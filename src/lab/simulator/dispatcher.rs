@@ -297,6 +297,12 @@ impl World {
         };
         match looked {
             Some(outcome) => {
+                if outcome == FreezeOutcome::NothingRuns
+                    && node.view().is_some_and(|l| l.primary() == Some(id))
+                {
+                    let read = Observation::WalEndRead { end: Some(p.lsn) };
+                    self.observe(id, Actor::PostgresController, read);
+                }
                 let observed = Observation::FreezeCompleted { term, outcome };
                 self.observe(id, Actor::PostgresController, observed);
             }

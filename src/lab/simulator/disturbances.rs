@@ -69,6 +69,7 @@ impl World {
                 }
                 self.kill_postgres(member);
             }
+            Fault::BulkWrite { bytes } => self.write_bulk(bytes),
             Fault::RestartPostgres { member, .. } => {
                 if let Some(p) = self.node_mut(member).postgres.as_mut() {
                     p.stopped_until = until;

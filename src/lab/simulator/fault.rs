@@ -255,6 +255,8 @@ faults! {
     /// The PostgreSQL that accepts writes dies within a record: each standby that streams from it has got another part of
     /// that one, of which nobody has the end.
     TornRecord { bytes: u64 },
+    /// The primary commits this much WAL at once. A standby that lags stays that far behind.
+    BulkWrite { bytes: u64 },
     /// PostgreSQL is stopped in order, and its service manager starts it again after that.
     RestartPostgres { member: MemberId, for_ms: u64 } = OfPostgres AtOnce FeltByOthers,
     /// The guard dies, and PostgreSQL's unit is bound to its, as release 0.1.0 had it: both end and are started again, and

@@ -12,6 +12,9 @@ use crate::core::{Nanos, Plant, planted};
 use crate::events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
 use pgfo_replay::BootNanos;
 
+/// A larger bulk write in a scenario file counts as this much, so that positions cannot overflow.
+const BULK_BYTES_MAX: u64 = 1 << 40;
+
 impl World {
     // ---- guard ------------------------------------------------------------------------------
 
@@ -374,6 +377,16 @@ impl World {
             let from = self.node(id).postgres.as_ref().and_then(|p| p.receiver).map(|r| r.source);
             if from == Some(source) {
                 self.stream(id);
+            }
+        }
+    }
+
+    pub(super) fn write_bulk(&mut self, bytes: u64) {
+        let now = self.now();
+        for id in self.scenario.ids() {
+            if self.node(id).writes(now) {
+                self.at_postgres(id, |p| p.lsn = Lsn(p.lsn.0.saturating_add(bytes.min(BULK_BYTES_MAX))));
+                self.stream_from(id);
             }
         }
     }

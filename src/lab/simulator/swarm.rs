@@ -7,8 +7,8 @@ use super::rare_faults::more_faults;
 use super::scenario::{Scenario, ScenarioMember, Timings};
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
-    serving_faults, starts_again, strange_standbys, sweeps_at_once, switchovers, torn_records, unseen,
-    untold,
+    serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
+    torn_records, unseen, untold,
 };
 use crate::events::{Fencing, MemberId};
 
@@ -107,6 +107,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(unseen(stage));
     faults.extend(untold(stage));
     faults.extend(torn_records(stage));
+    faults.extend(stale_standbys(stage, primary));
     faults.extend(guards_die(stage, timings.lease_ms));
     faults.extend(switchovers(stage));
     faults.extend(pauses(stage));

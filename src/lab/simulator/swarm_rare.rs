@@ -240,3 +240,26 @@ pub(super) fn changed_voters(stage: &Stage) -> Vec<TimedFault> {
     }
     asked
 }
+
+/// Standbys that fall far behind, and then a primary that crashes, is stopped or loses its host.
+pub(super) fn stale_standbys(stage: &Stage, primary: MemberId) -> Vec<TimedFault> {
+    let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0057_A1E5, Domain::Swarm) };
+    if !dice.one_in(20) {
+        return Vec::new();
+    }
+    let (at_ms, for_ms) = (stage.at_ms(dice), dice.next().between(5_000, 60_000));
+    let lagging: Vec<_> = stage.data.iter().copied().filter(|_| dice.next().happens(900)).collect();
+    let lags =
+        lagging.into_iter().map(|member| TimedFault { at_ms, fault: Fault::LagStandby { member, for_ms } });
+    let written = Fault::BulkWrite { bytes: dice.pick(&[15_000_000, 17_000_000, 60_000_000]) };
+    let (member, for_ms) = (primary, dice.next().between(500, 90_000));
+    let failure = match dice.next().below(4) {
+        0 => Fault::StopPostgres { member, for_ms },
+        1 => Fault::KillHost { member, for_ms },
+        _ => Fault::KillPrimary,
+    };
+    let fails_ms = at_ms + 100 + dice.pick(&[1, 300, 3_000]);
+    let rest =
+        [TimedFault { at_ms: at_ms + 100, fault: written }, TimedFault { at_ms: fails_ms, fault: failure }];
+    lags.chain(rest).collect()
+}

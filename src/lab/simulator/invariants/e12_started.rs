@@ -77,7 +77,8 @@ impl Started {
             let may = now >= p.full_until && now >= p.orphans_until && !n.guard.fencing;
             let left_to_unit = if l.unit.is_some() { UNIT_HAS } else { Nanos(0) };
             let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
-            let only_down = hears(node, n.id) && long(pgfos_since.as_ref());
+            let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
+            let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
             let soon_back =
                 reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
             more && may && awake && !rests && (only_down || soon_back)

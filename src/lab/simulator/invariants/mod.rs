@@ -3,6 +3,7 @@
 
 mod e11_fresh_grants;
 mod e12_started;
+mod e14_stale;
 mod e1_sees;
 mod e2_frozen;
 mod e3_spoilt;
@@ -159,6 +160,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e5_awaited::invariant(),
         e11_fresh_grants::invariant(),
         e12_started::invariant(),
+        e14_stale::invariant(),
         g4_successor::invariant(),
         r1_rejoin::invariant(),
         h1_false_failover::invariant(),

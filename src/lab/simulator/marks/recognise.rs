@@ -180,7 +180,9 @@ impl Noted {
                 }
                 NoElection::BetterStarts { .. } => Some(Mark::StandbyAwaited),
                 NoElection::NotAllBack { .. } => Some(Mark::MissingAwaited),
-                NoElection::NotFrozen | NoElection::NotElectable(_) => None,
+                NoElection::NotFrozen
+                | NoElection::NotElectable(_)
+                | NoElection::OldPrimaryRestarts { .. } => None,
             },
             Decision::ElectionPlanned { free_at, .. } => Mark::PromisesAwaited.when(*free_at > now),
             Decision::CandidacyWithheld { why, .. } => match why {

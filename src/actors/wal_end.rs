@@ -1,0 +1,37 @@
+//! Reads where the WAL of an old primary ends, before its member answers a candidate (E14). The last probe may be a heartbeat old,
+//! and a bulk load writes many megabytes in that time.
+
+use super::operations::Tools;
+use crate::events::Observation;
+use crate::postgres::{Remains, end_of_wal};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+/// The disk may hang, and the candidate waits for the answer. Reading takes a few page reads.
+const READ_MAX: Duration = Duration::from_millis(100);
+
+impl Tools {
+    /// Reports the end of the local WAL if this member is the announced primary. PostgreSQL must not be running.
+    pub(super) async fn report_wal_end(&self) {
+        if self.winner().is_none_or(|winner| winner.primary != self.config.me) {
+            return;
+        }
+        let dir = self.config.data_dir.clone();
+        let read = tokio::time::timeout(READ_MAX, tokio::task::spawn_blocking(move || read(&dir))).await;
+        let read = read.map_err(io::Error::from).and_then(|joined| joined.map_err(io::Error::other)?);
+        match read {
+            Ok(observation) => self.observer.tell(observation).await,
+            Err(why) => {
+                slog::info!(self.logger, "the end of the WAL is unknown; the last probe counts: {}", why);
+            }
+        }
+    }
+}
+
+fn read(data_dir: &Path) -> io::Result<Observation> {
+    let Some(remains) = Remains::look(data_dir)? else { return Ok(Observation::WalEndRead { end: None }) };
+    let end = end_of_wal(data_dir, remains.checkpoint())?;
+    let end = end.ok_or_else(|| io::Error::other("pg_wal does not hold the last checkpoint"))?;
+    Ok(Observation::WalEndRead { end: Some(end) })
+}

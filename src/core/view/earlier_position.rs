@@ -1,0 +1,36 @@
+//! Where the primary was a moment ago. Heartbeats of different members have different ages, so only a standby that lacks this
+//! earlier position is really behind. `pgfo status` uses it; no role decides by it.
+
+use super::MemberView;
+use crate::core::BootNanos;
+use crate::events::{Lsn, Term};
+use serde::{Deserialize, Serialize};
+
+/// A sample is taken every so many heartbeat intervals. A standby's position is up to two intervals old when it is heard.
+const SAMPLE_INTERVALS: u64 = 3;
+
+/// The last two samples of the primary's position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimarySamples {
+    term: Term,
+    taken_at: BootNanos,
+    last: Lsn,
+    before: Option<Lsn>,
+}
+
+impl MemberView {
+    pub(super) fn sample_primary(&mut self) {
+        let Some((term, last)) = self.primary_lsn.filter(|_| self.revision >= 6) else { return };
+        let samples = self.primary_samples.filter(|s| s.term == term);
+        let interval = SAMPLE_INTERVALS * self.settings.heartbeat_interval.0;
+        if samples.is_none_or(|s| self.now.nanos_since(s.taken_at) >= interval) {
+            let before = samples.map(|s| s.last);
+            self.primary_samples = Some(PrimarySamples { term, taken_at: self.now, last, before });
+        }
+    }
+
+    /// Returns a position that the announced primary had reached at least three heartbeat intervals ago.
+    pub fn earlier_primary_lsn(&self) -> Option<Lsn> {
+        self.primary_samples.filter(|s| s.term == self.announced_term())?.before
+    }
+}

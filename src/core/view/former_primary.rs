@@ -1,0 +1,167 @@
+//! E14: a standby does not take over while a reachable old primary has far more WAL. The old primary's member announces in its
+//! heartbeats where its WAL ends, for as long as its PostgreSQL can be expected back; the others compare.
+
+use super::MemberView;
+use crate::core::{BootNanos, Nanos, Plant, planted};
+use crate::events::{Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Unelectable};
+use serde::{Deserialize, Serialize};
+
+/// A standby may lack this much of a reachable old primary's WAL and still take over: one segment of the default size.
+pub const TAKEOVER_GAP_MAX: u64 = 16 * 1024 * 1024;
+/// The old primary has this long to have a running postmaster again. Its unit may use half of that (E12).
+pub const RESTART_WAIT: Nanos = Nanos::from_millis(60_000);
+/// A restarted postmaster may replay WAL until this much time has passed in total.
+const RECOVERY_WAIT: Nanos = Nanos::from_millis(900_000);
+
+/// The outage of the announced primary, as its own member knows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outage {
+    /// When the outage began, or when the pause ended that it began in.
+    since: BootNanos,
+    wal: Wal,
+    /// When PostgreSQL was found cleanly stopped, if it has not been started or modified since.
+    stopped_at: Option<BootNanos>,
+    /// Whether a postmaster was started during the outage.
+    restarted: bool,
+}
+
+/// What the data directory says about the end of the WAL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Wal {
+    #[default]
+    Unread,
+    EndsAt(Lsn),
+    /// The directory holds no data that could be started.
+    Gone,
+}
+
+impl MemberView {
+    /// Folds a record that the rest of the view has folded already.
+    pub(super) fn track_outage(&mut self, event: &Event) {
+        // Only a frozen position is exact enough to be measured against the true end of the old primary's WAL.
+        if self.frozen_at().is_some()
+            && let Some(Err(Unelectable::Restarting { wal_end })) =
+                self.old_primary_heartbeat().map(|h| h.electable)
+        {
+            self.primary_lsn = self.primary_lsn.max(Some((self.announced_term(), wal_end)));
+        }
+        let down = self.local.runs == Some(false) || self.tenure.is_none() && !self.settled();
+        if !down || self.revision < 6 || self.primary() != Some(self.me()) {
+            self.outage = None;
+            return;
+        }
+        let begun = Outage { since: self.now, ..Outage::default() };
+        let outage = self.outage.get_or_insert(begun);
+        if self.paused.is_some() {
+            outage.since = self.now;
+        }
+        let Event::Observed(observation) = event else { return };
+        match observation {
+            Observation::ProcessStarted(_) => *outage = begun,
+            Observation::WalEndRead { end } => outage.wal = end.map_or(Wal::Gone, Wal::EndsAt),
+            Observation::PostgresLeft { in_order, end } => {
+                outage.wal = end.map_or(outage.wal, Wal::EndsAt);
+                outage.stopped_at = in_order.then_some(self.now);
+            }
+            Observation::PostmasterSeen { .. } => (outage.stopped_at, outage.restarted) = (None, true),
+            Observation::StartCompleted { outcome: StartOutcome::Touched { .. } } => outage.stopped_at = None,
+            _ => {}
+        }
+    }
+
+    /// Returns where the WAL of this member ends, while it is the old primary and its PostgreSQL is expected back.
+    pub fn returning_wal_end(&self) -> Option<Lsn> {
+        let (outage, winner) = self.outage.zip(self.announced())?;
+        let waited = self.now.nanos_since(outage.since);
+        let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
+        // systemd does not start a unit that the operator stopped. The data is intact, so the operator decides.
+        let awaits_operator = outage.stopped_at.is_some() && self.unit.is_some();
+        let intact = self.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unshown();
+        let expected = waited < RESTART_WAIT.0 || recovers || awaits_operator;
+        if !expected || !intact || !self.registered() || self.is_writable() {
+            return None;
+        }
+        match outage.wal {
+            Wal::EndsAt(end) => Some(end),
+            Wal::Unread => self.primary_lsn.filter(|(term, _)| *term == winner.term).map(|(_, lsn)| lsn),
+            Wal::Gone => None,
+        }
+    }
+
+    /// Returns what heartbeats say about this member's promotion.
+    pub fn electable_in_heartbeat(&self) -> Result<(), Unelectable> {
+        match self.returning_wal_end() {
+            Some(wal_end) => Err(Unelectable::Restarting { wal_end }),
+            None => self.electable(),
+        }
+    }
+
+    /// Returns the old primary and the end of its WAL, if it is restarting and far ahead of `lsn`.
+    pub fn restarting_far_ahead(&self, lsn: Lsn) -> Option<(MemberId, Lsn)> {
+        let primary = self.primary()?;
+        let end = match self.old_primary_heartbeat().map(|h| h.electable) {
+            Some(Err(Unelectable::Restarting { wal_end })) => wal_end,
+            _ => self.returning_wal_end()?,
+        };
+        is_far_ahead(end, lsn).then_some((primary, end))
+    }
+
+    /// Returns the old primary and the end of its WAL, if it is another member, runs as a standby, and is far ahead of `lsn`.
+    pub fn standby_far_ahead(&self, lsn: Lsn) -> Option<(MemberId, Lsn)> {
+        let (winner, heartbeat) = self.announced().zip(self.old_primary_heartbeat())?;
+        // Any other reason says that its data is not the cluster's, or may not be.
+        let usable = matches!(
+            heartbeat.electable,
+            Ok(())
+                | Err(Unelectable::PriorityZero
+                    | Unelectable::Manual
+                    | Unelectable::PromotionFailed
+                    | Unelectable::Unguarded
+                    | Unelectable::LogStalled
+                    | Unelectable::Quarantined)
+        );
+        let end = standby_lsn(heartbeat, winner.lineage.timeline).filter(|_| usable)?;
+        is_far_ahead(end, lsn).then_some((winner.primary, end))
+    }
+
+    /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.
+    pub fn stopped_though_needed(&self) -> Option<BootNanos> {
+        let stopped_at = self.outage?.stopped_at.filter(|_| self.settings.automatic)?;
+        let (end, timeline) = (self.returning_wal_end()?, self.lineage?.timeline);
+        let standbys = self.settings.others().filter_map(|m| self.heartbeat(m));
+        let mut gaps = standbys.filter_map(|h| Some((h, is_far_ahead(end, standby_lsn(h, timeline)?))));
+        let any_stale = gaps.clone().any(|(_, stale)| stale);
+        (any_stale && gaps.all(|(h, stale)| stale || h.electable.is_err())).then_some(stopped_at)
+    }
+
+    /// E12: returns a member that has reconnected within the last lease, can be promoted, and has more WAL than the candidate.
+    /// The candidate may not hear that member yet.
+    pub fn returned_ahead(&self, candidate: MemberId, position: Position) -> Option<(MemberId, Lsn)> {
+        let recent = |at: BootNanos| at.0 > 0 && self.now.nanos_since(at) < self.settings.lease_duration.0;
+        let ahead = |member: MemberId| {
+            self.peer(member).filter(|p| recent(p.connected_at))?;
+            let heartbeat = self.heartbeat(member).filter(|h| h.electable.is_ok())?;
+            let lsn = standby_lsn(heartbeat, position.lineage.timeline)?;
+            (lsn > position.lsn).then_some((member, lsn))
+        };
+        let others = self.settings.others().filter(|m| *m != candidate);
+        let passed_over = planted(Plant::ReturnedPassedOver) || planted(Plant::MissingPassedOver);
+        others.filter(|_| !passed_over).find_map(ahead)
+    }
+
+    fn old_primary_heartbeat(&self) -> Option<&Heartbeat> {
+        let winner = self.announced()?;
+        self.heartbeat(winner.primary).filter(|h| h.announced.is_some_and(|a| a.term == winner.term))
+    }
+}
+
+fn is_far_ahead(end: Lsn, of: Lsn) -> bool {
+    end.bytes_since(of) > TAKEOVER_GAP_MAX && !planted(Plant::StaleStandbyTakesOver)
+}
+
+/// Returns how much WAL a member has, if its PostgreSQL is a standby on that timeline.
+fn standby_lsn(heartbeat: &Heartbeat, timeline: crate::events::Timeline) -> Option<Lsn> {
+    let postgres =
+        heartbeat.postgres.filter(|p| p.in_recovery == Some(true) && p.timeline == Some(timeline))?;
+    postgres.received.max(postgres.replayed)
+}
