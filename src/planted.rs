@@ -113,6 +113,9 @@ ruled! {
     PauseUnconfirmed, "M3", "A pause that no quorum agreed to keeps the primary from being fenced.";
     OperatorFenced, "M5", "Within an operator's pause, a PostgreSQL that ends is fenced.";
     OperatorsPauseEnds, "M5", "An operator's pause ends as any other, once its primary's daemon holds its lease.";
+    RestartProlongsPause, "M8", "A pause outlives its deadline while a restarted primary does not come back.";
+    RemovedIsElected, "M9", "A member is elected though its voters have accepted its removal.";
+    OlderListAdopted, "M10", "A member with a new log drops its list of members for the older one of a rolled-back log.";
     NamedWhilePaused, "M3", "The operator's word ends a pause, whoever may be left of the paused primary.";
     NotAskedIsDown, "I3", "A probe that could not be made, as for want of the other's address, counts as a failed one.";
     AliveIsServing, "I4", "A primary that lives counts as one that serves.";

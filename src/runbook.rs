@@ -51,6 +51,7 @@ headings! {
     CannotVote = "cannot-vote", "A member can't vote";
     CannotBePromoted = "cannot-be-promoted", "A standby can't be promoted";
     MembersChanged = "members-changed", "The list of members was changed";
+    ChangePending = "change-pending", "A membership change is pending";
     TwoVoters = "two-voters", "There are only two voters";
     Unguarded = "unguarded", "A member is unguarded";
     LoginRefused = "login-refused", "PostgreSQL refuses pgfo";

@@ -276,6 +276,10 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1", 2, "--yes");
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1:5432 --yes", 5, "port 5432 is in use");
     refused(&hosts, "node1", &format!("{init} --network 10.0.0.0"), 2, "10.0.0.0/24");
+    let typo = "/etc/postgresql/15/main/conf.d/typo.conf";
+    hosts.run("node1", &format!("echo \"work_mem = '64mb'\" > {typo}"));
+    refused(&hosts, "node1", init, 5, "invalid value for parameter \"work_mem\"");
+    hosts.run("node1", &format!("rm {typo}"));
     assert_eq!(hosts.run("node1", files), before);
     hosts.run("node1", init);
     assert!(hosts.run("node1", init).contains("nothing is lacking"));

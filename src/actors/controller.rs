@@ -454,7 +454,7 @@ impl Handler<Perform> for PostgresController {
                 self.begin(async move { tools.prepare_switchover(Duration::from_nanos(drain.0)).await });
             }
             Effect::Restart { postmaster_started } => {
-                self.begin(async move { tools.stop_to_restart(postmaster_started).await });
+                self.begin(async move { tools.restart(postmaster_started).await });
             }
             Effect::SwitchOver { until } => self.begin(async move { tools.switch_over(until).await }),
             Effect::Start { unit } => {

@@ -4,7 +4,7 @@ use super::stranger::Answering;
 use crate::guard::procs::Watched;
 use crate::guard::protocol::ProcessId;
 use crate::os;
-use crate::postgres::Remains;
+use crate::postgres::{Remains, ServerLog};
 use pgfo_replay::BootNanos;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -20,6 +20,8 @@ pub struct Held {
     pub(super) answering: Answering,
     /// What the last one left, once nothing of it moves.
     pub(super) left: Rc<RefCell<Option<Remains>>>,
+    /// The log of the postmaster that was stopped for a planned restart, until another one answers.
+    pub(super) server_log: Rc<RefCell<Option<ServerLog>>>,
     /// Until when this process held a lease.
     leased_until: Rc<Cell<BootNanos>>,
 }

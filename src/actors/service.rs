@@ -4,6 +4,7 @@
 use super::complaint::Complaint;
 use super::observer::Observer;
 use super::stopping::{Pace, Stopping};
+use super::storage::StorageWatch;
 use crate::core::Nanos;
 use crate::events::{Observation, Service, SignOfLife};
 use crate::postgres::{Connector, LinkError, Probe, ProbeOutcome, Prober, Proven, SqlState, recovery_work};
@@ -24,6 +25,10 @@ const SLOW: Nanos = Nanos::from_millis(300);
 const SESSION_MAX: Duration = Duration::from_secs(2);
 /// A commit that takes longer is told, and waited for.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
+/// How often PostgreSQL is asked whether its WAL is stalled.
+const STALL_INTERVAL: Duration = Duration::from_millis(1_500);
+/// How long the storage has hung when a heartbeat notices it.
+const HANG_NOTICED_AFTER: Nanos = Nanos::from_millis(2_000);
 /// How often the end of a shutdown is looked for, and how long in one go.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const LOOKS: usize = 8;
@@ -64,6 +69,11 @@ pub(super) struct ServiceWatch {
     shut_down: Cell<Option<Pace>>,
     /// What recovery had done when it was last seen to get on.
     recovery: Cell<Option<(u64, Instant)>>,
+    storage: StorageWatch,
+    /// When PostgreSQL is next asked whether its WAL is stalled.
+    stall_due: Cell<Option<Instant>>,
+    /// The flush position at which a process was last seen to wait for a write of WAL.
+    wal_wait: Cell<Option<String>>,
 }
 
 impl ServiceWatch {
@@ -85,11 +95,15 @@ impl ServiceWatch {
             told: Cell::default(),
             shut_down: Cell::default(),
             recovery: Cell::default(),
+            storage: StorageWatch::default(),
+            stall_due: Cell::default(),
+            wal_wait: Cell::default(),
         })
     }
 
     /// Takes note of what a heartbeat saw, and looks closer if that is odd, or the next proof is due.
     pub(super) fn seen(self: &Rc<Self>, probe: &Probe, kept: &Arc<Mutex<Prober>>) {
+        self.watch_storage(&probe.outcome);
         let odd = match &probe.outcome {
             ProbeOutcome::Answered(answer) => {
                 self.standby.set(answer.in_recovery);
@@ -105,18 +119,41 @@ impl ServiceWatch {
             // Nobody is there, or nobody was asked; or it is the role of pgfo that is not let in.
             _ => return,
         };
-        let due = self.next.get().is_none_or(|at| Instant::now() >= at);
-        if self.standby.get() || !(odd || due) || self.looks.replace(true) {
+        let is_due = |at: &Cell<Option<Instant>>| at.get().is_none_or(|at| Instant::now() >= at);
+        let (due, stall_due) = (is_due(&self.next), is_due(&self.stall_due));
+        if self.standby.get() || !(odd || due || stall_due) || self.looks.replace(true) {
             return;
         }
-        self.next.set(Some(Instant::now() + self.limits.proof_interval));
+        if odd || due {
+            self.next.set(Some(Instant::now() + self.limits.proof_interval));
+        }
+        self.stall_due.set(Some(Instant::now() + STALL_INTERVAL));
         let (this, kept) = (self.clone(), kept.clone());
         actix::spawn(async move {
-            if odd || this.is_written_to(&kept).await {
+            if odd || due && this.is_written_to(&kept).await || this.is_wal_stalled(&kept).await {
                 this.look(&kept).await;
             }
             this.looks.set(false);
         });
+    }
+
+    /// A hung file system answers every heartbeat from memory, and may hold the data files but not the WAL that a commit needs.
+    fn watch_storage(self: &Rc<Self>, outcome: &ProbeOutcome) {
+        let is_primary = match outcome {
+            ProbeOutcome::Answered(answer) => !answer.in_recovery,
+            ProbeOutcome::TimedOut { .. } | ProbeOutcome::TooManyClients => !self.standby.get(),
+            _ => false,
+        };
+        if is_primary && self.storage.poll(&self.limits.data_dir).is_some() {
+            let this = self.clone();
+            actix::spawn(async move { this.tell(Service::NoCommit).await });
+        }
+    }
+
+    /// Whether processes have waited for a write of WAL since the last check, and none was flushed.
+    async fn is_wal_stalled(&self, kept: &Mutex<Prober>) -> bool {
+        let now = kept.lock().await.wal_wait(Instant::now() + SESSION_MAX).await;
+        self.wal_wait.replace(now.clone()).is_some_and(|before| Some(before) == now)
     }
 
     async fn is_written_to(&self, kept: &Mutex<Prober>) -> bool {
@@ -207,6 +244,10 @@ impl ServiceWatch {
     }
 
     async fn tell(&self, service: Service) {
+        let is_hung = self.storage.hung_for().is_some();
+        if is_hung && service == Service::Given {
+            return;
+        }
         let before = self.told.replace(Some(service));
         // Of a watch that just began, what the one before told may still stand.
         if service == Service::Given && before == Some(Service::Given) {
@@ -217,6 +258,10 @@ impl ServiceWatch {
             Service::Refused(SignOfLife::ShuttingDown) => self.limits.sign_of_life_max,
             Service::Refused(SignOfLife::StartingUp) if self.recovers().await => self.limits.recovery_max,
             Service::Refused(SignOfLife::StartingUp) => self.limits.sign_of_life_max,
+            // The storage had hung for about so long when that was first reported.
+            Service::NoCommit if is_hung => {
+                Nanos(self.limits.not_serving_max.0.saturating_sub(HANG_NOTICED_AFTER.0))
+            }
             Service::Refused(_) | Service::NoCommit => self.limits.not_serving_max,
         };
         self.observer.tell(Observation::ServiceSeen { service, allowed }).await;

@@ -5,36 +5,24 @@ use super::controller_config::Starter;
 use super::held::Held;
 use super::operations::Tools;
 use crate::events::{Observation, StartOutcome};
-use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG};
-use rustix::process::Signal;
-use std::path::Path;
+use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
 use std::time::Duration;
 
 /// Crash recovery takes minutes.
 const START_MAX: Duration = Duration::from_secs(600);
-/// How long it may take to say which postmaster runs.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// So much of what PostgreSQL said is told, in characters.
-const WORDS_MAX: usize = 400;
+const WORDS_MAX: usize = 700;
 
 impl Tools {
     pub(super) async fn start(&self, unit: Option<String>, held: Held) {
         let outcome = self.start_now(unit, &held).await.unwrap_or_else(|why| StartOutcome::Failed { why });
-        self.observer.tell(Observation::StartCompleted { outcome }).await;
-    }
-
-    /// That it has ended, whoever watches the postmaster tells.
-    pub(super) async fn stop_to_restart(&self, postmaster_started: i64) {
-        let stopped = async {
-            let answer = self.look(self.until(ANSWER_MAX)).await?;
-            if answer.postmaster_started != postmaster_started {
-                return Ok(());
-            }
-            let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
-            postmaster.signal(Signal::INT).map_err(|e| e.to_string())
+        let failure = match &outcome {
+            StartOutcome::Runs => None,
+            StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
         };
-        if let Err(why) = stopped.await {
-            slog::warn!(self.logger, "PostgreSQL was not stopped to be started anew: {}", why);
+        self.observer.tell(Observation::StartCompleted { outcome }).await;
+        if let Some(why) = failure {
+            self.report_failed_start(why).await;
         }
     }
 
@@ -55,47 +43,33 @@ impl Tools {
         }
         let Starter { control, configured, decide } = self.config.starter.clone();
         if let Some(unit) = unit.filter(|_| !configured) {
-            return Err(format!(
-                "it belongs to {unit}, which did not start it; start that unit, and set Restart=always in it"
-            ));
+            return Err(match self.start_error().await {
+                Some(why) => format!("{unit} cannot start it: {why}"),
+                None => format!(
+                    "it belongs to {unit}, which did not start it; start that unit, and set Restart=always in it"
+                ),
+            });
         }
         let decided = tokio::task::spawn_blocking(move || decide()).await;
         let how = decided.map_err(|e| e.to_string())??;
         slog::info!(self.logger, "starting PostgreSQL: {}", how);
+        let log = self.config.data_dir.join(START_LOG);
+        let log =
+            tokio::task::spawn_blocking(|| ServerLog::from_now(log)).await.map_err(|e| e.to_string())?;
         let report = control.start(self.until(START_MAX)).await.map_err(|e| e.to_string())?;
         // Another may have been faster, or recovery takes longer than the command waits.
         if report.end == CommandEnd::Exited(0) || self.runs() {
             return Ok(StartOutcome::Runs);
         }
-        let logged = if configured { None } else { last_words(&self.config.data_dir.join(START_LOG)) };
-        let said = logged.unwrap_or_else(|| told(&report.output_tail));
-        Err(if said.is_empty() { format!("{:?}", report.end) } else { said })
-    }
-}
-
-fn last_words(log: &Path) -> Option<String> {
-    let text = std::fs::read(log).ok()?;
-    Some(told(&String::from_utf8_lossy(&text))).filter(|said| !said.is_empty())
-}
-
-/// The reason stands in the last line that says FATAL, or in the last one.
-fn told(text: &str) -> String {
-    let mut lines = text.lines().rev().map(str::trim).filter(|line| !line.is_empty());
-    let last = lines.clone().next().unwrap_or_default();
-    let line = lines.find(|line| line.contains("FATAL:")).unwrap_or(last);
-    let line = line.split_once("FATAL:").map_or(line, |(_, why)| why.trim());
-    line.chars().take(WORDS_MAX).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reason_is_told_in_postgresqls_words() {
-        let log = "2026-01-01 LOG:  starting PostgreSQL\n2026-01-01 FATAL:  could not create lock file\n2026 LOG:  shut down\n";
-        assert_eq!(told(log), "could not create lock file");
-        assert_eq!(told("pg_ctl: could not start server\n\n"), "pg_ctl: could not start server");
-        assert_eq!(told(""), "");
+        let logged =
+            tokio::task::spawn_blocking(move || log.start_error()).await.map_err(|e| e.to_string())?;
+        let reason = match logged.or_else(|| start_error(&report.output_tail)) {
+            Some(reason) => Some(reason),
+            None => self.start_error().await,
+        };
+        let last_line =
+            || report.output_tail.lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned);
+        let reason = reason.or_else(last_line).unwrap_or_else(|| format!("{:?}", report.end));
+        Err(reason.chars().take(WORDS_MAX).collect())
     }
 }

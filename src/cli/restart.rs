@@ -7,8 +7,9 @@ use super::status::report::{Report, Role};
 use super::switchover::{self, SwitchoverArgs};
 use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
-use crate::control::Request;
+use crate::control::{ClientError, Request};
 use crate::core::Nanos;
+use crate::events::PlannedPause;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::Write as _;
@@ -21,8 +22,8 @@ const TELL_INTERVAL: Duration = Duration::from_secs(10);
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "If you interrupt it while it restarts a primary in place, the cluster stays paused: `pgfo resume` ends that.\n\n\
-    Exit code: 0 done, 5 refused, and why, 6 one did not come back in time: standbys after it were left alone, and a primary is \
+    after_help = "If you interrupt it while it restarts a primary in place, the cluster stays paused until --timeout has passed, the start has failed, or you run `pgfo resume`.\n\n\
+    Exit code: 0 done, 5 refused, and why, 6 one did not start or come back in time: standbys after it were left alone, and a primary is \
     replaced, 7 the daemon can't be asked."
 )]
 pub struct RestartArgs {
@@ -33,9 +34,12 @@ pub struct RestartArgs {
     /// pause the primary is restarted in place.
     #[arg(long)]
     all: bool,
-    /// Only says what would be restarted, and for which settings.
+    /// Only checks the configuration, and says what would be restarted for which settings.
     #[arg(long)]
     dry_run: bool,
+    /// Does not check first whether PostgreSQL would start with its configuration.
+    #[arg(long)]
+    no_check: bool,
     /// How long each may take until it is back.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
@@ -93,6 +97,10 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         // The daemon says whether there is no such member, or it has no PostgreSQL.
         look(config, named, true)?;
     }
+    if !args.no_check {
+        // M8: all are checked before the first one is stopped.
+        standbys.iter().copied().chain(primary).try_for_each(|name| check(config, name))?;
+    }
     // Who paused the cluster wants the primary to stay.
     let hands_over = args.all && !standbys.is_empty() && status.pause.is_none();
     let mut out = pipe::stdout();
@@ -138,9 +146,11 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     // Somebody else's pause is his to end.
     if now.pause.is_some() {
-        return in_place(args, config, name);
+        return in_place(args, config, name).inspect_err(|_| {
+            anstream::eprintln!("pgfo: the cluster is still paused; `pgfo resume` lets a standby take over");
+        });
     }
-    match pause(&PauseArgs::of(args.target.clone(), args.timeout, "pgfo restart", args.json))? {
+    match pause(&PauseArgs::of(args.target.clone(), args.timeout, PlannedPause::FOR_RESTART, args.json))? {
         Exit::Ok => {}
         other => {
             // It may have begun all the same.
@@ -153,6 +163,14 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     let resumed = resume(&ResumeArgs::of(args.target.clone(), args.json))?;
     restarted?;
     if resumed == Exit::Ok { Ok(()) } else { Err(End::As(resumed)) }
+}
+
+/// Has a member check whether its PostgreSQL would start.
+fn check(config: &Config, name: &str) -> Result<(), End> {
+    if told(config, &Request::CheckStart { name: name.to_owned() })?["checked"] == false {
+        anstream::eprintln!("pgfo: {name} runs an earlier release, which cannot check its configuration");
+    }
+    Ok(())
 }
 
 fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> {
@@ -173,8 +191,21 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
         }
         // It does not answer while it is down.
         let request = Request::Restart { name: name.to_owned(), dry_run: !again };
-        if let Ok(now) = ask(config, &request) {
+        let answer = ask(config, &request);
+        if let Err(ClientError::Refused(why)) = &answer
+            && why.code == "start-failed"
+        {
+            anstream::eprintln!("pgfo: {why}");
+            return Err(End::As(Exit::Unknown));
+        }
+        if let Ok(now) = answer {
             let now: Run = serde_json::from_value(now)?;
+            if ordered && !before.in_recovery && now.in_recovery {
+                anstream::eprintln!(
+                    "pgfo: {name} came back as a standby, because the pause had ended; see `pgfo status`"
+                );
+                return Err(End::As(Exit::Unknown));
+            }
             answers = now.started == before.started;
             let is_back = now.started != before.started && (now.streams || !now.in_recovery);
             back_at = is_back.then(|| back_at.unwrap_or_else(Instant::now));

@@ -45,6 +45,8 @@ pub enum Request {
     },
     /// Has a member's PostgreSQL started anew; with `dry_run` it is only told which run of it is the current one.
     Restart { name: String, dry_run: bool },
+    /// Has a member check whether its PostgreSQL would start with its current configuration (M8).
+    CheckStart { name: String },
     /// Has another member make its data whole; each item is one thing that it tells.
     Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
     /// What a rejoin of the local data tells.
@@ -57,6 +59,8 @@ pub enum Request {
         /// Which edition of the members this is a change of.
         edition: u32,
     },
+    /// Withdraws the pending membership change (M9).
+    WithdrawChange,
     /// May the local PostgreSQL start unsealed (L9)? Asked by `pgfo guard`.
     MayStart,
     /// A consistent copy of the event log, as chunks.

@@ -149,6 +149,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
+        | Observation::RestartNoticed(_)
         | Observation::RejoinReported(_) => Urgency::InOrder,
     }
 }
@@ -234,6 +235,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::PauseOver(_)
         | Decision::ResumeForwarded { .. }
         | Decision::RestartForwarded { .. }
+        | Decision::RestartNoticeSent(_)
         | Decision::MembersForwarded { .. }
         | Decision::MembersProposed(_)
         | Decision::MembersShared { .. }
@@ -326,6 +328,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::RestartForwarded { to, postmaster_started } => {
             unless_me(*to, Message::RestartWished { postmaster_started: *postmaster_started }, out);
         }
+        Decision::RestartNoticeSent(notice) => everybody(Message::RestartNotice(Arc::clone(notice)), out),
         Decision::RestartOrdered { postmaster_started } => {
             out.push(Effect::Restart { postmaster_started: *postmaster_started });
         }

@@ -182,6 +182,9 @@ pub struct MemberView {
     /// The members that came with the last roster that was accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_agreed: Option<Arc<ListedRoster>>,
+    /// The edition of the settled list in this member's file, while that is newer than what the log has in force (M10).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_edition: Option<u32>,
     /// The silence that a log owes that was registered anew: it may have forgotten such a promise (M1).
     pub silence_owed: Nanos,
     /// Every term up to this one was released or superseded (L8).
@@ -306,6 +309,7 @@ impl MemberView {
             roster_agreed: None,
             listed: None,
             listed_agreed: None,
+            kept_edition: None,
             silence_owed: Nanos(0),
             released: Term(0),
             promise_longest: Nanos(0),

@@ -107,9 +107,13 @@ impl Voter {
             Message::PausePlanned(planned) => self.note_planned(from, planned, out),
             Message::PauseVouchedOver(pause) => self.hear_pause_vouched_over(*pause, out),
             Message::RosterProposed(roster) => self.accept_roster(from, roster, out),
-            Message::RosterCommitted(roster) => self.adopt_roster(roster, out),
+            Message::RosterCommitted(roster) if self.view.may_replace_kept(from, 0) => {
+                self.adopt_roster(roster, out)
+            }
             Message::MembersProposed(listed) => self.accept_members(from, listed, out),
-            Message::MembersCommitted(listed) => self.adopt_members(listed, out),
+            Message::MembersCommitted(listed) if self.view.may_replace_kept(from, listed.list.edition) => {
+                self.adopt_members(listed, out)
+            }
             Message::LeaseReleased { term, .. } => {
                 self.end_pause_of_released(from, *term, out);
                 self.freeze_after_all(out);

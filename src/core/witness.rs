@@ -203,6 +203,13 @@ impl Machine for Witness {
                 let (to, postmaster_started) = (*member, *postmaster_started);
                 out.push(Event::Decided(Decision::RestartForwarded { to, postmaster_started }));
             }
+            Event::Observed(Observation::RestartNoticed(notice)) => {
+                out.push(Event::Decided(Decision::RestartNoticeSent(Arc::clone(notice))));
+            }
+            // I4: the other members report a primary that does not serve as soon as its own daemon does.
+            Event::Observed(Observation::ServiceSeen { .. }) if self.view.has_just_stopped_serving() => {
+                out.push(self.heartbeat());
+            }
             Event::Observed(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })) => {
                 out.push(Event::Decided(Decision::RejoinForwarded { to: *member, wish: *wish }));
             }

@@ -460,6 +460,8 @@ pub enum Decision {
     RejoinOrdered(rejoin::Wish),
     /// Tell the others how far it is.
     RejoinTold(Arc<rejoin::Report>),
+    /// Send a notice about a planned restart to all other members (M8).
+    RestartNoticeSent(Arc<super::RestartNotice>),
 }
 
 impl Decision {

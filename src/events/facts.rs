@@ -9,6 +9,7 @@ mod outcomes;
 mod pauses;
 mod poolers;
 mod processes;
+mod restarts;
 mod sights;
 mod standing;
 mod switchovers;
@@ -22,6 +23,7 @@ pub use outcomes::{
 pub use pauses::{PauseId, PauseWish, PlannedPause};
 pub use poolers::{PoolerDeed, PoolerReport};
 pub use processes::{FlushedMark, LeaseAsk, ProcessIdentity, Roster};
+pub use restarts::{RestartNotice, StartCheck};
 pub use sights::{
     Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,
 };

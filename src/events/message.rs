@@ -267,4 +267,6 @@ pub enum Message {
     RejoinWished(rejoin::Wish),
     /// This is what my rejoin tells.
     RejoinReported(Arc<rejoin::Report>),
+    /// A request, result or failure that concerns a planned restart (M8).
+    RestartNotice(Arc<super::RestartNotice>),
 }

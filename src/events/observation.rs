@@ -274,7 +274,7 @@ pub enum Observation {
     RejoinEnded(RejoinEnd),
     /// What became of a connection pooler; told when it changes. Decides nothing.
     PoolerReported(PoolerReport),
-    /// Before this log has a roster: the members that a file names, which were in force when it was written (M6).
+    /// The members that a file names, which were in force when it was written; the log is new or older than the file (M6, M10).
     MembersKept(Arc<MemberList>),
     /// What a rejoin of the local data tells, whoever began it.
     RejoinReported(Arc<rejoin::Report>),
@@ -283,4 +283,6 @@ pub enum Observation {
         /// `None`: the directory holds no data that could be started.
         end: Option<Lsn>,
     },
+    /// A request, result or failure that concerns a planned restart (M8).
+    RestartNoticed(Arc<super::RestartNotice>),
 }

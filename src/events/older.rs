@@ -65,6 +65,8 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
+        // An earlier release cannot check its configuration, and `pgfo restart` says so.
+        Message::RestartNotice(_) => return None,
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }
@@ -141,6 +143,8 @@ fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
         Unelectable::PostgresNotShown => Unelectable::PostgresDown,
         Unelectable::Unguarded => Unelectable::PromotionFailed,
         Unelectable::Restarting { .. } => Unelectable::PostgresDown,
+        Unelectable::BeingRemoved => Unelectable::PromotionFailed,
+        Unelectable::PrimaryNotServing => Unelectable::Primary,
         known @ (Unelectable::Witness
         | Unelectable::PriorityZero
         | Unelectable::Manual
@@ -165,6 +169,7 @@ fn of_refusal(why: Refusal, to: Release) -> Refusal {
         Refusal::PostgresNotShown { .. } if to >= Release::V0_2 => why,
         Refusal::PostgresNotShown { member } => Refusal::PostgresUnknown { member },
         Refusal::MoreWalElsewhere { .. } => Refusal::CatchingUp,
+        Refusal::CandidateBeingRemoved => Refusal::NotRegistered,
         known @ (Refusal::NoVoter
         | Refusal::SeesPrimary(_)
         | Refusal::VotedInTerm { .. }

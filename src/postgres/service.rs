@@ -4,7 +4,11 @@
 
 use super::link::{Link, LinkError};
 use super::probe::Prober;
-use super::process::{ScanError, scan};
+use super::process::{Postmaster, ScanError, children, scan, signal_member};
+use crate::guard::procs::live_stat;
+use crate::guard::protocol::ProcessId;
+use rustix::process::Signal;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,6 +20,9 @@ const COMMIT: &str = "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
 /// Whether a transaction ended since, or is under way.
 const WRITTEN: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text AS next, \
  EXISTS (SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS writes";
+/// How far WAL is flushed, if a process is waiting for a write of WAL.
+const WAITS_FOR_WAL: &str = "SELECT pg_current_wal_flush_lsn()::text WHERE EXISTS (SELECT FROM pg_stat_activity \
+ WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync'))";
 /// A commit ends when the disk does it; nothing may cut it short.
 const UNBOUNDED: Duration = Duration::from_secs(24 * 3_600);
 
@@ -45,6 +52,13 @@ impl Prober {
         })
     }
 
+    /// Returns how far WAL is flushed if a process is waiting for a write of WAL. The same answer twice suggests a stalled disk.
+    pub async fn wal_wait(&self, deadline: Instant) -> Option<String> {
+        let link = self.link()?;
+        let rows = link.within(link.client.query_typed(WAITS_FOR_WAL, &[]), deadline).await.ok()?;
+        rows.first()?.try_get(0).ok()
+    }
+
     /// Commits over the kept connection, if there is one: the only way in while clients hold all others.
     pub async fn commit_kept(&self) -> Option<Result<Proven, LinkError>> {
         let link = self.link()?;
@@ -69,6 +83,27 @@ pub fn sending_work(data_dir: &Path) -> Result<Option<u64>, ScanError> {
 pub fn recovery_work(data_dir: &Path) -> Result<u64, ScanError> {
     let at_it = scan(data_dir)?.into_iter().filter(|p| is_titled(p.pid, &["startup", "checkpointer"]));
     Ok(at_it.map(|p| p.pid).map(|pid| done_by(pid).unwrap_or(0)).sum())
+}
+
+/// Returns whether the checkpointer is waiting for the disk.
+pub fn is_checkpoint_syncing(postmaster: &Postmaster) -> io::Result<bool> {
+    let checkpointer = children(postmaster.pid())?.into_iter().find(|pid| is_titled(*pid, &["checkpointer"]));
+    let Some(pid) = checkpointer else { return Ok(false) };
+    Ok(live_stat(ProcessId(pid))?.is_some_and(|stat| stat.is_uninterruptible()))
+}
+
+/// Signals the children of a postmaster whose title contains `title`, and returns how many there were.
+pub fn signal_children(
+    data_dir: &Path,
+    postmaster: &Postmaster,
+    title: &str,
+    signal: Signal,
+) -> io::Result<usize> {
+    let mut signalled = 0;
+    for pid in children(postmaster.pid())?.into_iter().filter(|pid| is_titled(*pid, &[title])) {
+        signalled += usize::from(signal_member(data_dir, pid, signal)?);
+    }
+    Ok(signalled)
 }
 
 /// PostgreSQL gives each process its title, whatever `update_process_title` says. One that is gone has none.

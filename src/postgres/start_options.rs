@@ -4,6 +4,7 @@
 use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
 use crate::os::if_there;
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -80,10 +81,13 @@ impl StartOptions {
         let last = last_command_line(data_dir);
         let (named, settings) = last_start(&last);
         let deadline = deadline.min(Instant::now() + ASK_MAX);
-        if let Some(file) = named.filter(|file| file.is_absolute() && !same(file.parent(), data_dir))
-            && belongs(bin_dir, &file, data_dir, data_dir, deadline).await
-        {
-            return Ok(Self { config_file: Some(file), settings });
+        let mut invalid = None;
+        if let Some(file) = named.filter(|file| file.is_absolute() && !same(file.parent(), data_dir)) {
+            match belongs(bin_dir, &file, data_dir, data_dir, deadline).await {
+                Some(true) => return Ok(Self { config_file: Some(file), settings }),
+                Some(false) => {}
+                None => invalid = Some(file).filter(|file| file.exists()),
+            }
         }
         if data_dir.join("postgresql.conf").exists() {
             return Ok(Self { config_file: None, settings });
@@ -99,11 +103,34 @@ impl StartOptions {
         for file in files {
             // Its own directory stands for the data where the file names none.
             let beside = file.parent().unwrap_or(data_dir).to_path_buf();
-            if belongs(bin_dir, &file, &beside, data_dir, deadline).await {
+            if belongs(bin_dir, &file, &beside, data_dir, deadline).await == Some(true) {
                 return Ok(Self { config_file: Some(file), settings });
             }
         }
-        Err(NoConfigFile { data_dir: data_dir.to_path_buf() })
+        // PostgreSQL rejects that file, and reports the reason itself when it is started.
+        let invalid = invalid.map(|file| Self { config_file: Some(file), settings });
+        invalid.ok_or_else(|| NoConfigFile { data_dir: data_dir.to_path_buf() })
+    }
+
+    /// Returns the arguments of `postgres` for the next start, by the last one alone: the configuration may be invalid by now.
+    /// With `all`, every option is repeated; otherwise only those that pgfo's own start keeps.
+    pub(super) fn arguments_of_last_start(data_dir: &Path, all: bool) -> Vec<OsString> {
+        let last = last_command_line(data_dir);
+        let (named, settings) = last_start(&last);
+        let file = named.filter(|file| file.is_absolute() && file.exists());
+        let file = file.unwrap_or_else(|| data_dir.join("postgresql.conf"));
+        let mut arguments: Vec<OsString> = match all {
+            true if last.contains('"') => words(&last).map(OsString::from).collect(),
+            true => Vec::new(),
+            false => settings.iter().flat_map(|(n, v)| ["-c".into(), format!("{n}={v}").into()]).collect(),
+        };
+        arguments.extend([
+            "-D".into(),
+            data_dir.into(),
+            "-c".into(),
+            format!("config_file={}", file.display()).into(),
+        ]);
+        arguments
     }
 
     /// Returns them as one text for a shell, as `pg_ctl -o` takes it; empty if there are none.
@@ -124,8 +151,14 @@ impl StartOptions {
     }
 }
 
-/// Asks PostgreSQL itself which data a configuration file is for: it may include others.
-async fn belongs(bin_dir: &Path, file: &Path, start_dir: &Path, data_dir: &Path, deadline: Instant) -> bool {
+/// Asks PostgreSQL itself which data a configuration file is for: it may include others. `None`: it rejects the file.
+async fn belongs(
+    bin_dir: &Path,
+    file: &Path,
+    start_dir: &Path,
+    data_dir: &Path,
+    deadline: Instant,
+) -> Option<bool> {
     let quoted = |path: &Path| shell_quote(&path.display().to_string());
     let line = format!(
         "{} -C data_directory -D {} -c config_file={} 2>/dev/null",
@@ -135,7 +168,11 @@ async fn belongs(bin_dir: &Path, file: &Path, start_dir: &Path, data_dir: &Path,
     );
     let report = run_command(&line, &[], deadline).await;
     let told = report.output_tail.trim_end_matches('\n');
-    report.end == CommandEnd::Exited(0) && same(Some(Path::new(told)), data_dir)
+    match report.end {
+        CommandEnd::Exited(0) => Some(same(Some(Path::new(told)), data_dir)),
+        CommandEnd::Exited(_) => None,
+        CommandEnd::Signalled(_) | CommandEnd::TimedOut | CommandEnd::NotStarted(_) => Some(false),
+    }
 }
 
 /// Returns what lies in a directory; nothing, if there is none.
@@ -149,12 +186,16 @@ fn same(one: Option<&Path>, other: &Path) -> bool {
     one.and_then(identity).is_some_and(|one| identity(other) == Some(one))
 }
 
-/// Returns the configuration file and the settings that `postmaster.opts` names: `PROGRAM "OPTION" "OPTION"…`, where nothing
-/// is escaped.
-fn last_start(text: &str) -> (Option<PathBuf>, Vec<(String, String)>) {
+/// Returns the options in `postmaster.opts`: `PROGRAM "OPTION" "OPTION"…`, where nothing is escaped.
+fn words(text: &str) -> impl Iterator<Item = &str> {
     let line = text.lines().next().unwrap_or_default();
     let options = line.split_once(" \"").map_or("", |(_, options)| options.trim_end().trim_end_matches('"'));
-    let mut words = options.split("\" \"");
+    options.split("\" \"")
+}
+
+/// Returns the configuration file and the settings that `postmaster.opts` names.
+fn last_start(text: &str) -> (Option<PathBuf>, Vec<(String, String)>) {
+    let mut words = words(text);
     let (mut file, mut settings) = (None, Vec::new());
     while let Some(word) = words.next() {
         let setting = match (word, word.strip_prefix("--").or_else(|| word.strip_prefix("-c"))) {

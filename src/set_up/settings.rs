@@ -3,6 +3,8 @@
 use super::instance::Instance;
 use super::marked::{self, Place};
 use super::{files, role};
+use crate::events::StartCheck;
+use crate::postgres::check_start;
 use anyhow::{Context as _, bail};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -240,7 +242,15 @@ const WRONG: &str = "SELECT format('pg_hba.conf, line %s: %s', line_number, erro
 /// Looks whether PostgreSQL could start with its files as they are now: a restart would tell it too late.
 pub fn wrong(instance: &Instance) -> anyhow::Result<Option<String>> {
     let rows: Vec<String> = instance.ask(WRONG)?.into_iter().flatten().collect();
-    Ok(Some(rows.join("\n")).filter(|wrong| !wrong.is_empty()))
+    if !rows.is_empty() {
+        return Ok(Some(rows.join("\n")));
+    }
+    // The views cannot tell an invalid value from one that needs a restart, and they load no library.
+    match check_start(&instance.bin_dir, &instance.data_dir, true) {
+        StartCheck::Passed => Ok(None),
+        StartCheck::Failed(why) => Ok(Some(why)),
+        StartCheck::Unknown(why) => bail!("the configuration of PostgreSQL could not be checked: {why}"),
+    }
 }
 
 /// What each host has as it is there, or what pgfo sees to itself.

@@ -325,6 +325,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::RestartForwarded { to, .. } => {
             told(Level::Info, "restart request forwarded", format!("{me} passes it on to {}", w.name(*to)))
         }
+        Decision::RestartNoticeSent(_) => super::restarts::sent(scene),
         Decision::RestartOrdered { .. } => told(
             Level::Warning,
             "restart ordered",

@@ -15,12 +15,19 @@ pub fn named(list: &MemberList) -> String {
 }
 
 pub(super) fn kept(scene: &Scene<'_>, list: &MemberList) -> Told {
-    let text = format!("{} keeps a file of the members, though its log is new: {}", scene.me(), named(list));
+    let text = format!(
+        "{} keeps a file of the members, though its log is new or older: {}",
+        scene.me(),
+        named(list)
+    );
     told(Level::Info, "members kept", text)
 }
 
 pub(super) fn wished(scene: &Scene<'_>, list: &MemberList, passed_on_by: Option<MemberId>) -> Told {
-    let asked = format!("that the members are {}", named(list));
+    let asked = match list.edition {
+        MemberList::WITHDRAWAL => "that the pending membership change is withdrawn".to_owned(),
+        _ => format!("that the members are {}", named(list)),
+    };
     let text = match passed_on_by {
         Some(member) => format!("{} passes on to {} {asked}", scene.words.name(member), scene.me()),
         None => format!("the operator tells {} {asked}", scene.me()),

@@ -131,6 +131,7 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         ),
         Message::Foreseen(foresight) => foreseen(peer, foresight),
         Message::PauseWished { wish, .. } => pauses::wished(scene, wish, Some(from)),
+        Message::RestartNotice(notice) => super::restarts::noticed(scene, peer, notice),
         Message::RestartWished { .. } => told(
             Level::Info,
             "restart requested",

@@ -11,6 +11,7 @@ mod observations;
 mod pauses;
 mod poolers;
 mod rejoins;
+mod restarts;
 mod settings;
 mod switchovers;
 mod wording;
@@ -161,6 +162,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::RejoinReported(_)
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
+        | Observation::RestartNoticed(_)
         | Observation::ServiceSeen { .. }
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
@@ -222,6 +224,7 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::SwitchoverRefused(_)
         | Message::PauseWished { .. }
         | Message::RestartWished { .. }
+        | Message::RestartNotice(_)
         | Message::RejoinWished(_)
         | Message::RejoinReported(_)
         | Message::Foreseen(_) => None,
@@ -283,6 +286,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ResumeForwarded { .. }
         | Decision::RestartForwarded { .. }
         | Decision::RestartOrdered { .. }
+        | Decision::RestartNoticeSent(_)
         | Decision::RejoinForwarded { .. }
         | Decision::RejoinOrdered(_)
         | Decision::RejoinTold(_)

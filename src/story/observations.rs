@@ -158,6 +158,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 format!("the operator asked {me} to have the PostgreSQL of {} started anew", w.name(*member));
             told(Level::Info, "restart requested", text)
         }
+        Observation::RestartNoticed(notice) => super::restarts::noticed(scene, me, notice),
         Observation::SwitchoverPrepared => switchovers::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }) => {
             rejoins::asked(scene, *member, wish)

@@ -138,6 +138,7 @@ impl<'a> Words<'a> {
                     self.name(*member)
                 )
             }
+            Refusal::CandidateBeingRemoved => "a pending membership change removes the candidate".to_owned(),
             Refusal::CatchingUp => format!("{who} comes before it, and is streaming what it lacks"),
             Refusal::Overtaken { term } => {
                 format!("it comes late: {who} has promised its vote for the later term {term} already")
@@ -239,6 +240,8 @@ pub fn unelectable(why: &Unelectable) -> String {
             format!("its PostgreSQL has to start and replay its WAL, which ends at {wal_end}")
         }
         Unelectable::Unguarded => "its guard is missing".to_owned(),
+        Unelectable::BeingRemoved => "a pending membership change removes it".to_owned(),
+        Unelectable::PrimaryNotServing => "it is the primary itself, and does not serve".to_owned(),
     }
 }
 

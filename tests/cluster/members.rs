@@ -139,3 +139,23 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     assert!(file.exists());
     support::finish(cluster);
 }
+
+/// Two of four voters keep the lease, but cannot commit a change.
+#[test]
+fn a_stuck_change_is_withdrawn() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(2));
+    let two = cluster.node("node2");
+    let witnesses = || cluster.nodes().iter().filter(|node| node.is_witness());
+    witnesses().for_each(|witness| witness.kill_daemon().unwrap());
+    let (code, text) = run(two, &["member", "remove", "witness2", "--timeout", "3s"]);
+    assert!(code == 6 && text.contains("`pgfo member withdraw`"), "{code}: {text}");
+    assert!(run(two, &["status"]).1.contains("the removal of witness2"));
+    assert!(done(two, &["member", "withdraw"]).contains("the removal of witness2 is withdrawn"));
+
+    witnesses().for_each(|witness| witness.start_daemon().unwrap());
+    cluster.wait_healthy(within(30)).unwrap();
+    done(two, &["member", "set", "node2", "priority=7"]);
+    assert!(done(two, &["member", "list"]).contains("witness2"));
+    assert!(done(two, &["member", "withdraw"]).contains("no membership change is pending"));
+    support::finish(cluster);
+}

@@ -71,3 +71,32 @@ fn a_primary_that_nobody_could_replace_is_left_alone() {
     assert!(primary.is_postgres_running());
     finish(&cluster);
 }
+
+/// A DBA may rely on this: a hung file system is failed over, also on an idle cluster, and every member reports it meanwhile.
+#[test]
+fn a_hung_file_system_is_reported_by_all_and_failed_over() {
+    let cluster =
+        healthy(support::cluster_with_daemons().data(3).toml("[escalation]\nnot_serving_max = \"7s\"\n"));
+    // Opening a pipe blocks like a read from a device that hangs. Sessions read their database's copy of this file.
+    let version = cluster.node("node1").data_directory().unwrap().join("PG_VERSION");
+    let pipe = version.with_extension("pipe");
+    let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::from_raw_mode(0o666));
+    rustix::fs::mknodat(rustix::fs::CWD, &pipe, kind, mode, 0).unwrap();
+    std::fs::set_permissions(&pipe, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
+    let text = std::fs::read(&version).unwrap();
+    std::fs::rename(&pipe, &version).unwrap();
+    for node in cluster.data_nodes() {
+        let complains = || {
+            let said = node.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
+            if said.contains("does not serve") { Ok(()) } else { Err(said) }
+        };
+        cluster.wait_until("the complaint", within(10), complains).unwrap();
+    }
+    cluster.wait_primary(Some("node1"), Deadline::secs(25)).unwrap();
+    // The readers continue once the pipe has had a writer.
+    let writer = std::fs::File::options().read(true).write(true).open(&version).unwrap();
+    std::fs::write(&pipe, text).unwrap();
+    std::fs::rename(&pipe, &version).unwrap();
+    drop(writer);
+    finish(&cluster);
+}

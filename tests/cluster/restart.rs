@@ -90,3 +90,41 @@ fn what_can_not_be_restarted_is_said() {
     }
     support::finish(cluster);
 }
+
+#[test]
+fn an_invalid_configuration_is_refused_and_a_failed_start_is_failed_over() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let (node1, node2) = (cluster.node("node1"), cluster.node("node2"));
+    let postmasters = || [node1, node2].map(support::postmaster_pid);
+    let before = postmasters();
+    node1.query("ALTER SYSTEM SET shared_preload_libraries = 'pg_stat_statments'").unwrap();
+    for arguments in [&["node1"][..], &["--all"], &["node1", "--dry-run"]] {
+        let (code, text) = run(node2, arguments);
+        assert!(code == 5 && text.contains("pg_stat_statments"), "{code}: {text}");
+    }
+    assert_eq!(postmasters(), before);
+
+    let (code, text) = run(node2, &["node1", "--no-check"]);
+    assert!(code == 6 && text.contains("pg_stat_statments"), "{code}: {text}");
+    cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    let names_it = || {
+        let said = node2.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
+        if said.contains("pg_stat_statments") { Ok(()) } else { Err(said) }
+    };
+    cluster.wait_until("the error in the status of another member", within(10), names_it).unwrap();
+    support::finish(cluster);
+}
+
+#[test]
+fn a_shutdown_that_hangs_is_forced() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let node1 = cluster.node("node1");
+    // A stopped process reacts to no signal but SIGKILL.
+    let pid =
+        node1.query_one("SELECT pid::text FROM pg_stat_activity WHERE backend_type = 'walwriter'").unwrap();
+    let pid = rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap();
+    rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
+    let (code, text) = run(node1, &["--timeout", "40s"]);
+    assert!(code == 0 && text.contains("node1 is the primary of term 1"), "{code}: {text}");
+    support::finish(cluster);
+}

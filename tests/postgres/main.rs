@@ -6,5 +6,6 @@ mod postgres_import;
 mod postgres_probe;
 mod postgres_process;
 mod postgres_service;
+mod postgres_start_check;
 mod postgres_tls;
 mod support_pg;

@@ -35,3 +35,12 @@ fn voters_change_back_and_forth_a_thousand_times() {
         }
     });
 }
+
+/// M9: the member that is being removed has the highest priority.
+#[test]
+fn another_standby_takes_over_than_the_one_that_is_being_removed() {
+    play(&kept("312_primary_lost_during_a_removal"), |outcome, _| {
+        some(outcome, "m1 DECIDED PrimaryAnnounced");
+        never(outcome, "m2 DECIDED ElectionWon");
+    });
+}

@@ -412,6 +412,9 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, fault)])
         }),
         case(Plant::SuccessorPassedOver, 2, &["G4"], kept("184_successor_ranked_below_another")),
+        case(Plant::RestartProlongsPause, 0, &["M8"], kept("311_restarted_primary_does_not_start")),
+        case(Plant::RemovedIsElected, 0, &["M9"], kept("312_primary_lost_during_a_removal")),
+        case(Plant::OlderListAdopted, 0, &["M6"], kept("313_log_rolled_back_between_two_member_lists")),
         case(Plant::RejoinsWhoLeads, 0, &["R1"], kept("244_a_wish_for_a_rejoin_comes_late")),
         case(Plant::RejoinForgotten, 0, &["V3"], kept("258_rejoin_after_a_promotion_of_the_same_number")),
         // That a standby is dead meanwhile is no excuse.

@@ -168,3 +168,12 @@ fn an_older_pause_that_comes_late_is_not_agreed_to() {
         never(o, "DECIDED ElectionWon { term: Term(2)");
     });
 }
+
+/// M8: the pause lasts from 15 s to 25 s, and waits five more heartbeats for the start.
+#[test]
+fn a_standby_takes_over_at_the_deadline_from_a_primary_that_does_not_restart() {
+    play(&kept("311_restarted_primary_does_not_start"), |o, _| {
+        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        assert!(promoted.iter().any(|at| (25_000.0..35_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
+    });
+}

@@ -2,14 +2,15 @@
 
 use super::beside::Beside;
 use super::certificate::{self, Peers};
-use super::changing_members::{change, members};
+use super::changing_members::{change, members, withdraw};
 use super::listen::Listening;
 use super::naming::adopt;
 use super::obstacles::Obstacles;
 use super::own_parts::unguarded;
 use super::pausing;
 use super::rejoins::{Asked, Rejoins, rejoin_there};
-use super::restarting::restart;
+use super::restarting::{check_start, restart};
+use super::start_checks::StartChecks;
 use super::status::status;
 use super::switching::{Wish, switch_over};
 use crate::actors::{GetLedger, GetLog, GuardSeen, Observer, PoolersSeen, Sequencer, Teller};
@@ -34,10 +35,11 @@ use tokio::sync::{Notify, mpsc, watch};
 const LOOK_MAX: Duration = Duration::from_millis(500);
 
 /// Returns what tells records to the text log: the same story that a replay tells. Who waits for a rejoin hears of them, too.
-pub(super) fn teller(logger: Logger, rejoins: Rejoins) -> Teller {
+pub(super) fn teller(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> Teller {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
         rejoins.see(record, settings.me);
+        start_checks.see(record, settings.me);
         let Some(line) = tell(record, settings, &mut memory) else { return };
         let term = line.term.map(|t| t.0);
         let values = slog::o!(
@@ -61,6 +63,7 @@ pub(super) struct Around {
     pub(super) listening: Listening,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) rejoins: Rejoins,
+    pub(super) start_checks: StartChecks,
     pub(super) poolers: watch::Receiver<PoolersSeen>,
 }
 
@@ -152,10 +155,33 @@ pub(super) async fn answer(
                     end(
                         reply,
                         match view(&sequencer).await {
-                            Ok(view) => restart(&name, dry_run, &view, &around.config(), &daemon).await,
+                            Ok(view) => {
+                                restart(
+                                    &name,
+                                    dry_run,
+                                    &view,
+                                    &around.config(),
+                                    &around.start_checks,
+                                    &daemon,
+                                )
+                                .await
+                            }
                             Err(why) => Err(why),
                         },
                     );
+                });
+            }
+            Request::CheckStart { name } => {
+                let (around, daemon) = (around.clone(), daemon.clone());
+                actix::spawn(async move {
+                    let Around { peers, start_checks, .. } = &*around;
+                    let answer = match view(&sequencer).await {
+                        Ok(view) => {
+                            check_start(&name, &view, &around.config(), peers, start_checks, &daemon).await
+                        }
+                        Err(why) => Err(why),
+                    };
+                    end(reply, answer);
                 });
             }
             Request::Rejoin { name, dry_run, rebuild, timeout_ms } => {
@@ -187,6 +213,13 @@ pub(super) async fn answer(
                     Ok(view) => {
                         change(*member, edition, &view, &around.config(), &around.peers, &daemon).await
                     }
+                    Err(why) => Err(why),
+                };
+                end(reply, answer);
+            }
+            Request::WithdrawChange => {
+                let answer = match view(&sequencer).await {
+                    Ok(view) => withdraw(&view, &around.config(), &daemon).await,
                     Err(why) => Err(why),
                 };
                 end(reply, answer);
@@ -241,6 +274,8 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
         notes: obstacles.notes(),
         listening: Some(listening.clone()),
         stale_lock,
+        pending_change: members(&view, config).pending_with_remedy(),
+        start_failures: around.start_checks.failures(),
         rejoin,
         rejoins: rejoins.seen(tokio::time::Instant::now()),
         poolers: poolers.borrow().clone(),

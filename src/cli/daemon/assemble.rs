@@ -11,6 +11,7 @@ use super::rejoining::Rejoining;
 use super::rejoins::Rejoins;
 use super::renumbered::{removed_primary, renumbered};
 use super::shadowing::{suppose_a_guard, watch_others};
+use super::start_checks::StartChecks;
 use super::{Ended, answers, attaching, certificate, members, preferring, settings};
 use crate::actors::{
     Clock, DaemonOrder, EffectDispatcher, Envelope, ForesightConfig, GetLog, GuardSeen, HeartbeatProber,
@@ -68,8 +69,9 @@ pub(super) async fn serve(
             return Ok(Ended::With(Exit::Unreadable));
         }
     };
-    // M6: then the members that count are those of the file.
-    let begins_anew = recovered.states.view.roster.number == 0;
+    // M6, M10: the roles learn of a file that is newer than the log.
+    let newer_list =
+        config.membership.list().filter(|list| recovered.states.view.is_older_than(list)).cloned();
     if members::settle(&config, &recovered.states.view)? {
         info!(logger, "the log knows other members than the file beside it");
         return Ok(Ended::ToBeginAnew);
@@ -113,6 +115,7 @@ pub(super) async fn serve(
     let (orders_in, mut orders) = mpsc::channel(ORDERS_MAX);
     let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
     let rejoins = Rejoins::new();
+    let start_checks = StartChecks::new();
     let (lost_guard, guard_lost) = mpsc::channel(1);
     let (guard_in, guard) = watch::channel(GuardSeen::default());
     let (peers, peer_events) = PeerLink::start::<Envelope>(link_config(&config, &process, listening.address))
@@ -150,7 +153,7 @@ pub(super) async fn serve(
                 view,
                 clock,
                 logger: logger.clone(),
-                teller: answers::teller(logger.clone(), rejoins.clone()),
+                teller: answers::teller(logger.clone(), rejoins.clone(), start_checks.clone()),
             },
             move |address| {
                 let observer = |actor| Observer::new(actor, address.clone().recipient());
@@ -196,8 +199,8 @@ pub(super) async fn serve(
             log: found(&opened.condition),
         })))
         .await;
-    if let Some(list) = config.membership.list().filter(|_| begins_anew) {
-        daemon.tell(Observation::MembersKept(Arc::clone(list))).await;
+    if let Some(list) = newer_list {
+        daemon.tell(Observation::MembersKept(list)).await;
     }
 
     make_run_directory(&config.node.run_directory)?;
@@ -250,6 +253,7 @@ pub(super) async fn serve(
         config: config_now,
         guard: guard.clone(),
         upkeep: keeper.trouble(),
+        storage: crate::actors::StorageWatch::default(),
         poolers: poolers_seen.clone(),
         peers: links.clone(),
         sequencer: sequencer.clone(),
@@ -269,6 +273,8 @@ pub(super) async fn serve(
         });
         spawn_vital("rejoin on request", &logger, Rc::clone(&rejoining).obey(rejoin_orders));
         spawn_vital("rejoin", &logger, rejoining.watch());
+        let checking = start_checks.clone().serve(configured.subscribe(), sequencer.clone(), daemon.clone());
+        spawn_vital("configuration checks", &logger, checking);
     }
     if config.postgres.is_some() {
         let observer = Observer::new(Actor::Daemon, sequencer.clone().recipient());
@@ -286,6 +292,7 @@ pub(super) async fn serve(
         listening,
         guard,
         rejoins,
+        start_checks,
         poolers: poolers_seen,
     };
     let answering = answers::answer(asked, sequencer.clone(), daemon.clone(), around, look_now);

@@ -27,6 +27,10 @@ pub(super) struct Beside {
     pub(super) rejoin: Option<Standing>,
     /// How far the rejoins of all members are.
     pub(super) rejoins: RejoinsSeen,
+    /// Why the PostgreSQL of a member last failed to start.
+    pub(super) start_failures: BTreeMap<MemberId, String>,
+    /// A membership change that is proposed and not committed, with the remedy.
+    pub(super) pending_change: Option<String>,
     /// A `postmaster.pid` here that keeps PostgreSQL from starting.
     pub(super) stale_lock: Option<String>,
     /// The connection poolers, while this member leads.

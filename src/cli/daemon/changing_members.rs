@@ -9,7 +9,7 @@ use crate::cli::member::report::{Listed, Members};
 use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
 use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
-use crate::events::{ListedMember, MemberId, Observation, OperatorRequest, Release};
+use crate::events::{ListedMember, MemberId, MemberList, Observation, OperatorRequest, Release};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -24,15 +24,62 @@ pub(super) fn members(view: &MemberView, config: &Config) -> Members {
         heard: view.reaches(id),
         registered: view.has_joined(id),
     });
+    let pending = pending(view, config);
     Members {
         edition: list.map_or(0, |list| list.edition),
         // This process may be about to begin anew, to reach them.
         settled: view.listed_before().is_empty()
+            && pending.is_none()
             && view.is_quorum(is_up_to_date)
             && config.membership.is_by(list),
         primary: view.primary().filter(|p| is_primary(view, *p)).map(|p| view.settings.name(p).to_owned()),
         members: listed.collect(),
+        pending,
     }
+}
+
+/// Describes the change that this member has accepted and that is not in force (M9).
+fn pending(view: &MemberView, config: &Config) -> Option<String> {
+    let (proposed, in_force) = (view.pending_list()?, in_force(view, config));
+    let (at, changed) = proposed.members.iter().enumerate().find(|(at, m)| in_force.get(*at) != Some(m))?;
+    let what = match in_force.get(at) {
+        _ if changed.removed => "removal",
+        Some(before) if !before.removed => "change",
+        _ => "addition",
+    };
+    Some(format!("the {what} of {}", changed.name))
+}
+
+/// Asks the primary to withdraw the pending change (M9).
+pub(super) async fn withdraw(
+    view: &MemberView,
+    config: &Config,
+    daemon: &Observer,
+) -> Result<Value, ControlError> {
+    if !view.listed_before().is_empty() {
+        return Err(ControlError::new(
+            "committed",
+            "the change is committed, and completes once most of the former voters are connected and no pause is active",
+            "reverse it afterwards with `pgfo member set` or `pgfo member add`",
+        ));
+    }
+    if !view.votes(view.me()) {
+        let why = "this member has no vote, and does not learn of pending changes";
+        return Err(ControlError::new("no-voter", why, "run the command on a voting member"));
+    }
+    let Some(pending) = pending(view, config) else { return Ok(json!({ "withdrawn": null })) };
+    if !view.primary().is_some_and(|p| is_primary(view, p) && view.reaches(p)) {
+        let remedy = "`pgfo adopt NAME` promotes a standby, also one whose removal is pending; then repeat the command";
+        return Err(ControlError::new(
+            "no-primary",
+            "only a primary can withdraw a change, and there is none",
+            remedy,
+        ));
+    }
+    let in_force = view.wish_for(in_force(view, config), config.membership_digest());
+    let request = Arc::new(MemberList { edition: MemberList::WITHDRAWAL, ..in_force });
+    daemon.tell(Observation::OperatorRequested(OperatorRequest::ChangeMembers(request))).await;
+    Ok(json!({ "withdrawn": pending }))
 }
 
 /// Returns the members by number: the log is ahead of the configuration that this process began with.

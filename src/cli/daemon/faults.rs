@@ -72,6 +72,8 @@ pub(super) fn faults(
         );
         found.insert(0, Fault::new(Heading::MembersChanged, what));
     }
+    found
+        .extend(beside.pending_change.as_ref().map(|what| Fault::new(Heading::ChangePending, what.as_str())));
     let of_member = |(id, m)| of_member(view, id, m, beside, primary.is_some());
     // Who is still to come is no fault, as long as nobody counts on its vote.
     let is_expected = |(id, m): &(MemberId, &Member)| {
@@ -164,8 +166,9 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
     let down = |more: &str| Some(Fault::new(Heading::PostgresDown, format!("{so}{more}")));
     let own_trouble = view.start_trouble.as_ref().filter(|_| id == view.me());
+    let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
     let rejoin = rejoin(view, id, m, beside);
-    let of_its_state = match (m.state, own_trouble) {
+    let of_its_state = match (m.state, start_trouble) {
         _ if rejoin.is_some() => rejoin.map(|why| Fault::new(Heading::CannotFollow, why)),
         (State::NotHeard, _) => {
             let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));

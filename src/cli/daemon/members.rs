@@ -24,16 +24,12 @@ pub(super) fn known(membership: &Membership) -> KnownMembers {
     KnownMembers::new(now, first, membership.list().is_some())
 }
 
-/// The first roster that there ever is.
-const FIRST: u32 = 1;
-
 /// Returns whether a daemon with this log has to begin anew, because the file named other members than the log has in force. The file
 /// is right by then. Before its first roster a log knows nothing, and takes the file's.
 pub(super) fn settle(config: &Config, view: &MemberView) -> anyhow::Result<bool> {
     let in_force = view.listed.as_ref().map(|listed| &listed.list);
-    // An old copy of the log may have been put back. Without the file, it could not reach those that know better.
-    let settled = config.membership.list().is_some_and(|list| list.voters_before.is_empty());
-    if view.roster.number == 0 || view.roster.number == FIRST && in_force.is_none() && settled {
+    // M10: an old copy of the log may have been put back. Without the file, it could not reach those that know better.
+    if config.membership.list().map_or(view.roster.number == 0, |list| view.is_older_than(list)) {
         return Ok(false);
     }
     anyhow::ensure!(

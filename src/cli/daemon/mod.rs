@@ -33,6 +33,7 @@ mod serving;
 mod settings;
 mod shadowing;
 mod sites;
+mod start_checks;
 mod status;
 mod switching;
 mod switchover_checks;

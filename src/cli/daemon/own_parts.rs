@@ -2,7 +2,7 @@
 //! it would run, a role that fails again and again. Told to all members with what else a failover would stumble over.
 
 use super::{certificate, hooks};
-use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer};
+use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::events::{Actor, Foreseen, GuardReport, Observation};
@@ -32,6 +32,7 @@ pub(super) struct OwnParts {
     pub(super) config: watch::Receiver<Config>,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) upkeep: watch::Receiver<Option<String>>,
+    pub(super) storage: StorageWatch,
     /// The connection poolers, while this member leads.
     pub(super) poolers: watch::Receiver<PoolersSeen>,
     pub(super) peers: certificate::Peers,
@@ -76,6 +77,15 @@ impl OwnParts {
             certificate::problem_in_use(&self.peers)
                 .map(|problem| foreseen(certificate::CHECK, problem, certificate::REMEDY.to_owned())),
         );
+        let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
+        found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
+            let what = format!("a file system of the PostgreSQL in {} hangs", data.display());
+            foreseen(
+                "storage",
+                what,
+                "check its storage and the kernel log, or thaw it with `fsfreeze -u`".to_owned(),
+            )
+        }));
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("no incident is kept of a failover, and old records stay in the log: {why}");

@@ -1,12 +1,14 @@
 //! `pgfo restart`: tells which run of a member's PostgreSQL is the current one, and passes on that the operator wants another.
 
+use super::certificate::Peers;
 use super::naming::unknown;
 use super::settings;
+use super::start_checks::StartChecks;
 use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
-use crate::events::{Observation, OperatorRequest};
+use crate::events::{Observation, OperatorRequest, Release, StartCheck};
 use crate::postgres::current_run;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -19,6 +21,7 @@ pub(super) async fn restart(
     dry_run: bool,
     view: &MemberView,
     config: &Config,
+    start_checks: &StartChecks,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
@@ -30,6 +33,14 @@ pub(super) async fn restart(
     let run = match current_run(connector, Instant::now() + LOOK_TIMEOUT).await {
         Ok(run) => run,
         Err(why) => {
+            if let Some(failure) = start_checks.failures().get(&member) {
+                let what = format!("PostgreSQL did not start on {name}: {failure}");
+                return Err(ControlError::new(
+                    "start-failed",
+                    what,
+                    "correct that there; its start is retried",
+                ));
+            }
             return refused(
                 format!("the PostgreSQL of {name} does not answer: {why}"),
                 "`pgfo status` says more",
@@ -65,4 +76,36 @@ pub(super) async fn restart(
         "started": run.started, "in_recovery": run.in_recovery, "streams": run.streams, "pending": run.pending,
         "heard_ms_ago": heard_ms_ago,
     }))
+}
+
+/// M8: has a member check whether its PostgreSQL would start. The answer says whether that member's release can check at all.
+pub(super) async fn check_start(
+    name: &str,
+    view: &MemberView,
+    config: &Config,
+    peers: &Peers,
+    start_checks: &StartChecks,
+    daemon: &Observer,
+) -> Result<Value, ControlError> {
+    let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
+    if !view.reaches(member) {
+        let why = format!("the daemon of {name} is not heard");
+        return Err(ControlError::new("no-restart", why, "start it, or restart PostgreSQL there"));
+    }
+    if member != view.me() && peers.release(member) < Release::Current {
+        return Ok(json!({ "checked": false }));
+    }
+    match start_checks.request(member, daemon).await {
+        StartCheck::Passed => Ok(json!({ "checked": true })),
+        StartCheck::Failed(why) => Err(ControlError::new(
+            "would-not-start",
+            format!("PostgreSQL would not start on {name}: {why}"),
+            "nothing was restarted; correct the configuration there, or skip this check with --no-check",
+        )),
+        StartCheck::Unknown(why) => Err(ControlError::new(
+            "not-checked",
+            format!("the configuration of PostgreSQL on {name} could not be checked: {why}"),
+            "nothing was restarted; try again, or skip this check with --no-check",
+        )),
+    }
 }

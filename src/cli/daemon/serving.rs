@@ -1,13 +1,22 @@
 //! What `pgfo status` says of a primary that lives without serving (I4): since when, how, and what comes of it.
 
 use crate::core::{MemberView, Nanos, Unserved};
-use crate::events::{Service, SignOfLife};
+use crate::events::{Service, SignOfLife, Unelectable};
 use crate::story::service;
 
 /// Returns what is wrong with the service of the announced primary, as far as this member can tell.
 pub(super) fn unserved(view: &MemberView) -> Option<String> {
-    let (primary, seen) = (view.primary()?, view.unserved?);
+    let primary = view.primary()?;
     let name = view.settings.name(primary);
+    let Some(seen) = view.unserved else {
+        let reports = view.heartbeat(primary)?.electable == Err(Unelectable::PrimaryNotServing);
+        return reports.then(|| {
+            format!(
+                "{name} lives, but does not serve: its daemon reports that PostgreSQL cannot commit or accept sessions; \
+                 `pgfo status` there has the details"
+            )
+        });
+    };
     let for_s = view.now.nanos_since(seen.since) / 1_000_000_000;
     // From outside it is only known how it answers this member: its clients may be served.
     if let (true, Service::Refused(SignOfLife::ServerError(state))) = (primary != view.me(), seen.service) {

@@ -232,6 +232,9 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
     };
     let changes =
         settings::changes(&server, &wishes, &args.networks).map_err(|e| Refusal::refused(e.to_string()))?;
+    if !changes.is_empty() {
+        require_valid_files(&instance)?;
+    }
     let member = ListedMember {
         conninfo: Some(host::conninfo(address.host(), instance.port)),
         address: address.to_string(),
@@ -357,13 +360,19 @@ impl Found {
     }
 }
 
+/// M8: refuses a configuration that PostgreSQL would not start with.
+fn require_valid_files(instance: &Instance) -> Result<(), Refusal> {
+    match settings::wrong(instance)? {
+        Some(wrong) => Err(Refusal::refused(format!(
+            "PostgreSQL would not start with its files; correct them, and run this again:\n{wrong}"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Has PostgreSQL take its changed files. Beside a daemon that runs, only that may restart it.
 pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Result<(), Refusal> {
-    if let Some(wrong) = settings::wrong(instance)? {
-        return Err(Refusal::refused(format!(
-            "PostgreSQL would not start with its files; mend them, and run this again:\n{wrong}"
-        )));
-    }
+    require_valid_files(instance)?;
     let server = settings::look(instance)?;
     match (&instance.unit, changes.needs_restart()) {
         (_, false) => instance.ask("SELECT pg_reload_conf()").map(drop)?,

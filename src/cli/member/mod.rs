@@ -57,6 +57,8 @@ enum MemberCommand {
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
     },
+    /// Cancels a change that too few voters have accepted. The members stay as they are.
+    Withdraw,
 }
 
 #[derive(clap::Args, Debug)]
@@ -95,6 +97,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let members = members(config).map_err(|why| Refusal::from(&why))?;
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
+        MemberCommand::Withdraw => return withdraw(config, &members, Duration::from_nanos(args.timeout.0)),
         MemberCommand::Add(add) => added(add, &members)?,
         MemberCommand::Remove { name } => {
             ListedMember { removed: true, votes: false, ..known(name, &members)?.member.clone() }
@@ -129,7 +132,7 @@ pub(crate) fn change(
     let request = Request::ChangeMember { member: Box::new(wanted.clone()), edition: seen.edition };
     let until = Instant::now() + timeout;
     let mut asked_at: Option<Instant> = None;
-    let mut last = None;
+    let (mut last, mut pending) = (None, None);
     while Instant::now() < until {
         if asked_at.is_none_or(|at| at.elapsed() >= ASK_INTERVAL) {
             match ask(config, &request) {
@@ -152,14 +155,50 @@ pub(crate) fn change(
                     ))),
                 };
             }
-            Ok(_) => {}
+            Ok(now) => pending = now.pending_with_remedy(),
             Err(why) => last = Some(why.to_string()),
         }
         std::thread::sleep(LOOK_INTERVAL);
     }
     let why = last.map_or_else(String::new, |why| format!(": {why}"));
-    let why = format!("not agreed yet, and it may still be: see `pgfo member list`{why}");
-    Err(Refusal { exit: Exit::Unknown, why })
+    let state = pending.unwrap_or_else(|| {
+        "see `pgfo member list`; `pgfo member withdraw` cancels a pending change".to_owned()
+    });
+    Err(Refusal { exit: Exit::Unknown, why: format!("not agreed yet, and it may still be: {state}{why}") })
+}
+
+/// Withdraws the pending change, and waits until the primary has replaced its proposal.
+fn withdraw(config: &Config, seen: &Members, timeout: Duration) -> Result<Members, Refusal> {
+    let answer = ask(config, &Request::WithdrawChange).map_err(|why| Refusal::from(&why))?;
+    let Some(withdrawn) = answer["withdrawn"].as_str() else {
+        anstream::eprintln!("no membership change is pending");
+        return members(config).map_err(|why| Refusal::from(&why));
+    };
+    let (until, mut asked_at) = (Instant::now() + timeout, Instant::now());
+    let mut last = "the primary has not answered".to_owned();
+    while Instant::now() < until {
+        std::thread::sleep(LOOK_INTERVAL);
+        match members(config) {
+            Ok(now) if now.pending.is_none() => {
+                if !now.members.iter().map(|m| &m.member).eq(seen.members.iter().map(|m| &m.member)) {
+                    return Err(Refusal::refused(format!(
+                        "{withdrawn} was committed first; reverse it with `pgfo member set`, `add` or `remove`"
+                    )));
+                }
+                anstream::eprintln!("{withdrawn} is withdrawn");
+                return Ok(now);
+            }
+            Ok(_) if asked_at.elapsed() >= ASK_INTERVAL => {
+                asked_at = Instant::now();
+                if let Err(why) = ask(config, &Request::WithdrawChange) {
+                    last = why.to_string();
+                }
+            }
+            Ok(_) => {}
+            Err(why) => last = why.to_string(),
+        }
+    }
+    Err(Refusal { exit: Exit::Unknown, why: format!("{withdrawn} is still pending: {last}") })
 }
 
 fn known<'a>(name: &str, members: &'a Members) -> Result<&'a Listed, Refusal> {
@@ -271,7 +310,9 @@ fn table(members: &Members) -> String {
         out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         out.push('\n');
     }
-    if !members.settled {
+    if let Some(pending) = members.pending_with_remedy() {
+        out.push_str(&format!("\n{pending}\n"));
+    } else if !members.settled {
         out.push_str("\na change is under way: not enough members know it yet\n");
     }
     out

@@ -11,6 +11,9 @@ pub(crate) struct Members {
     pub(crate) settled: bool,
     pub(crate) primary: Option<String>,
     pub(crate) members: Vec<Listed>,
+    /// The change that is proposed and not committed, such as "the removal of node3".
+    #[serde(default)]
+    pub(crate) pending: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,6 +27,15 @@ pub(crate) struct Listed {
 }
 
 impl Members {
+    /// Describes the pending change, and how to end it.
+    pub(crate) fn pending_with_remedy(&self) -> Option<String> {
+        let pending = self.pending.as_ref()?;
+        Some(format!(
+            "{pending} is pending, because too few voters have accepted it or the primary has changed; start their daemons and \
+             repeat the command, or cancel the change with `pgfo member withdraw`"
+        ))
+    }
+
     /// Returns the member of that name, if it has not left.
     pub(crate) fn find(&self, name: &str) -> Option<&Listed> {
         self.members.iter().find(|m| m.member.name == name && !m.member.removed)

@@ -104,7 +104,7 @@ impl Promoter {
             else {
                 continue;
             };
-            let can = electable.is_ok();
+            let can = electable.is_ok() && !self.view.is_being_removed(*member);
             // The operator's word does not outweigh a newer line of history: nobody would vote for the older one, and
             // whoever freezes for it in vain does not stand meanwhile.
             let insists = position.lineage == own.lineage && self.candidate.tries.named;

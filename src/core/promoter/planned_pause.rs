@@ -1,6 +1,7 @@
 //! A pause that an operator asked for (M5): the primary asks for it, and ends it once its time is up or he says so.
 
 use super::{Promoter, decided};
+use crate::core::{Plant, planted};
 use crate::events::{
     Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseWish, PlannedPause,
     Verdict,
@@ -43,6 +44,13 @@ impl Promoter {
                 ..
             } => self.resume(*pause, now, out),
             Observation::HeartbeatDue { .. } => self.keep_planned_pause(now, out),
+            // M8: the data cannot be sealed, so the tenure is never released. The guard keeps PostgreSQL down, as outside a pause.
+            Observation::FenceCompleted(outcome) if outcome.nothing_left && !outcome.sealed => {
+                let is_over =
+                    l.pause_protects() && l.planned_pause.is_none() && self.departure.pausing.is_none();
+                let is_down = l.local.runs == Some(false) && l.sees_its_postgres() && l.leases();
+                out.extend(l.paused.filter(|_| is_over && is_down).map(|p| decided(Decision::PauseEnded(p))));
+            }
             Observation::PeerConnected { member, .. } if l.hands_off() => {
                 out.extend(l.planned_pause.as_ref().map(|planned| {
                     decided(Decision::PauseTold { to: *member, planned: Arc::clone(planned) })
@@ -128,11 +136,14 @@ impl Promoter {
             return;
         };
         if l.hands_off() {
-            let heartbeats = if self.is_vain() { STARTS_HEARTBEATS } else { SETTLES_HEARTBEATS };
+            let starts = self.starting.restarts() || !self.is_vain();
+            let heartbeats = if starts { SETTLES_HEARTBEATS } else { STARTS_HEARTBEATS };
             let patience = heartbeats * self.settings().heartbeat_interval.0;
             match l.planned_pause_over_for(now) {
-                // What pgfo has begun it ends first.
-                Some(_) if self.starting.restarts() => {}
+                Some(_) if self.starting.restarts() && planted(Plant::RestartProlongsPause) => {}
+                _ if self.has_restart_failed(planned) => {
+                    out.push(decided(Decision::PauseOver(planned.pause)))
+                }
                 Some(over) if self.is_settled() || over.0 >= patience => {
                     out.push(decided(Decision::PauseOver(planned.pause)));
                 }
@@ -146,6 +157,12 @@ impl Promoter {
             // The process that asked for it ended before a quorum agreed.
             out.push(decided(Decision::PauseEnded(planned.pause)));
         }
+    }
+
+    /// M8: a pause that was begun for a restart has no purpose once PostgreSQL has failed to start. The command that would end it
+    /// may have been interrupted.
+    fn has_restart_failed(&self, planned: &PlannedPause) -> bool {
+        planned.is_for_restart() && self.view.local.runs == Some(false) && self.view.start_trouble.is_some()
     }
 
     /// M1: a log that was registered within the pause knows nothing of it, and could elect somebody.

@@ -239,7 +239,7 @@ impl Promoter {
         let Some(own) = placements.iter().find(|p| p.member == me) else { return 0 };
         let ahead = placements
             .iter()
-            .filter(|p| p.electable.is_ok())
+            .filter(|p| p.electable.is_ok() && !self.view.is_being_removed(p.member))
             .filter(|p| precedes(p.member, p.position, p.priority, me, own.position, own.priority))
             .count();
         u8::try_from(ahead).unwrap_or(u8::MAX)

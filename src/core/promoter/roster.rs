@@ -177,6 +177,9 @@ impl Promoter {
     /// M6: the operator's wish, unless another change is under way, or the lease is about to go. He asks again.
     fn change_members(&self, list: &MemberList, out: &mut Vec<Event>) {
         let l = &self.view;
+        if list.edition == MemberList::WITHDRAWAL {
+            return self.withdraw_change(list, out);
+        }
         let (edition, origin) = match &l.listed {
             Some(listed) => (listed.list.edition, listed.list.origin),
             None => (0, list.origin),
@@ -207,6 +210,24 @@ impl Promoter {
             *slot = None;
         }
         propose(roster, Some(list), out);
+    }
+
+    /// M9: only its proposer commits a proposal, so the pending one is void as soon as this one replaces it. Proposing the members in
+    /// force also replaces the acceptances of the voters, including those that an earlier primary left behind.
+    fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) {
+        let l = &self.view;
+        let in_force = l.listed.as_ref().map_or(asked, |listed| &listed.list);
+        let pending = self.registrar.proposal.as_ref();
+        let is_repeated =
+            pending.and_then(|p| p.list.as_ref()).is_some_and(|p| p.members == in_force.members);
+        let may = self.leads_on() && l.registered() && !l.log_stalled && l.roster.number > 0;
+        // The first step of a change of voters is in force already.
+        if !may || is_repeated || !l.listed_before().is_empty() || in_force.settings() != l.settings.members {
+            return;
+        }
+        let mut roster = self.next_roster(in_force.members.len());
+        roster.number = roster.number.max(pending.map_or(0, |p| p.roster.number.saturating_add(1)));
+        propose(roster, Some(MemberList { edition: l.next_edition(), ..in_force.clone() }), out);
     }
 
     /// M6: whether those who voted before may go. The lease that stands may rest on their promises alone, and the new voters could

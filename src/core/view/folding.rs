@@ -97,6 +97,11 @@ impl MemberView {
                     StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
                 }
             }
+            Observation::RestartNoticed(notice) => {
+                if let crate::events::RestartNotice::StartFailed { why } = &**notice {
+                    self.start_trouble = Some(why.clone());
+                }
+            }
             Observation::MessageReceived { from, message, .. } => self.hear(*from, message),
             Observation::PeerConnected { member, process } => {
                 self.meet_anew(*member);
@@ -197,6 +202,7 @@ impl MemberView {
         self.settings = start.settings.clone();
         // Before there is a roster, each process is told anew.
         self.listed = self.listed.take().filter(|_| self.roster.number > 0);
+        self.kept_edition = None;
         self.keep_members();
         self.peers.resize(self.settings.members.len(), Peer::default());
         for p in &mut self.peers {
@@ -501,6 +507,7 @@ impl MemberView {
             && roster.number > 1
             && self.roster.incarnations.get(me) != roster.incarnations.get(me);
         self.roster = roster.clone();
+        self.kept_edition = None;
         self.adopt_members(listed);
         if newly_mine {
             self.forgetful = false;

@@ -92,7 +92,7 @@ impl MemberView {
     pub fn electable_in_heartbeat(&self) -> Result<(), Unelectable> {
         match self.returning_wal_end() {
             Some(wal_end) => Err(Unelectable::Restarting { wal_end }),
-            None => self.electable(),
+            None => self.electable_or_not_serving(),
         }
     }
 
@@ -117,6 +117,7 @@ impl MemberView {
                     | Unelectable::Manual
                     | Unelectable::PromotionFailed
                     | Unelectable::Unguarded
+                    | Unelectable::BeingRemoved
                     | Unelectable::LogStalled
                     | Unelectable::Quarantined)
         );

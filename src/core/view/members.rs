@@ -3,7 +3,7 @@
 
 use super::{MemberView, Peer};
 use crate::core::{Plant, planted};
-use crate::events::{ListedMember, ListedRoster, MemberId, MemberList};
+use crate::events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal};
 use std::sync::Arc;
 
 impl MemberView {
@@ -69,6 +69,20 @@ impl MemberView {
         }
     }
 
+    /// Returns the list that this member has accepted to follow the one in force. Its proposer may have committed it or not (M9).
+    pub fn pending_list(&self) -> Option<&MemberList> {
+        self.listed_agreed
+            .as_ref()
+            .map(|agreed| &agreed.list)
+            .filter(|list| list.edition == self.next_edition())
+    }
+
+    /// Returns whether a pending change removes a member (M9).
+    pub fn is_being_removed(&self, member: MemberId) -> bool {
+        let listed = self.pending_list().and_then(|list| list.members.get(usize::from(member.0)));
+        listed.is_some_and(|m| m.removed) && !planted(Plant::RemovedIsElected)
+    }
+
     /// Returns whether a member was removed from the cluster.
     pub fn has_left(&self, member: MemberId) -> bool {
         let listed = self.listed.as_ref().and_then(|listed| listed.list.members.get(usize::from(member.0)));
@@ -91,8 +105,25 @@ impl MemberView {
         self.listed.is_some() && self.roster.number > 0 && !self.has_joined(member) && !self.has_left(member)
     }
 
+    /// Returns whether the list in this member's file is newer than its log: the log was lost or rolled back (M10).
+    pub fn is_older_than(&self, file: &MemberList) -> bool {
+        self.roster.number == 0 || file.voters_before.is_empty() && file.edition >= self.next_edition()
+    }
+
+    /// M10: returns whether a roster from `sender` may replace the list in this member's file. An older list may come from a log that
+    /// was rolled back. Only a primary that holds a lease or a pause shows that a quorum still works with that list.
+    pub(in crate::core) fn may_replace_kept(&self, sender: MemberId, edition: u32) -> bool {
+        let leads = self.heartbeat(sender).is_some_and(|h| {
+            let protected = h.lease_left.is_some() || h.paused.is_some_and(|pause| pause.primary == sender);
+            protected && h.able != Err(Refusal::NotRegistered)
+        });
+        self.kept_edition.is_none_or(|kept| edition >= kept) || leads || planted(Plant::OlderListAdopted)
+    }
+
     /// Whoever lost his log, alone or with all others, still counts by the members that were in force: the first roster comes with them.
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
+        self.kept_edition =
+            Some(list.edition).filter(|_| self.revision >= 6 && list.voters_before.is_empty());
         if self.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
             self.adopt_members(Some(&Arc::new(ListedRoster {
                 roster: self.roster.clone(),

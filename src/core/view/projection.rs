@@ -27,7 +27,7 @@ impl Hash for MemberView {
         (&self.unit, self.cut_off_at, self.left_at, self.returning_wal_end()).hash(state);
         self.peers.hash(state);
         (&self.stranger, &self.giving_over, &self.not_given_over, &self.planned_pause).hash(state);
-        (&self.listed, &self.listed_agreed).hash(state);
+        (&self.listed, &self.listed_agreed, self.kept_edition).hash(state);
     }
 }
 
@@ -57,7 +57,7 @@ impl MemberView {
         s.put("unflushed", self.unflushed());
         s.put("ability", (self.log_stalled, self.quarantined, self.forgetful));
         s.put("roster", (&self.roster, &self.roster_agreed, self.silence_owed));
-        s.put("listed", (&self.listed, &self.listed_agreed));
+        s.put("listed", (&self.listed, &self.listed_agreed, self.kept_edition));
         s.put("history", &self.history);
         s.put("verdict", self.verdict);
         s.put("voted", self.voted.map(|v| (v.candidate, request(&v.ask))));

@@ -3,7 +3,7 @@
 
 use super::MemberView;
 use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife};
+use crate::events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife, Unelectable};
 use serde::{Deserialize, Serialize};
 
 /// A PostgreSQL that lives without serving.
@@ -58,6 +58,19 @@ impl MemberView {
     /// What decisions depend on.
     pub(super) fn own_unserved(&self) -> Option<Unserved> {
         self.unserved.filter(|_| self.tenure.is_some())
+    }
+
+    /// Returns whether the last record is the first to show that this member's PostgreSQL, the primary, does not serve.
+    pub(in crate::core) fn has_just_stopped_serving(&self) -> bool {
+        self.own_unserved().is_some_and(|u| u.since == self.now)
+    }
+
+    /// As [`Self::electable`]; a primary adds whether its PostgreSQL serves, which only its own daemon can tell.
+    pub(super) fn electable_or_not_serving(&self) -> Result<(), Unelectable> {
+        match self.electable() {
+            Err(Unelectable::Primary) if self.own_unserved().is_some() => Err(Unelectable::PrimaryNotServing),
+            other => other,
+        }
     }
 
     /// Returns whether the announced primary is this member's PostgreSQL, which lives, has not served for longer than it may,

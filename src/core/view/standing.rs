@@ -168,6 +168,9 @@ impl MemberView {
         if !self.settled() {
             return Err(Unelectable::Unsettled);
         }
+        if self.is_being_removed(self.me()) {
+            return Err(Unelectable::BeingRemoved);
+        }
         if self.is_unguarded() {
             return Err(Unelectable::Unguarded);
         }

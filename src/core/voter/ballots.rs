@@ -147,6 +147,10 @@ impl Voter {
 
     fn ballot_for_failover(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
+        // M9: the removal may be committed already, and would then take effect on the new primary.
+        if l.is_being_removed(from) {
+            return Ballot::Refuse(Refusal::CandidateBeingRemoved);
+        }
         if !l.verdict.is_down() && !planted(Plant::VotesWhileSeeing) {
             return Ballot::Refuse(Refusal::SeesPrimary(l.verdict));
         }
@@ -224,6 +228,7 @@ impl Voter {
                 | Unelectable::Manual
                 | Unelectable::PromotionFailed
                 | Unelectable::Unguarded
+                | Unelectable::BeingRemoved
                 | Unelectable::Diverged)
         );
         if accepts_loss && for_good {

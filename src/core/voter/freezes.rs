@@ -26,6 +26,9 @@ impl Voter {
         if l.has_left(l.me()) {
             return Some(Refusal::NoVoter);
         }
+        if l.is_being_removed(candidate) {
+            return Some(Refusal::CandidateBeingRemoved);
+        }
         // It has promised nobody anything, itself included, though it may have won: a freeze would end its promotion,
         // of which nobody would hear (E8).
         let leads = without_vote && l.lease_stands();

@@ -48,6 +48,9 @@ pub struct MemberList {
 }
 
 impl MemberList {
+    /// The edition of a request that withdraws a pending change (M9). Such a request names the members in force.
+    pub const WITHDRAWAL: u32 = 0;
+
     /// Returns the members as decisions know them.
     pub fn settings(&self) -> Vec<MemberSettings> {
         self.members.iter().map(ListedMember::settings).collect()

@@ -46,6 +46,10 @@ pub enum Unelectable {
     Restarting {
         wal_end: Lsn,
     },
+    /// A pending membership change removes it (M9).
+    BeingRemoved,
+    /// It is the primary itself, and its PostgreSQL does not serve (I4). Only heartbeats carry this reason.
+    PrimaryNotServing,
 }
 
 /// Why a vote, a freeze or a grant was refused (E6, L3).
@@ -143,6 +147,8 @@ pub enum Refusal {
         member: MemberId,
         lsn: Lsn,
     },
+    /// This member has accepted a membership change that removes the candidate (M9).
+    CandidateBeingRemoved,
 }
 
 /// What a member may say of its own ability to vote.

@@ -7,9 +7,15 @@ use pgfo_replay::{BootNanos, Seq};
 use serde::Serialize;
 
 /// Every variant since release 0.1.0, and the last one that it knows.
-const UNELECTABLE: [Unelectable; 2] = [Unelectable::PostgresNotShown, Unelectable::Unguarded];
+const UNELECTABLE: [Unelectable; 4] = [
+    Unelectable::PostgresNotShown,
+    Unelectable::Unguarded,
+    Unelectable::BeingRemoved,
+    Unelectable::PrimaryNotServing,
+];
 const LAST_UNELECTABLE: Unelectable = Unelectable::PromotionFailed;
-const REFUSALS: [Refusal; 1] = [Refusal::PostgresNotShown { member: MemberId(1) }];
+const REFUSALS: [Refusal; 2] =
+    [Refusal::PostgresNotShown { member: MemberId(1) }, Refusal::CandidateBeingRemoved];
 const LAST_REFUSAL: Refusal = Refusal::Overtaken { term: Term(0) };
 
 /// The number by which bincode tells a variant.

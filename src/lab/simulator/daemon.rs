@@ -393,10 +393,12 @@ impl World {
         let node = self.node_mut(id);
         node.guard.reached = true;
         let roles = node.log.fold(node.log.records.len(), &node.settings);
-        let (rosters, listed) = (roles.view().roster.number, roles.view().listed.is_some());
-        let settled = node.kept.as_ref().is_some_and(|kept| kept.voters_before.is_empty());
+        let is_log_older = node
+            .kept
+            .as_ref()
+            .map_or(roles.view().roster.number == 0, |kept| roles.view().is_older_than(kept));
         // As `settle` has it, in the daemon's `members.rs`.
-        if rosters > 0 && !(rosters == 1 && !listed && settled) {
+        if !is_log_older {
             // What was adopted and not flushed was not kept either.
             if let Some(before) = node.kept.take() {
                 node.settings.members = before.first;
@@ -406,7 +408,7 @@ impl World {
         if let Some(kept) = &node.kept {
             kept.put_into(&mut node.settings);
         }
-        let kept = node.kept.clone().filter(|_| rosters == 0);
+        let kept = node.kept.clone().filter(|_| is_log_older);
         let term_seen = roles.view().term_seen();
         let watch = Watch::new(roles.view().announced().copied());
         let turns = Turns::of_run(roles.view().promotion_ordered);

@@ -81,7 +81,8 @@ impl Started {
             let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
             let soon_back =
                 reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
-            more && may && awake && !rests && (only_down || soon_back)
+            let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
+            more && may && starts && awake && !rests && (only_down || soon_back)
         });
         match passed_over {
             Some(n) => Err(format!(

@@ -1,8 +1,9 @@
 //! M6: once a change of members is settled, the cluster knows it, whichever logs are lost: else some would count other voters than
-//! the rest.
+//! the rest. While no primary leads, a rolled-back log may be the newest one left; the members' files then keep the list (M10).
 
 use super::{Fact, Hearing, Invariant};
 use crate::events::{Decision, MemberId};
+use std::collections::BTreeMap;
 
 const CHANGES: &[Hearing] = &[Hearing::Rest, Hearing::Ended];
 
@@ -10,7 +11,14 @@ pub(super) fn invariant() -> Invariant {
     let mut settled = 0;
     // Whoever proposed it may lose its log before anybody else has heard that it is in force.
     let mut heard: Option<(u32, MemberId)> = None;
+    // The newest settled list that each member's file has held.
+    let mut filed: BTreeMap<MemberId, u32> = BTreeMap::new();
     Invariant::new("M6", CHANGES, "a settled change of members outlives every log", move |world, fact| {
+        for node in world.nodes.iter().filter(|_| settled > 0) {
+            if node.kept.as_ref().is_some_and(|list| list.edition == settled) {
+                filed.insert(node.id, settled);
+            }
+        }
         match fact {
             Fact::Decided { member, decision: Decision::MembersAdopted(listed) }
                 if listed.list.voters_before.is_empty() =>
@@ -20,6 +28,17 @@ pub(super) fn invariant() -> Invariant {
                     settled = settled.max(edition);
                 }
                 heard = Some((edition, *member));
+            }
+            Fact::Ended if world.writers().is_empty() => {
+                for (member, had) in &filed {
+                    let has = world.node(*member).kept.as_ref().map_or(0, |list| list.edition);
+                    if has < *had {
+                        return Err(format!(
+                            "m{} dropped the settled list {had} of the members for list {has}",
+                            member.0
+                        ));
+                    }
+                }
             }
             Fact::Ended => {
                 let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);

@@ -20,6 +20,8 @@ mod l3_grants;
 mod l5_lineage;
 mod l8_release;
 mod m6_members;
+mod m8_pause_deadline;
+mod m9_removed;
 mod memory;
 mod r1_rejoin;
 mod s10_recovery;
@@ -153,6 +155,8 @@ pub(super) fn registry() -> Vec<Invariant> {
         l3_grants::invariant(),
         l8_release::invariant(),
         m6_members::invariant(),
+        m8_pause_deadline::invariant(),
+        m9_removed::invariant(),
         e1_sees::invariant(),
         l5_lineage::invariant(),
         e2_frozen::invariant(),

@@ -1,0 +1,333 @@
+//! Checks whether a PostgreSQL would start with its current configuration files (M8), while it runs or after it failed to start.
+//!
+//! `postgres -C` parses the settings. It loads no library and reads neither `pg_hba.conf` nor the TLS key, so a trial postmaster is
+//! started with the real configuration in a scratch directory. That directory has no data and no WAL: the trial ends as soon as the
+//! postmaster has launched its startup process. It never accepts a session, and never writes to the real data directory.
+
+use super::start_errors::start_error;
+use super::start_options::StartOptions;
+use crate::events::StartCheck;
+use crate::os::{as_user, if_there};
+use rustix::fs::{Access, access};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The whole check normally takes a few hundred milliseconds.
+pub const START_CHECK_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
+const REACHED_RECOVERY: &str = "startup process";
+const DEFAULT_PORT: &str = "5432";
+/// Settings that a standby needs at least as high as its primary, with their names in the output of `pg_controldata`.
+const STANDBY_MINIMUMS: [(&str, &str); 5] = [
+    ("max_connections", "max_connections setting:"),
+    ("max_worker_processes", "max_worker_processes setting:"),
+    ("max_wal_senders", "max_wal_senders setting:"),
+    ("max_prepared_transactions", "max_prepared_xacts setting:"),
+    ("max_locks_per_transaction", "max_locks_per_xact setting:"),
+];
+/// Where the state file of a replication slot has the slot's database and its persistency (`ReplicationSlotOnDisk`).
+const SLOT_DATABASE: std::ops::Range<usize> = 80..84;
+const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
+
+/// Returns whether the PostgreSQL in `data_dir` would start. Blocks for at most [`START_CHECK_MAX`], unless a disk hangs.
+///
+/// `same_command_line`: a unit or a configured command starts it, presumably with all options of its last start.
+pub fn check_start(bin_dir: &Path, data_dir: &Path, same_command_line: bool) -> StartCheck {
+    let checked = Trial::new(bin_dir, data_dir, same_command_line).map_err(Stop::from).and_then(|trial| {
+        trial.start_postmaster()?;
+        trial.check_log_directory()?;
+        trial.check_memory()?;
+        trial.check_slots()?;
+        trial.check_standby()
+    });
+    match checked {
+        Ok(()) => StartCheck::Passed,
+        Err(Stop::WouldFail(why)) => StartCheck::Failed(why),
+        Err(Stop::Unknown(why)) => StartCheck::Unknown(why.to_string()),
+    }
+}
+
+/// Why the check ends early.
+enum Stop {
+    WouldFail(String),
+    Unknown(io::Error),
+}
+
+impl From<io::Error> for Stop {
+    fn from(why: io::Error) -> Self {
+        Self::Unknown(why)
+    }
+}
+
+fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Stop> {
+    if holds { Ok(()) } else { Err(Stop::WouldFail(otherwise())) }
+}
+
+/// What a program wrote.
+struct Output {
+    success: bool,
+    stdout: String,
+    stderr: String,
+}
+
+struct Trial<'a> {
+    bin_dir: &'a Path,
+    data_dir: &'a Path,
+    /// The options of the real start.
+    options: Vec<OsString>,
+    /// The owner of the data, if this process is root's: PostgreSQL refuses to run as root.
+    owner: Option<(u32, u32)>,
+    scratch: PathBuf,
+    deadline: Instant,
+}
+
+impl Drop for Trial<'_> {
+    fn drop(&mut self) {
+        // A directory that stays behind holds only links and a copy of the control file.
+        let _left = fs::remove_dir_all(&self.scratch);
+    }
+}
+
+impl<'a> Trial<'a> {
+    fn new(bin_dir: &'a Path, data_dir: &'a Path, same_command_line: bool) -> io::Result<Self> {
+        let data = fs::metadata(data_dir)?;
+        let scratch = std::env::temp_dir().join(format!("pgfo-check-{:016x}", rand::random::<u64>()));
+        let made = fs::DirBuilder::new().mode(0o700).create(&scratch);
+        made.map_err(|e| io::Error::new(e.kind(), format!("cannot create {}: {e}", scratch.display())))?;
+        Ok(Self {
+            bin_dir,
+            data_dir,
+            options: StartOptions::arguments_of_last_start(data_dir, same_command_line),
+            owner: rustix::process::geteuid().is_root().then(|| (data.uid(), data.gid())),
+            scratch,
+            deadline: Instant::now() + START_CHECK_MAX,
+        })
+    }
+
+    /// Returns the value that a setting would have after a restart.
+    fn setting(&self, name: &str) -> Result<String, Stop> {
+        let arguments = ["-C".into(), name.into()].into_iter().chain(self.options.iter().cloned());
+        let output = self.run("postgres", arguments.collect())?;
+        require(output.success, || self.reason(&output.stderr))?;
+        Ok(output.stdout.trim_end_matches('\n').to_owned())
+    }
+
+    fn number(&self, name: &str) -> Result<u64, Stop> {
+        let value = self.setting(name)?;
+        Ok(value.parse().map_err(|_| io::Error::other(format!("{name} is {value:?}, which is no number")))?)
+    }
+
+    fn start_postmaster(&self) -> Result<(), Stop> {
+        let scratch = self.scratch.join("data");
+        let mut overrides = vec![
+            format!("hba_file={}", self.setting("hba_file")?),
+            format!("ident_file={}", self.setting("ident_file")?),
+            format!("port={}", self.trial_port()?),
+            format!("data_directory={}", scratch.display()),
+            format!("external_pid_file={}", scratch.join("external.pid").display()),
+        ];
+        // PostgreSQL still validates the values in its files that these override.
+        let quiet =
+            ["logging_collector=off", "log_destination=stderr", "log_min_messages=warning", "lc_messages=C"];
+        let small =
+            ["shared_buffers=1MB", "wal_buffers=-1", "max_worker_processes=0", "log_error_verbosity=default"];
+        overrides.extend(quiet.into_iter().chain(small).map(str::to_owned));
+        // The running server may hold the huge pages. If the host has none, `huge_pages = on` fails as it would at a restart.
+        if kernel_memory("HugePages_Total:")? > 0 {
+            overrides.push("huge_pages=off".to_owned());
+        }
+        self.make_data_directory(&scratch)?;
+        let overrides = overrides.into_iter().flat_map(|setting| ["-c".into(), setting.into()]);
+        let output = self.run("postgres", self.options.iter().cloned().chain(overrides).collect())?;
+        require(output.stderr.contains(REACHED_RECOVERY), || self.reason(&output.stderr))
+    }
+
+    /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.
+    fn trial_port(&self) -> Result<String, Stop> {
+        let configured = self.setting("port")?;
+        let pid_file =
+            if_there(fs::read_to_string(self.data_dir.join("postmaster.pid")))?.unwrap_or_default();
+        // The default may be overridden by PGPORT in the environment of a unit.
+        if configured != DEFAULT_PORT && pid_file.lines().nth(3).is_some_and(|port| port.trim() != configured)
+        {
+            return Ok(configured);
+        }
+        Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port().to_string())
+    }
+
+    /// PostgreSQL's own directories are empty here. Other entries are links: settings may name them by a relative path.
+    fn make_data_directory(&self, scratch: &Path) -> io::Result<()> {
+        let give = |path: &Path| self.owner.map_or(Ok(()), |(uid, gid)| chown(path, Some(uid), Some(gid)));
+        let make = |path: &Path| fs::DirBuilder::new().mode(0o700).create(path).and_then(|()| give(path));
+        make(scratch)?;
+        for entry in fs::read_dir(self.data_dir)? {
+            let entry = entry?;
+            let (name, inside) =
+                (entry.file_name().to_string_lossy().into_owned(), scratch.join(entry.file_name()));
+            if name == "pg_wal" || name.starts_with("postmaster.") || name.ends_with(".signal") {
+                continue;
+            }
+            match name == "base" || name == "global" || name.starts_with("pg_") && entry.path().is_dir() {
+                true => make(&inside)?,
+                false => symlink(entry.path(), &inside)?,
+            }
+        }
+        let control = scratch.join("global/pg_control");
+        let mut original = File::open(self.data_dir.join("global/pg_control"))?;
+        // Root must not follow a link to a file that the owner could not read.
+        if original.metadata()?.uid() != fs::metadata(self.data_dir)?.uid() {
+            return Err(io::Error::other(
+                "global/pg_control does not belong to the owner of the data directory",
+            ));
+        }
+        io::copy(&mut original, &mut File::create(&control)?)?;
+        give(&control)?;
+        // Last, so that the owner cannot replace a path while root still works below it.
+        give(&self.scratch)
+    }
+
+    /// The trial runs without the logging collector, whose failure to open its file ends a start.
+    fn check_log_directory(&self) -> Result<(), Stop> {
+        if self.setting("logging_collector")? != "on" {
+            return Ok(());
+        }
+        let directory = self.data_dir.join(self.setting("log_directory")?);
+        // PostgreSQL creates the directory, but not its parent.
+        let needed = if directory.exists() { &directory } else { directory.parent().unwrap_or(&directory) };
+        let is_writable = match self.owner {
+            Some((uid, gid)) => {
+                as_user(uid, gid, Path::new("test")).arg("-w").arg(needed).status()?.success()
+            }
+            None => access(needed, Access::WRITE_OK).is_ok(),
+        };
+        require(is_writable, || {
+            format!("PostgreSQL cannot write to log_directory \"{}\"", directory.display())
+        })
+    }
+
+    /// The trial allocates little shared memory, because the running server still holds its own.
+    fn check_memory(&self) -> Result<(), Stop> {
+        let buffers_mb = (self.number("shared_buffers")? * self.number("block_size")?) >> 20;
+        let host_mb = (kernel_memory("MemTotal:")? + kernel_memory("SwapTotal:")?) >> 10;
+        require(buffers_mb <= host_mb, || {
+            format!(
+                "shared_buffers is {buffers_mb} MB, but the host has only {host_mb} MB of memory and swap"
+            )
+        })
+    }
+
+    /// The startup process refuses replication slots that the settings do not allow.
+    fn check_slots(&self) -> Result<(), Stop> {
+        let (mut slots, mut logical) = (0, None);
+        for entry in fs::read_dir(self.data_dir.join("pg_replslot"))? {
+            let entry = entry?;
+            if !entry.path().is_dir() {
+                continue;
+            }
+            let state = if_there(fs::read(entry.path().join("state")))?.unwrap_or_default();
+            if state.get(SLOT_PERSISTENCY) == Some(&[0; 4]) {
+                slots += 1;
+                logical = logical.or((state[SLOT_DATABASE] != [0; 4]).then(|| entry.file_name()));
+            }
+        }
+        let allowed = self.number("max_replication_slots")?;
+        require(slots <= allowed, || {
+            format!("max_replication_slots is {allowed}, but {slots} replication slots exist")
+        })?;
+        let level = self.setting("wal_level")?;
+        require(slots == 0 || level != "minimal", || {
+            "wal_level is minimal, but replication slots exist".to_owned()
+        })?;
+        logical.map_or(Ok(()), |slot| {
+            require(level == "logical", || {
+                format!("wal_level is {level}, but the logical replication slot {slot:?} exists")
+            })
+        })
+    }
+
+    /// A standby's startup process refuses limits below those that its primary last logged.
+    fn check_standby(&self) -> Result<(), Stop> {
+        if !self.data_dir.join("standby.signal").exists() {
+            return Ok(());
+        }
+        require(self.setting("hot_standby")? == "on", || {
+            "hot_standby is off, so this standby would accept no connection".to_owned()
+        })?;
+        let control = self.run("pg_controldata", vec!["-D".into(), self.data_dir.into()])?;
+        for (name, label) in STANDBY_MINIMUMS {
+            let logged =
+                control.stdout.lines().find_map(|line| line.strip_prefix(label)?.trim().parse().ok());
+            let unread =
+                || io::Error::other(format!("pg_controldata does not show {name}: {}", control.stderr));
+            let (least, value): (u64, u64) = (logged.ok_or_else(unread)?, self.number(name)?);
+            require(value >= least, || {
+                format!(
+                    "{name} is {value}, but a standby needs at least the primary's value of {least}; to lower it, restart the \
+                     primary first"
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns PostgreSQL's error with the real paths in place of the scratch directory.
+    fn reason(&self, stderr: &str) -> String {
+        let reason = start_error(stderr).unwrap_or_else(|| stderr.trim().to_owned());
+        reason.replace(&*self.scratch.join("data").to_string_lossy(), &self.data_dir.to_string_lossy())
+    }
+
+    /// Runs one of PostgreSQL's programs until the deadline. Its output goes to unnamed files: a child process may outlive it.
+    fn run(&self, program: &str, arguments: Vec<OsString>) -> io::Result<Output> {
+        let path = self.bin_dir.join(program);
+        let mut command =
+            self.owner.map_or_else(|| Command::new(&path), |(uid, gid)| as_user(uid, gid, &path));
+        let unnamed =
+            || rustix::fs::memfd_create("pgfo-check", rustix::fs::MemfdFlags::CLOEXEC).map(File::from);
+        let (stdout, stderr) = (unnamed()?, unnamed()?);
+        // A postmaster reports its state to the service manager that NOTIFY_SOCKET names, which is the daemon's.
+        command.args(arguments).current_dir("/").env("LC_ALL", "C").env_remove("NOTIFY_SOCKET");
+        command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
+        let spawned = command.spawn();
+        let mut child =
+            spawned.map_err(|e| io::Error::new(e.kind(), format!("cannot run {}: {e}", path.display())))?;
+        let status = loop {
+            if let Some(status) = child.try_wait()? {
+                break status;
+            }
+            if Instant::now() >= self.deadline {
+                child.kill().and_then(|()| child.wait())?;
+                return Err(io::Error::other(format!("{program} did not finish within {START_CHECK_MAX:?}")));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        };
+        let mut stderr = text_of(stderr)?;
+        if !status.success() && stderr.trim().is_empty() {
+            stderr = format!("{program} ended with {status}");
+        }
+        Ok(Output { success: status.success(), stdout: text_of(stdout)?, stderr })
+    }
+}
+
+fn text_of(mut file: File) -> io::Result<String> {
+    use std::io::{Read as _, Seek as _};
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns a number from `/proc/meminfo`; 0 if the kernel has no such line.
+fn kernel_memory(label: &str) -> io::Result<u64> {
+    let text = fs::read_to_string("/proc/meminfo")?;
+    Ok(text
+        .lines()
+        .find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0))
+}

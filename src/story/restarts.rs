@@ -1,0 +1,31 @@
+//! Describes the notices about planned restarts (M8).
+
+use super::{Level, Scene, Told, told};
+use crate::events::{RestartNotice, StartCheck};
+
+/// `who` recorded the notice, and may be another member.
+pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> Told {
+    let (level, text) = match notice {
+        RestartNotice::CheckRequested { member, .. } => (
+            Level::Info,
+            format!("{who} asks whether PostgreSQL would start on {}", scene.words.name(*member)),
+        ),
+        RestartNotice::Checked { result: StartCheck::Passed, .. } => {
+            (Level::Info, format!("PostgreSQL would start on {who}"))
+        }
+        RestartNotice::Checked { result: StartCheck::Failed(why), .. } => {
+            (Level::Warning, format!("PostgreSQL would not start on {who}: {why}"))
+        }
+        RestartNotice::Checked { result: StartCheck::Unknown(why), .. } => {
+            (Level::Warning, format!("{who} could not check whether PostgreSQL would start: {why}"))
+        }
+        RestartNotice::StartFailed { why } => {
+            (Level::Warning, format!("PostgreSQL did not start on {who}: {why}"))
+        }
+    };
+    told(level, "restart notice", text)
+}
+
+pub(super) fn sent(scene: &Scene<'_>) -> Told {
+    told(Level::Debug, "restart notice sent", format!("{} sends the notice to the other members", scene.me()))
+}

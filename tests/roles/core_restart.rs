@@ -1,0 +1,88 @@
+//! A planned restart that fails, and a primary that does not serve: when the pause ends, and what the other members learn (M8, I4).
+
+use crate::core_operators_pause::paused;
+use crate::member_support::{A, Member, SECOND, leads};
+use pgfo::core::Nanos;
+use pgfo::events::{
+    Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseWish, PlannedPause,
+    Release, RestartNotice, Service, StartCheck, Unelectable, for_release,
+};
+use std::sync::Arc;
+
+fn failed_start() -> Observation {
+    Observation::RestartNoticed(Arc::new(RestartNotice::StartFailed { why: "no library".to_owned() }))
+}
+
+fn is_over(said: &[Decision]) -> bool {
+    said.iter().any(|d| matches!(d, Decision::PauseOver(_)))
+}
+
+/// `A` has stopped its PostgreSQL for a restart, within a pause of a minute that has this reason.
+fn restarting(why: &str) -> Member {
+    let (mut a, _) = paused();
+    let wish = PauseWish { lasts: Nanos(60 * SECOND), by: "dba".to_owned(), why: why.to_owned() };
+    a.see(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish))));
+    a.see(Observation::OperatorRequested(OperatorRequest::Restart { member: A, postmaster_started: 5 }));
+    a.see(Observation::PostmasterGone { sealed: false });
+    assert!(!is_over(&a.flushed()));
+    a
+}
+
+#[test]
+fn a_failed_start_ends_only_the_pause_that_was_begun_for_the_restart() {
+    let ends = |why| {
+        let mut a = restarting(why);
+        a.see(failed_start());
+        is_over(&a.flushed())
+    };
+    assert!(ends(PlannedPause::FOR_RESTART) && !ends("new kernel"));
+}
+
+#[test]
+fn a_restart_does_not_prolong_a_pause() {
+    let mut a = restarting("new kernel");
+    a.now = a.now.plus_nanos(63 * SECOND);
+    assert!(!is_over(&a.flushed()), "the start has five heartbeats");
+    a.now = a.now.plus_nanos(3 * SECOND);
+    assert!(is_over(&a.flushed()));
+}
+
+#[test]
+fn an_expired_pause_ends_though_the_stopped_primary_cannot_be_sealed() {
+    let ends = |waits_s: u64, nothing_left: bool| {
+        let mut a = restarting("new disk");
+        a.now = a.now.plus_nanos(waits_s * SECOND);
+        a.flushed();
+        let outcome = FenceOutcome { sealed: false, nothing_left, killed: 0, took: Nanos(1), trouble: None };
+        a.see(Observation::FenceCompleted(outcome));
+        a.view.paused.is_none()
+    };
+    assert!(ends(70, true) && !ends(70, false) && !ends(10, true));
+}
+
+#[test]
+fn a_primary_reports_at_once_that_it_does_not_serve() {
+    let reported = |said: Vec<Decision>| {
+        said.iter().find_map(|d| if let Decision::HeartbeatSent(h) = d { Some(h.electable) } else { None })
+    };
+    let seen = |service| Observation::ServiceSeen { service, allowed: Nanos(10 * SECOND) };
+    let mut a = leads();
+    assert_eq!(reported(a.see(seen(Service::NoCommit))), Some(Err(Unelectable::PrimaryNotServing)));
+    assert_eq!(reported(a.see(seen(Service::NoCommit))), None, "the regular heartbeats repeat it");
+    a.see(seen(Service::Given));
+    assert_eq!(reported(a.flushed()), Some(Err(Unelectable::Primary)));
+}
+
+#[test]
+fn notices_keep_their_stored_form_and_are_not_sent_to_earlier_releases() {
+    let requested = RestartNotice::CheckRequested { member: MemberId(2), request: 7 };
+    let checked = RestartNotice::Checked { request: 7, result: StartCheck::Failed("x".to_owned()) };
+    let stored: [&[u8]; 2] = [
+        &[0, 0, 0, 0, 2, 7, 0, 0, 0, 0, 0, 0, 0],
+        &[1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, b'x'],
+    ];
+    for (notice, bytes) in [requested, checked].into_iter().zip(stored) {
+        assert_eq!(bincode::deserialize::<RestartNotice>(bytes).unwrap(), notice);
+        assert_eq!(for_release(Message::RestartNotice(Arc::new(notice)), Release::V0_2), None);
+    }
+}
