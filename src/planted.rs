@@ -122,6 +122,10 @@ ruled! {
     DeadlineActsEarly, "H4", "A deadline that fires early, or twice, acts.";
     ArchiveUnasked, "E3", "A promotion does not ask the WAL archive which timelines exist.";
     RejoinsWhoLeads, "R1", "A wish for a rejoin that comes late is heeded, though its member has won since.";
+    CloneDisplaces, "I5", "The newest process that connects under a member's name replaces the previous one.";
+    AnyBootHoldsLease, "I6", "Any boot of the primary's host can release its lease and confirm it down.";
+    RolledBackKeepsPause, "M7", "A pause protects a primary whose log was rolled back.";
+    StartsBeforePeersAreHeard, "M7", "A paused primary starts writable before any peer could report a rollback of its log.";
     RejoinForgotten, "R3", "Data that left the history counts as such after its rejoin, too.";
 }
 

@@ -47,6 +47,8 @@ headings! {
     StandbysBehind = "standbys-behind", "All standbys are far behind";
     PrimaryOutOfReach = "primary-out-of-reach", "One member alone can't reach the primary";
     UnelectedPrimary = "unelected-primary", "A primary that nobody elected";
+    DuplicateMember = "duplicate-member", "Two processes use one member's name";
+    StandbyAhead = "standby-ahead", "A standby is ahead of its primary";
     Unidentified = "unidentified", "A member is unidentified";
     CannotVote = "cannot-vote", "A member can't vote";
     CannotBePromoted = "cannot-be-promoted", "A standby can't be promoted";

@@ -2,7 +2,7 @@
 
 use super::observer::Observer;
 use crate::events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
-use crate::peer::{DisconnectReason, Hello, PeerEvent};
+use crate::peer::{DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
@@ -54,6 +54,9 @@ pub async fn listen_to_peers(
             PeerEvent::Refused { remote, reason, suppressed } => {
                 warn!(logger, "a connection was refused"; "remote" => %remote, "why" => %reason,
                     "untold" => suppressed);
+                if let RefusedReason::ByPeer(Refusal::Duplicate { address, .. }) = reason {
+                    observer.tell(Observation::RefusedAsDuplicate { original: address }).await;
+                }
             }
         }
     }

@@ -150,6 +150,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
         | Observation::RestartNoticed(_)
+        | Observation::RefusedAsDuplicate { .. }
         | Observation::RejoinReported(_) => Urgency::InOrder,
     }
 }

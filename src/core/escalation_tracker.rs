@@ -240,7 +240,7 @@ impl ViewRole for EscalationTracker {
                 from,
                 message: Message::ConfirmedDown { term, postmaster_started, .. },
                 ..
-            }) if self.subject() == Some((*from, *term)) => {
+            }) if self.subject() == Some((*from, *term)) && !self.view.may_be_clone(*from) => {
                 self.confirmed_started = Some(*postmaster_started);
             }
             Event::Decided(Decision::DownConfirmed { postmaster_started, .. }) => {
@@ -314,7 +314,7 @@ impl Machine for EscalationTracker {
                 self.confirm_own(out)
             }
             Event::Observed(Observation::MessageReceived { from, message, .. })
-                if *from == primary && *from != me =>
+                if *from == primary && *from != me && !self.view.may_be_clone(primary) =>
             {
                 let confirmed = match message {
                     // D3: void once a later term is known.

@@ -4,6 +4,7 @@
 //! Volatile parts (connections, heartbeats, the local PostgreSQL) are emptied by each process start;
 //! binding parts (votes, promises, rosters, announcements) are not.
 
+mod copies;
 mod earlier_position;
 mod folding;
 mod former_primary;
@@ -17,9 +18,9 @@ mod successor;
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Announcement, Answer, Fencing, FlushedMark, Foresight, FreezeOutcome, Heartbeat, LeaseAsk, Lineage,
-    ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState, ProbeReport,
-    ProcessIdentity, Refusal, Roster, Settings, Term, Verdict,
+    Announcement, Answer, BootId, Fencing, FlushedMark, Foresight, FreezeOutcome, Heartbeat, LeaseAsk,
+    Lineage, ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState,
+    ProbeReport, ProcessIdentity, Refusal, Roster, Settings, Term, Verdict,
 };
 use earlier_position::PrimarySamples;
 use former_primary::Outage;
@@ -164,6 +165,12 @@ pub struct MemberView {
     /// The highest term of any freeze promise, kept for ever.
     pub term_frozen: Term,
     pub promise: Option<Promise>,
+    /// The boot of the holder's host that the promise was made to (I6).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promised_boot: Option<BootId>,
+    /// Whether a peer refused this process as a copy of the member (I5).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub duplicate: bool,
     /// The record of the last grant or vote that had to be flushed; until it is known to be, every
     /// grant has to be (L5): a renewal must not overtake the promise it renews.
     pub bound_at: Seq,
@@ -302,6 +309,8 @@ impl MemberView {
             freeze: None,
             term_frozen: Term(0),
             promise: None,
+            promised_boot: None,
+            duplicate: false,
             bound_at: Seq(0),
             winner_at: Seq(0),
             announced_at: Seq(0),
@@ -386,10 +395,10 @@ impl MemberView {
     }
 
     /// Returns whether the cluster is paused for this member as its primary, with a quorum's consent:
-    /// nobody need fence (M3).
+    /// nobody need fence (M3). A pause does not protect a copy of the primary (M7).
     pub fn pause_protects(&self) -> bool {
         let confirmed = |p| self.pause_confirmed == Some(p) || planted(Plant::PauseUnconfirmed);
-        self.paused.is_some_and(|p| p.primary == self.me() && confirmed(p))
+        self.paused.is_some_and(|p| p.primary == self.me() && confirmed(p)) && !self.is_copy()
     }
 
     /// Returns whether the pause that this member holds is an operator's (M5): it ends when he says so, or its time is up,

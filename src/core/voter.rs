@@ -4,6 +4,7 @@
 mod ballots;
 mod freezes;
 mod grants;
+mod isolation;
 mod pauses;
 mod projection;
 mod rosters;
@@ -13,6 +14,7 @@ use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, LogFound, MemberId, Message, Observation,
     OperatorRequest, Position, Record, Settings, Term, Verdict, VoteAsk,
 };
+use isolation::Isolation;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +53,9 @@ pub struct Voter {
     /// What the highest vote was cast on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cast_on: Option<CastOn>,
+    /// The last period in which no peer was connected (M7).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    isolation: Option<Isolation>,
 }
 
 /// What a vote was cast on: a repetition of it says the same.
@@ -86,6 +91,7 @@ impl Voter {
             renewal_owed: false,
             guard_armed: false,
             cast_on: None,
+            isolation: None,
         }
     }
 
@@ -136,7 +142,7 @@ impl Voter {
         let found = !l.forgetful
             && !self.flush_unknown
             && mark.incarnation == l.process.incarnation
-            && mark.seq > l.flushed;
+            && (mark.seq > l.flushed || self.isolation.is_some_and(|period| period.contains(mark.seq)));
         if found || self.renewal_owed {
             out.push(Event::Decided(Decision::RollbackDetected {
                 peer,
@@ -153,6 +159,7 @@ impl ViewRole for Voter {
     }
 
     fn evolve_own(&mut self, record: &Record) {
+        self.isolation = Isolation::after(self.isolation, &self.view, record);
         match &record.event {
             Event::Observed(Observation::ProcessStarted(start)) => {
                 self.renewal_owed = self.view.forgetful && start.log == LogFound::Intact;

@@ -285,4 +285,9 @@ pub enum Observation {
     },
     /// A request, result or failure that concerns a planned restart (M8).
     RestartNoticed(Arc<super::RestartNotice>),
+    /// A peer refused this process, because another one runs under the same name at the member's address (I5).
+    RefusedAsDuplicate {
+        /// The member's address.
+        original: String,
+    },
 }

@@ -5,7 +5,8 @@ use crate::peer::config::is_loopback;
 use crate::peer::dial::Context;
 use crate::peer::event::RefusedReason;
 use crate::peer::frame::FrameError;
-use crate::peer::handshake::{self, HandshakeError, Identity};
+use crate::peer::gate;
+use crate::peer::handshake::{self, HandshakeError, Identity, Refusal};
 use crate::peer::hub::HubMessage;
 use crate::peer::session::{Direction, Session};
 use crate::peer::stream::{BoxedDuplex, tune};
@@ -84,6 +85,7 @@ async fn welcome<M>(context: Arc<Context<M>>, stream: TcpStream, remote: SocketA
     };
     match outcome {
         Ok(session) => Some(session),
+        Err(RefusedReason::ByPeer(Refusal::AddressCheck)) => None,
         Err(reason) => {
             // The hub is gone only when the link stops, and then nobody listens.
             let _stopped = context.hub.send(HubMessage::Refused { remote, reason }).await;
@@ -115,8 +117,11 @@ async fn shake<M>(
             }
         },
     };
-    let (member, hello) = handshake::accept(&mut stream, local, &identity).await?;
-    Ok(Session { stream, member, hello })
+    let (member, hello) = handshake::greet(&mut stream, local, &identity).await?;
+    let remote = remote.ip().to_canonical();
+    let verdict = gate::admit(context, member, &hello, remote).await;
+    let may_replace = handshake::conclude(&mut stream, verdict).await?;
+    Ok(Session { stream, member, hello, remote, may_replace })
 }
 
 async fn drain(mut stream: TcpStream) {

@@ -4,6 +4,7 @@ use crate::events::MemberId;
 use crate::peer::handshake::{Hello, NAME_BYTES_MAX};
 use crate::peer::tls::TlsPaths;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// One registered member, this one included.
@@ -58,6 +59,8 @@ pub struct LinkConfig {
     pub listen: SocketAddr,
     pub security: Security,
     pub timing: LinkTiming,
+    /// The file that stores where the members were last seen; `None` keeps that in memory only.
+    pub origins: Option<PathBuf>,
 }
 
 /// The configuration of a link makes no sense.

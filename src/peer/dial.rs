@@ -2,23 +2,24 @@
 
 use crate::events::MemberId;
 use crate::names;
+use crate::peer::admission::AtAddress;
 use crate::peer::backoff::{Backoff, PAUSE_MAX};
 use crate::peer::config::{LinkTiming, PeerMember, is_loopback};
 use crate::peer::event::RefusedReason;
 use crate::peer::frame::FrameError;
-use crate::peer::handshake::{self, HandshakeError, Identity, Local};
+use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local};
 use crate::peer::hub::{HubMessage, Shared};
 use crate::peer::session::{self, Direction, Session, SessionKey};
 use crate::peer::stream::{BoxedDuplex, tune};
 use crate::peer::tls;
 use serde::de::DeserializeOwned;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// What all tasks of a link know.
 pub(crate) struct Context<M> {
@@ -94,7 +95,7 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
             Err(_) => failure = format!("{remote}: no answer within {:?}", timing.connect_timeout),
             Ok(Err(e)) => failure = format!("{remote}: {e}"),
             Ok(Ok(stream)) => {
-                let session = shake(context, peer, stream, material.as_ref());
+                let session = shake(context, peer, stream, remote, material.as_ref());
                 return match timeout(timing.handshake_timeout, session).await {
                     Ok(session) => session.map_err(|reason| DialError::Refused(remote, reason)),
                     Err(_) => {
@@ -108,16 +109,64 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
     Err(DialError::Unreachable(failure))
 }
 
+/// Connects to the address of `peer` to see which process answers there (I5). With a process, returns its hello and IP address.
+/// The check ends in time for the handshake that waits for it.
+pub(crate) async fn check_address<M>(
+    context: &Context<M>,
+    peer: MemberId,
+) -> (AtAddress, Option<(Hello, IpAddr)>) {
+    let timing = context.timing;
+    let deadline = Instant::now() + timing.handshake_timeout * 3 / 4;
+    let material = context.shared.tls();
+    // The dialler reports a name that can't be resolved.
+    let remotes = addresses(&context.members[usize::from(peer.0)].address, timing).await.unwrap_or_default();
+    let mut found = AtAddress::Unreachable;
+    for remote in remotes.into_iter().filter(|remote| material.is_some() || is_loopback(remote.ip())) {
+        let connect_by = deadline.min(Instant::now() + timing.connect_timeout);
+        let stream = match timeout_at(connect_by, crate::tcp::connect(remote)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => {
+                found = AtAddress::Closed;
+                continue;
+            }
+            Ok(Err(_)) | Err(_) => continue,
+        };
+        let identified = async {
+            let (mut stream, identity) = secure(context, peer, stream, material.as_ref()).await?;
+            Ok::<_, RefusedReason>(handshake::identify(&mut stream, &context.local, &identity, peer).await?)
+        };
+        return match timeout_at(deadline, identified).await {
+            Ok(Ok(hello)) => (AtAddress::Process(hello.process), Some((hello, remote.ip().to_canonical()))),
+            Ok(Err(_)) => (AtAddress::Closed, None),
+            Err(_) => (AtAddress::Silent, None),
+        };
+    }
+    (found, None)
+}
+
 async fn shake<M>(
     context: &Context<M>,
     peer: MemberId,
     stream: TcpStream,
+    remote: SocketAddr,
     material: Option<&tls::TlsMaterial>,
 ) -> Result<Session, RefusedReason> {
+    let (mut stream, identity) = secure(context, peer, stream, material).await?;
+    let (member, hello) = handshake::dial(&mut stream, &context.local, &identity, peer).await?;
+    Ok(Session { stream, member, hello, remote: remote.ip().to_canonical(), may_replace: true })
+}
+
+/// Starts TLS on a new connection to `peer`, if TLS is configured.
+async fn secure<M>(
+    context: &Context<M>,
+    peer: MemberId,
+    stream: TcpStream,
+    material: Option<&tls::TlsMaterial>,
+) -> Result<(BoxedDuplex, Identity), RefusedReason> {
     let io_error = |e: &io::Error| RefusedReason::from(HandshakeError::Frame(FrameError::io(e)));
     let local = &context.local;
     tune(&stream, context.timing.idle_timeout).map_err(|e| io_error(&e))?;
-    let (mut stream, identity): (BoxedDuplex, _) = match material {
+    let secured: (BoxedDuplex, _) = match material {
         None => (Box::new(stream), Identity::Claimed),
         Some(material) => {
             let cluster = &local.hello.cluster;
@@ -128,8 +177,7 @@ async fn shake<M>(
             (Box::new(stream), identity)
         }
     };
-    let (member, hello) = handshake::dial(&mut stream, local, &identity, peer).await?;
-    Ok(Session { stream, member, hello })
+    Ok(secured)
 }
 
 /// Returns the addresses of a peer; those known before, if the name server is silent or unwell.

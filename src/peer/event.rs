@@ -58,7 +58,7 @@ pub enum DisconnectReason {
     /// A newer connection of the same direction took its place.
     #[error("replaced by a newer connection")]
     Replaced,
-    /// The member's process was started anew, or another one has its name.
+    /// Another process now answers at the member's address.
     #[error("replaced by another process of the same member")]
     ReplacedByNewProcess,
 }

@@ -112,6 +112,21 @@ pub enum Refusal {
     /// One of both changes nothing, and must not be counted on.
     #[error("only one of both is a shadow: start all daemons with --shadow, or none")]
     Shadow,
+    /// The refused process is a copy of the member (I5).
+    #[error("another process runs as \"{name}\" at {address}: stop pgfo on the clone")]
+    Duplicate { name: String, address: String },
+    /// The refused process is a copy of the member, or its previous connection has not timed out yet.
+    #[error("\"{name}\" at {address} is already connected")]
+    AlreadyConnected { name: String, address: String },
+    /// The refused process is a copy of the member, or the member has moved.
+    #[error(
+        "the process that connects as \"{name}\" does not answer at {address}: stop pgfo on a clone, or correct the address with \
+         `pgfo member set`"
+    )]
+    NotAtAddress { name: String, address: String },
+    /// The connection was made only to see which process answers.
+    #[error("the connection only checked which process answers at this address")]
+    AddressCheck,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -204,8 +219,8 @@ impl Local {
     }
 }
 
-/// Runs the accepting side: hello out; hello and verdict in; verdict out.
-pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+/// Runs the accepting side: hello out; hello and verdict in. After a success the caller sends the verdict with [`conclude`].
+pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     local: &Local,
     identity: &Identity,
@@ -218,8 +233,37 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         Err(Refusal::ProtocolVersion { .. }) => None,
         _ => Some(read_verdict(stream).await?),
     };
-    write_verdict(stream, &ours).await?;
+    match (&ours, &verdict_in) {
+        (Ok(_), Some(Verdict::Accepted)) => {}
+        (_, Some(Verdict::Refused(Refusal::AddressCheck))) => {
+            return Err(HandshakeError::RefusedByPeer(Refusal::AddressCheck));
+        }
+        _ => write_verdict(stream, &ours).await?,
+    }
     settle(ours, verdict_in)
+}
+
+/// Ends the accepting side of a handshake by sending `verdict`, and returns it.
+pub(crate) async fn conclude<S: AsyncWrite + Unpin, T>(
+    stream: &mut S,
+    verdict: Result<T, Refusal>,
+) -> Result<T, HandshakeError> {
+    write_verdict(stream, &verdict).await?;
+    verdict.map_err(HandshakeError::RefusedByUs)
+}
+
+/// Runs the dialling side only far enough to learn which process answers as `dialled`.
+pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    local: &Local,
+    identity: &Identity,
+    dialled: MemberId,
+) -> Result<Hello, HandshakeError> {
+    let theirs = read_hello(stream).await;
+    let ours = judge(theirs, local, identity, Some(dialled))?;
+    write_hello(stream, &local.hello).await?;
+    write_verdict(stream, &Err::<(), _>(Refusal::AddressCheck)).await?;
+    ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
 }
 
 /// Runs the dialling side: hello in; hello and verdict out; verdict in.
@@ -293,7 +337,10 @@ async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, Hello
     if hello.is_bounded() { Ok(hello) } else { Err(malformed("a name in the hello is too long")) }
 }
 
-async fn write_verdict<S: AsyncWrite + Unpin>(stream: &mut S, ours: &Judged) -> Result<(), FrameError> {
+async fn write_verdict<S: AsyncWrite + Unpin, T>(
+    stream: &mut S,
+    ours: &Result<T, Refusal>,
+) -> Result<(), FrameError> {
     let verdict = match ours {
         Ok(_) => Verdict::Accepted,
         Err(refusal) => Verdict::Refused(refusal.clone()),
@@ -331,6 +378,11 @@ mod tests {
     }
 
     type Outcome = Result<(MemberId, Hello), HandshakeError>;
+
+    async fn accept(stream: &mut tokio::io::DuplexStream, local: &Local, identity: &Identity) -> Outcome {
+        let greeted = greet(stream, local, identity).await?;
+        conclude(stream, Ok(greeted)).await
+    }
 
     async fn shake(dialler: Local, acceptor: Local, certified: Identity) -> (Outcome, Outcome) {
         let (mut left, mut right) = tokio::io::duplex(8192);

@@ -4,19 +4,21 @@
 //! connection as if it were a second member.
 
 use crate::events::MemberId;
+use crate::peer::admission::{Known, Origin};
 use crate::peer::event::{DisconnectReason, PeerEvent, RefusedReason};
+use crate::peer::gate::Claimant;
 use crate::peer::handshake::Hello;
 use crate::peer::limit::RefusalLimiter;
 use crate::peer::session::{Direction, SessionKey};
 use crate::peer::tls::TlsMaterial;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 /// What sessions, dialler and listener tell the hub.
 pub(crate) enum HubMessage<M> {
-    Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>> },
+    Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
     Received { key: SessionKey, message: M },
     Down { key: SessionKey, why: DisconnectReason },
     Refused { remote: SocketAddr, reason: RefusedReason },
@@ -24,6 +26,7 @@ pub(crate) enum HubMessage<M> {
 
 pub(crate) struct Slot {
     number: u64,
+    remote: IpAddr,
     pub(crate) sender: mpsc::Sender<Vec<u8>>,
 }
 
@@ -38,9 +41,30 @@ pub(crate) struct PeerState {
     pub(crate) dropped: u64,
     pub(crate) received: u64,
     pub(crate) last_error: Option<String>,
+    pub(crate) origin: Option<Origin>,
+    /// Processes that use this member's name and were refused.
+    pub(crate) claimants: Vec<Claimant>,
 }
 
 impl PeerState {
+    pub(crate) fn known(&self) -> Known {
+        Known {
+            origin: self.origin,
+            connected: self.hello.as_ref().map(|hello| hello.process),
+            accepted_from: self.slots[Direction::Accepted as usize].as_ref().map(|slot| slot.remote),
+        }
+    }
+
+    /// Returns the number of the open session that the peer made.
+    pub(crate) fn accepted_session(&self) -> Option<u64> {
+        self.slots[Direction::Accepted as usize].as_ref().map(|slot| slot.number)
+    }
+
+    fn conflicts_with(&self, key: SessionKey, hello: &Hello) -> bool {
+        self.slots[key.direction as usize].is_some()
+            || self.hello.as_ref().is_some_and(|known| known.process != hello.process)
+    }
+
     fn holds(&self, key: SessionKey) -> bool {
         self.slots[key.direction as usize].as_ref().is_some_and(|slot| slot.number == key.number)
     }
@@ -50,12 +74,19 @@ impl PeerState {
 pub(crate) struct Shared {
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
+    pub(crate) origins_changed: Notify,
+    origins_error: Mutex<Option<String>>,
 }
 
 impl Shared {
     pub(crate) fn new(members: usize, tls: Option<TlsMaterial>) -> Self {
         let peers = (0..members).map(|_| PeerState::default()).collect();
-        Self { peers: Mutex::new(peers), tls: Mutex::new(tls) }
+        Self {
+            peers: Mutex::new(peers),
+            tls: Mutex::new(tls),
+            origins_changed: Notify::new(),
+            origins_error: Mutex::new(None),
+        }
     }
 
     pub(crate) fn peers(&self) -> MutexGuard<'_, Vec<PeerState>> {
@@ -68,6 +99,27 @@ impl Shared {
 
     pub(crate) fn set_tls(&self, material: TlsMaterial) {
         *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = Some(material);
+    }
+
+    pub(crate) fn origins_error(&self) -> Option<String> {
+        self.origins_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_origins_error(&self, error: Option<String>) {
+        *self.origins_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    /// Records that the process of `hello` is `member`; `locate` fills in where it was seen.
+    pub(crate) fn note_origin(&self, member: MemberId, hello: &Hello, locate: impl FnOnce(&mut Origin)) {
+        self.with_peer(member, |peer| {
+            let (reached, source) =
+                peer.origin.map_or((None, None), |origin| (origin.reached, origin.source));
+            let mut origin = Origin { process: hello.process, boot: hello.boot, reached, source };
+            locate(&mut origin);
+            if peer.origin.replace(origin) != Some(origin) {
+                self.origins_changed.notify_one();
+            }
+        });
     }
 
     fn with_peer<T>(&self, member: MemberId, f: impl FnOnce(&mut PeerState) -> T) -> Option<T> {
@@ -103,8 +155,19 @@ fn step<M>(
     message: HubMessage<M>,
 ) -> [Option<PeerEvent<M>>; 2] {
     match message {
-        HubMessage::Up { key, hello, sender } => {
-            shared.with_peer(key.member, |peer| up(peer, key, hello, sender)).unwrap_or([None, None])
+        HubMessage::Up { key, hello, sender, remote, may_replace } => {
+            // Another session came up since this one was admitted. Dropping the sender closes this one.
+            if !may_replace
+                && shared.with_peer(key.member, |peer| peer.conflicts_with(key, &hello)) == Some(true)
+            {
+                return [None, None];
+            }
+            shared.note_origin(key.member, &hello, |origin| match key.direction {
+                Direction::Dialled => origin.reached = Some(remote),
+                Direction::Accepted => origin.source = Some(remote),
+            });
+            let slot = Slot { number: key.number, remote, sender };
+            shared.with_peer(key.member, |peer| up(peer, key, hello, slot)).unwrap_or([None, None])
         }
         HubMessage::Received { key, message } => {
             let current = shared.with_peer(key.member, |peer| {
@@ -124,19 +187,14 @@ fn step<M>(
     }
 }
 
-fn up<M>(
-    peer: &mut PeerState,
-    key: SessionKey,
-    hello: Hello,
-    sender: mpsc::Sender<Vec<u8>>,
-) -> [Option<PeerEvent<M>>; 2] {
+fn up<M>(peer: &mut PeerState, key: SessionKey, hello: Hello, slot: Slot) -> [Option<PeerEvent<M>>; 2] {
     let member = key.member;
     let same_process = peer.hello.as_ref().map(|known| known.process == hello.process);
     if same_process == Some(false) {
         // Dropping their senders ends the sessions of the process that was.
         peer.slots = [None, None];
     }
-    peer.slots[key.direction as usize] = Some(Slot { number: key.number, sender });
+    peer.slots[key.direction as usize] = Some(slot);
     peer.last_error = None;
     peer.hello = Some(hello.clone());
     match same_process {

@@ -8,10 +8,11 @@ use crate::events::{MemberId, Release};
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
+use crate::peer::gate::Duplicate;
 use crate::peer::handshake::{Hello, Local};
 use crate::peer::hub::{self, Shared};
 use crate::peer::tls::{TlsFileError, TlsMaterial};
-use crate::peer::{accept, session};
+use crate::peer::{accept, origins, session};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -84,7 +85,16 @@ impl PeerLink {
             hub,
             sessions: AtomicU64::new(0),
         });
-        let mut tasks = vec![tokio::spawn(accept::listen(Arc::clone(&context), listener))];
+        let mut tasks = Vec::new();
+        if let Some(file) = &config.origins {
+            origins::load(file, &config.members, &shared);
+            tasks.push(tokio::spawn(origins::keep(
+                file.clone(),
+                config.members.clone(),
+                Arc::clone(&shared),
+            )));
+        }
+        tasks.push(tokio::spawn(accept::listen(Arc::clone(&context), listener)));
         let wanted = |id: &MemberId| *id != config.me && !config.members[usize::from(id.0)].removed;
         let ids = (0..=u8::MAX).map(MemberId).take(config.members.len()).filter(wanted);
         tasks.extend(ids.map(|id| tokio::spawn(dial::keep_connected(Arc::clone(&context), id))));
@@ -235,6 +245,19 @@ impl<M> PeerHandle<M> {
             received: peer.received,
             last_error: peer.last_error.clone(),
         })
+    }
+
+    /// Returns the processes that use another member's name and are being refused (I5).
+    pub fn duplicates(&self) -> Vec<Duplicate> {
+        let peers = self.owner.shared.peers();
+        let members = peers.iter().zip(&self.owner.config.members).filter(|(_, member)| !member.removed);
+        let claimants = members.flat_map(|(peer, member)| peer.claimants.iter().map(move |c| (c, member)));
+        claimants.filter_map(|(claimant, member)| claimant.duplicate(&member.name, &member.address)).collect()
+    }
+
+    /// Returns why the file [`LinkConfig::origins`] can't be used.
+    pub fn origins_error(&self) -> Option<String> {
+        self.owner.shared.origins_error()
     }
 
     /// Returns when this member's certificate expires, in seconds since 1970-01-01 UTC; `None`

@@ -2,16 +2,19 @@
 //! failover: it carries messages, says who is connected, and refuses strangers with a reason.
 
 mod accept;
+pub mod admission;
 mod backoff;
 mod config;
 mod dial;
 mod event;
 pub mod frame;
+mod gate;
 pub mod handshake;
 mod hub;
 mod known_members;
 mod limit;
 mod link;
+mod origins;
 mod session;
 mod stream;
 pub mod tls;
@@ -19,6 +22,7 @@ mod tls_fault;
 
 pub use config::{ConfigError, LinkConfig, LinkTiming, PeerMember, Security};
 pub use event::{DisconnectReason, PeerEvent, RefusedReason};
+pub use gate::Duplicate;
 pub use handshake::{Hello, ProcessNonce, Refusal, software};
 pub use known_members::KnownMembers;
 pub use link::{PeerHandle, PeerLink, PeerStatus, SendOutcome, StartError};

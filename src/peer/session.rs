@@ -12,6 +12,7 @@ use crate::peer::hub::HubMessage;
 use crate::peer::stream::BoxedDuplex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{Notify, mpsc};
@@ -33,7 +34,7 @@ const ALIVE_SHARE: u32 = 2;
 /// anyway needs no timer of its own.
 const ANSWER_SHARE: u32 = 4;
 
-/// Who opened the connection. Of each direction the newest one counts, so that two members that
+/// Who opened the connection. One connection of each direction counts, so that two members that
 /// dial each other at one moment never close each other's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
@@ -54,6 +55,9 @@ pub(crate) struct Session {
     pub(crate) stream: BoxedDuplex,
     pub(crate) member: MemberId,
     pub(crate) hello: Hello,
+    pub(crate) remote: IpAddr,
+    /// Whether the other side is known to be at the member's address, so that this session replaces conflicting ones (I5).
+    pub(crate) may_replace: bool,
 }
 
 /// What is in a frame. Grows at the end only.
@@ -82,10 +86,11 @@ pub(crate) async fn run<M: DeserializeOwned + Send + 'static>(
     idle: Duration,
 ) {
     let (sender, queue) = mpsc::channel(QUEUE_MESSAGES_MAX);
-    if hub.send(HubMessage::Up { key, hello: session.hello, sender }).await.is_err() {
+    let Session { stream, hello, remote, may_replace, .. } = session;
+    if hub.send(HubMessage::Up { key, hello, sender, remote, may_replace }).await.is_err() {
         return;
     }
-    let (reader, writer) = tokio::io::split(session.stream);
+    let (reader, writer) = tokio::io::split(stream);
     let heard = Notify::new();
     let why = tokio::select! {
         why = read_all(reader, key, hub, idle, &heard) => why,

@@ -163,6 +163,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
         | Observation::RestartNoticed(_)
+        | Observation::RefusedAsDuplicate { .. }
         | Observation::ServiceSeen { .. }
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }

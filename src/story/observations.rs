@@ -168,6 +168,12 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         Observation::RejoinReported(report) => rejoins::reported(me, &report.news),
         Observation::PoolerReported(report) => poolers::seen(scene, report),
         Observation::MembersKept(list) => members::kept(scene, list),
+        Observation::RefusedAsDuplicate { original } => {
+            let text = format!(
+                "this daemon is a copy of {me}, which runs at {original}: the other members refuse it"
+            );
+            told(Level::Critical, "duplicate member", text)
+        }
         Observation::SwitchoverFailed(failure) => switchovers::failed(scene, failure),
         Observation::OperatorRequested(OperatorRequest::Stop) => {
             told(Level::Info, "operator request", format!("the daemon of {me} was asked to stop"))

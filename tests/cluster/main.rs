@@ -2,6 +2,7 @@
 
 mod cascade;
 mod commands;
+mod copies;
 #[cfg(feature = "fault-injection")]
 mod daemon_killed;
 mod daemon_restart;

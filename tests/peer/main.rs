@@ -1,5 +1,6 @@
 //! Links between members.
 
+mod peer_clones;
 mod peer_control;
 mod peer_link;
 mod peer_support;

@@ -113,29 +113,27 @@ async fn a_link_that_nobody_listens_to_or_holds_is_closed() {
 }
 
 #[tokio::test]
-async fn a_second_connection_replaces_the_first() {
+async fn a_second_connection_is_accepted_once_the_first_is_closed() {
     let mut town = Town::new();
     town.close(B);
     let mut a = town.plain(A);
     let mut first = Raw::connect(town.addresses[0]).await;
     assert_eq!(first.shake(&hello(B, 1)).await.unwrap(), 0);
     a.connected(B).await;
+    for nonce in [1, 2] {
+        assert_eq!(Raw::connect(town.addresses[0]).await.shake(&hello(B, nonce)).await.unwrap(), 1);
+    }
+    a.refused(|r| matches!(r, RefusedReason::ByUs(Refusal::AlreadyConnected { .. }))).await;
+    first.send(&text("on the first")).await;
+    assert_eq!(a.received(B).await, text("on the first"));
 
+    drop(first);
+    a.disconnected(B).await;
     let mut second = Raw::connect(town.addresses[0]).await;
-    assert_eq!(second.shake(&hello(B, 1)).await.unwrap(), 0);
-    // The first one ends, without an event: it is the same process.
-    while first.read().await.is_ok() {}
-    second.send(&text("on the second")).await;
-    let next = a.next().await;
-    assert_eq!(next, PeerEvent::Received { member: B, message: text("on the second") });
+    assert_eq!(second.shake(&hello(B, 2)).await.unwrap(), 0);
+    assert_eq!(a.connected(B).await.process.0, 2);
     assert_eq!(a.handle.send(B, &text("answer")), SendOutcome::Queued);
     while second.read().await.unwrap()[0] != 1 {}
-
-    let mut third = Raw::connect(town.addresses[0]).await;
-    assert_eq!(third.shake(&hello(B, 2)).await.unwrap(), 0);
-    assert_eq!(a.disconnected(B).await, DisconnectReason::ReplacedByNewProcess);
-    assert_eq!(a.connected(B).await.process.0, 2);
-    while second.read().await.is_ok() {}
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod core_assertions;
 mod core_ballots;
 mod core_candidate;
+mod core_copies;
 mod core_departures;
 mod core_disturbed;
 mod core_elections;

@@ -270,8 +270,8 @@ fn cases() -> Vec<Case> {
         case(Plant::ClosedUnderItsLease, 0, &["L8"], stood_above_in_vain()),
         case(Plant::ReleasedThoughWritable, 0, &["L8"], adopted_and_dead()),
         case(Plant::ThawsForOldPrimary, 0, &["E2"], stood_in_vain()),
-        case(Plant::VotesTwice, 33, &["S4"], two_of_one_term()),
-        case(Plant::VotesInOldTerm, 33, &["S3", "S4"], two_of_one_term()),
+        case(Plant::VotesTwice, 12, &["S4"], two_of_one_term()),
+        case(Plant::VotesInOldTerm, 12, &["S3", "S4"], two_of_one_term()),
         case(Plant::VotesAgainstPromise, 0, &["L1", "S2"], won_and_silent()),
         case(Plant::NoIncumbent, 0, &["V3"], stood_in_vain()),
         case(Plant::PauseUnconfirmed, 0, &["S2"], paused_by_itself()),
@@ -417,6 +417,10 @@ fn cases() -> Vec<Case> {
         case(Plant::OlderListAdopted, 0, &["M6"], kept("313_log_rolled_back_between_two_member_lists")),
         case(Plant::RejoinsWhoLeads, 0, &["R1"], kept("244_a_wish_for_a_rejoin_comes_late")),
         case(Plant::RejoinForgotten, 0, &["V3"], kept("258_rejoin_after_a_promotion_of_the_same_number")),
+        case(Plant::CloneDisplaces, 0, &["I5"], kept("270_clone_of_the_primary")),
+        case(Plant::AnyBootHoldsLease, 0, &["S2", "L1"], kept("272_clone_takes_the_primarys_address")),
+        case(Plant::RolledBackKeepsPause, 0, &["M7"], kept("273_snapshot_restored_in_a_pause")),
+        case(Plant::StartsBeforePeersAreHeard, 0, &["M7"], kept("274_snapshot_restored_without_peers")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

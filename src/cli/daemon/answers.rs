@@ -1,5 +1,6 @@
 //! What the daemon answers over its control socket, and how it tells records to people.
 
+use super::ahead;
 use super::beside::Beside;
 use super::certificate::{self, Peers};
 use super::changing_members::{change, members, withdraw};
@@ -33,6 +34,8 @@ use tokio::sync::{Notify, mpsc, watch};
 
 /// Deadline of a look into the data directory.
 const LOOK_MAX: Duration = Duration::from_millis(500);
+/// How often a start that waits for the peers checks whether they were heard.
+const PEERS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns what tells records to the text log: the same story that a replay tells. Who waits for a rejoin hears of them, too.
 pub(super) fn teller(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> Teller {
@@ -116,7 +119,12 @@ pub(super) async fn answer(
                 let why = "this daemon is a shadow, and changes nothing";
                 end(reply, Ok(json!({ "unsealed": true, "by": "pause", "why": why })));
             }
-            Request::MayStart => end(reply, view(&sequencer).await.map(|l| may_start(&l))),
+            Request::MayStart => {
+                // The answer may wait for the peers; other requests need not.
+                actix::spawn(async move {
+                    end(reply, view_for_start(&sequencer).await.map(|l| may_start(&l)));
+                });
+            }
             Request::Adopt { name, vouched } => {
                 let answer = match view(&sequencer).await {
                     Ok(view) => adopt(&name, vouched, &view, &around.config(), &around.peers, &daemon).await,
@@ -246,7 +254,9 @@ pub(super) async fn answer(
 async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json::Value, ControlError> {
     let config = &around.config();
     let Around { peers, obstacles, listening, guard, rejoins, poolers, .. } = around;
-    let seen = obstacles.look(&view(sequencer).await?).await;
+    let before = view(sequencer).await?;
+    let (seen, ahead) =
+        tokio::join!(obstacles.look(&before), ahead::standbys(&before, obstacles.connectors()));
     // Read after the look, which may take its time.
     let view = view(sequencer).await?;
     let stale_lock = match (&config.postgres, view.local.runs) {
@@ -271,6 +281,7 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
         unguarded: unguarded(&guard.borrow(), config),
         unconnected: view.settings.others().filter_map(unconnected).collect(),
         obstacles: seen,
+        ahead,
         notes: obstacles.notes(),
         listening: Some(listening.clone()),
         stale_lock,
@@ -312,6 +323,17 @@ async fn view(sequencer: &Addr<Sequencer>) -> Result<MemberView, ControlError> {
     })
 }
 
+/// M7: returns the view once the peers have had the time to report a rollback of the log.
+async fn view_for_start(sequencer: &Addr<Sequencer>) -> Result<MemberView, ControlError> {
+    loop {
+        let view = view(sequencer).await?;
+        if !view.start_awaits_peers() {
+            return Ok(view);
+        }
+        tokio::time::sleep(PEERS_POLL_INTERVAL).await;
+    }
+}
+
 /// L9: a former primary runs unsealed only with a standing lease of this boot. `by` is what allows it; whether a guard
 /// holds the end of that lease, and whether the data was guarded before, `pgfo guard` looks up itself.
 fn may_start(view: &MemberView) -> serde_json::Value {
@@ -321,9 +343,20 @@ fn may_start(view: &MemberView) -> serde_json::Value {
         allowed("nobody", "all members agree that there is no primary of any term yet")
     } else if view.knows_no_primary() {
         refused("this member knows of no primary, but not all others can be asked".to_owned())
-    } else if view.pause_protects() && view.tenure.is_some() {
+    } else if view.duplicate {
+        refused("another process runs under this member's name, so this host is a clone".to_owned())
+    } else if view.is_copy() {
+        refused(
+            "this member's event log was rolled back, so its data may lack committed transactions".to_owned(),
+        )
+    } else if view.pause_allows_start() {
         // Before the lease: that of the time before the pause may stand, and its guard is stood down.
         allowed("pause", "the cluster is paused for this primary")
+    } else if view.pause_protects() && view.tenure.is_some() {
+        refused(
+            "the cluster is paused, but too few members are reachable to rule out a restored snapshot"
+                .to_owned(),
+        )
     } else if view.lease_stands() {
         allowed("lease", "this member holds a standing lease")
     } else {

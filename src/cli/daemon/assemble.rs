@@ -49,6 +49,8 @@ use tokio::sync::{Notify, mpsc, watch};
 const ORDERS_MAX: usize = 8;
 /// Beside the log: what the members' host names meant.
 const ADDRESSES_NAME: &str = "addresses";
+/// Beside the log: where the other members were last seen.
+const ORIGINS_NAME: &str = "origins.json";
 /// Told to end again within this time, the daemon ends whether or not a quorum agreed to pause.
 const TOLD_AGAIN_MAX: Duration = Duration::from_secs(120);
 
@@ -567,5 +569,6 @@ pub(super) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
         listen,
         security,
         timing: LinkTiming { idle_timeout: idle, ..LinkTiming::default() },
+        origins: Some(config.log.directory.join(ORIGINS_NAME)),
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Beside {
     pub(super) unconnected: BTreeMap<MemberId, String>,
     /// What speaks against promoting a standby that no role knows of.
     pub(super) obstacles: BTreeMap<MemberId, Obstacle>,
+    /// The standbys that have more WAL than the primary, with the difference in bytes.
+    pub(super) ahead: BTreeMap<MemberId, u64>,
     /// What this member learned of its own configuration by using it.
     pub(super) notes: Vec<String>,
     /// Where this daemon listens for the others.

@@ -1,6 +1,7 @@
 //! What `pgfo status` finds wrong, each with its remedy: whoever reads it may have been woken by it. A cluster without any is
 //! healthy; it must never hide one.
 
+use super::ahead;
 use super::apart::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::beside::Beside;
 use super::exposure::old_primary_awaited;
@@ -57,6 +58,7 @@ pub(super) fn faults(
     found.extend(alone_with_its_verdict(view).map(|why| Fault::new(Heading::PrimaryOutOfReach, why)));
     found.extend(stuck.map(|why| Fault::new(Heading::NobodyTakesOver, why)));
     found.extend(unserved(view).map(|why| Fault::new(Heading::PrimaryNotServing, why)));
+    found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
     found.extend(paused(view, primary).map(|why| Fault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());
     found.extend(beside.unguarded.as_ref().map(|one| Fault::new(Heading::Unguarded, format!("{me}: {one}"))));
@@ -181,6 +183,8 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         (State::StoppedSealed, None) => down(
             "; if it does not come back as a standby by itself, start it there (`systemctl start` its unit)",
         ),
+        // Its own fault explains it, and the usual advice to rejoin would discard the newer data.
+        (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
         (State::NotStreaming, _) => match cannot_follow(view, id) {
             Some(why) => Some(Fault::new(Heading::CannotFollow, why)),
             // Without a primary there is nobody to stream from: that was said.

@@ -1,7 +1,7 @@
 //! What a failover would stumble over, as every member found it and told the others: whoever asks one sees it of all.
 
-use super::certificate;
 use super::own_parts::{COMMAND, GUARD, POOLER};
+use super::{certificate, duplicates};
 use crate::cli::status::report::{Fault, ForeseenBy};
 use crate::core::MemberView;
 use crate::events::{Foreseen, MemberId};
@@ -51,6 +51,7 @@ fn heading(check: &str) -> Heading {
     match check {
         GUARD => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
+        duplicates::CHECK => Heading::DuplicateMember,
         POOLER => Heading::PoolerLost,
         certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
         "upkeep" | "role" => Heading::DaemonTrouble,

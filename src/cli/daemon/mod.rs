@@ -1,5 +1,6 @@
 //! `pgfo daemon`: runs a member. Puts the actors together, and ends them in order; decides nothing.
 
+mod ahead;
 mod answers;
 mod apart;
 mod as_owner;
@@ -9,6 +10,7 @@ mod beside;
 mod certificate;
 mod changing_members;
 mod disk;
+mod duplicates;
 mod ending;
 mod exposure;
 mod faults;

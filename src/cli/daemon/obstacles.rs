@@ -42,6 +42,11 @@ impl Obstacles {
         Ok(Self { connectors, local: local.unwrap_or_default(), seen: RefCell::default(), notes })
     }
 
+    /// Returns how each member's PostgreSQL is reached.
+    pub(super) const fn connectors(&self) -> &BTreeMap<MemberId, Connector> {
+        &self.connectors
+    }
+
     /// Returns what this member learned of its own configuration by using it.
     pub(super) fn notes(&self) -> Vec<String> {
         self.notes.borrow().values().cloned().collect()

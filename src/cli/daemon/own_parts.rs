@@ -1,7 +1,7 @@
 //! What of pgfo itself does not work here, though PostgreSQL does: its guard, its log's upkeep, its certificate, the commands that
 //! it would run, a role that fails again and again. Told to all members with what else a failover would stumble over.
 
-use super::{certificate, hooks};
+use super::{certificate, duplicates, hooks};
 use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
@@ -86,6 +86,7 @@ impl OwnParts {
                 "check its storage and the kernel log, or thaw it with `fsfreeze -u`".to_owned(),
             )
         }));
+        found.extend(duplicates::findings(&self.peers));
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("no incident is kept of a failover, and old records stay in the log: {why}");

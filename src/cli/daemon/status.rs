@@ -161,6 +161,7 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let lsn = received.max(replayed);
     // Past the fork it is on another line: it has more than the primary, and still lacks what that one wrote.
     let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0);
+    let ahead_bytes = beside.ahead.get(&member).copied();
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
     let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
     let lease_left = if me {
@@ -177,7 +178,11 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
         timeline: postgres.and_then(|p| p.timeline).map(|t| t.0),
         receive_lsn: received.map(|l| l.to_string()),
         replay_lsn: replayed.map(|l| l.to_string()),
-        lag_bytes: primary_lsn.zip(lsn).filter(|_| !apart).map(|(p, l)| p.bytes_since(l)),
+        lag_bytes: primary_lsn
+            .zip(lsn)
+            .filter(|_| !apart && ahead_bytes.is_none())
+            .map(|(p, l)| p.bytes_since(l)),
+        ahead_bytes,
         priority: priority.filter(|_| !view.settings.is_witness(member)).map(priority_of),
         verdict: verdict_of(view, member).map(SeesPrimary::from),
         term: if me { Some(view.term_seen().0) } else { heartbeat.map(|h| h.term_seen.0) },

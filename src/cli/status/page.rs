@@ -17,6 +17,13 @@ struct Column {
     gives_way: Option<u8>,
 }
 
+fn lag(member: &Member) -> String {
+    match member.ahead_bytes {
+        Some(ahead) => format!("{} ahead", bytes(ahead)),
+        None => or_dash(member.lag_bytes.map(bytes)),
+    }
+}
+
 const COLUMNS: [Column; 12] = [
     Column { title: "member", cell: |_, m| m.name.clone(), gives_way: None },
     Column { title: "role", cell: |_, m| m.role.word().to_owned(), gives_way: None },
@@ -24,7 +31,7 @@ const COLUMNS: [Column; 12] = [
     Column { title: "TL", cell: |_, m| or_dash(m.timeline), gives_way: Some(6) },
     Column { title: "LSN", cell: |_, m| or_dash(position(m)), gives_way: None },
     Column { title: "replay LSN", cell: |_, m| or_dash(m.replay_lsn.as_ref()), gives_way: Some(4) },
-    Column { title: "lag", cell: |_, m| or_dash(m.lag_bytes.map(bytes)), gives_way: Some(5) },
+    Column { title: "lag", cell: |_, m| lag(m), gives_way: Some(5) },
     Column { title: "prio", cell: |_, m| or_dash(m.priority), gives_way: Some(0) },
     Column { title: "sees primary", cell: |_, m| sees_primary(m), gives_way: Some(3) },
     Column { title: "term", cell: |_, m| or_dash(m.term), gives_way: Some(1) },
@@ -192,6 +199,7 @@ mod tests {
             receive_lsn: Some("1A/4024AF80".to_owned()),
             replay_lsn: Some("1A/4024AF80".to_owned()),
             lag_bytes: Some(8_192),
+            ahead_bytes: None,
             priority: Some(100),
             verdict: Some(SeesPrimary::Unknown),
             term: Some(12),

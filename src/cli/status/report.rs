@@ -235,6 +235,9 @@ pub(crate) struct Member {
     pub(crate) receive_lsn: Option<String>,
     pub(crate) replay_lsn: Option<String>,
     pub(crate) lag_bytes: Option<u64>,
+    /// By how much a standby is ahead of the primary on the same timeline; `lag_bytes` is absent then.
+    #[serde(default)]
+    pub(crate) ahead_bytes: Option<u64>,
     pub(crate) priority: Option<u32>,
     pub(crate) verdict: Option<SeesPrimary>,
     pub(crate) term: Option<u64>,

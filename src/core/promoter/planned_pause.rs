@@ -135,6 +135,10 @@ impl Promoter {
         let Some(planned) = l.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == l.me()) else {
             return;
         };
+        // M7: PostgreSQL may still be running unguarded. The release after the fence ends the pause.
+        if l.is_copy() && l.tenure.is_some() && l.pause_confirmed == Some(planned.pause) {
+            return;
+        }
         if l.hands_off() {
             let starts = self.starting.restarts() || !self.is_vain();
             let heartbeats = if starts { SETTLES_HEARTBEATS } else { STARTS_HEARTBEATS };

@@ -191,6 +191,7 @@ impl MemberView {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
             }
             Observation::MembersKept(list) => self.keep_listed(list),
+            Observation::RefusedAsDuplicate { .. } => self.duplicate = true,
             Observation::LogStalled { .. } => self.log_stalled = true,
             Observation::LogRecovered => self.log_stalled = false,
             _ => {}
@@ -214,6 +215,7 @@ impl MemberView {
         self.streamed_until_frozen = None;
         self.log_stalled = false;
         self.quarantined = false;
+        self.duplicate = false;
         self.role_failures = None;
         self.unguarded_since = None;
         self.forgetful =
@@ -321,9 +323,16 @@ impl MemberView {
                 peer.verdict = Some((t.about, t.verdict));
             }
             Message::Foreseen(foresight) => peer.foreseen = Some(Arc::clone(foresight)),
-            Message::LeaseReleased { term, last_number } => self.release(from, *term, *last_number),
+            Message::LeaseReleased { term, last_number } => self.hear_release(from, *term, *last_number),
             Message::CandidacyEnded { term, nonce } => self.close_candidacy(from, *term, *nonce),
             _ => {}
+        }
+    }
+
+    /// I6: another boot can't know that the holder has stopped writing.
+    fn hear_release(&mut self, from: MemberId, term: Term, last_number: u64) {
+        if !self.may_be_clone(from) {
+            self.release(from, term, last_number);
         }
     }
 
@@ -367,6 +376,7 @@ impl MemberView {
             Decision::LeaseGranted { to, ask, until, .. } => {
                 self.promise =
                     Some(Promise { holder: *to, term: ask.term, number: ask.number, until: *until });
+                self.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
                 self.promise_longest = self.promise_longest.max(ask.duration);
             }
             Decision::FreezePromised { term, candidate, nonce } => {
@@ -397,6 +407,7 @@ impl MemberView {
                 self.voted = Some(Vote { candidate: *candidate, ask: **ask });
                 self.promise =
                     Some(Promise { holder: *candidate, term: ask.term, number: ask.number, until: *until });
+                self.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
                 self.promise_longest = self.promise_longest.max(ask.duration);
             }
             Decision::PauseAgreed(pause) => self.paused = Some(*pause),
@@ -429,7 +440,11 @@ impl MemberView {
             Decision::CandidacyClosed { term, nonce } => {
                 self.close_candidacy(self.settings.me, *term, *nonce);
             }
-            Decision::RollbackDetected { .. } => self.forgetful = true,
+            Decision::RollbackDetected { .. } => {
+                self.forgetful = true;
+                // M7: its data may have been restored with the log, and written to since. Its position does not show that.
+                self.strayed |= self.revision >= 6 && self.is_writable();
+            }
             // A member whose own vote alone wins extends the lease of the tenure before behind that win.
             Decision::LeaseExtended { term, until } if self.revision < 5 || self.tenure == Some(*term) => {
                 self.lease = Some(Lease { term: *term, until: *until });

@@ -17,6 +17,7 @@ impl Hash for MemberView {
         self.history.hash(state);
         self.verdict.hash(state);
         (&self.voted, &self.freeze, self.term_frozen).hash(state);
+        (self.promised_boot, self.duplicate).hash(state);
         (&self.promise, self.released, self.promise_longest, self.silent_until).hash(state);
         (&self.paused, &self.pause_confirmed, &self.resumed).hash(state);
         (&self.lineage, self.attached, self.strayed).hash(state);
@@ -72,7 +73,7 @@ impl MemberView {
         if let Some(p) = &self.promise {
             // A candidacy that ends takes back the promise of its vote, not a later one.
             let of_vote = self.voted.is_some_and(|v| v.ask.number == p.number);
-            s.put("promise", (p.holder, p.term, of_vote));
+            s.put("promise", (p.holder, p.term, of_vote, self.may_be_clone(p.holder)));
         }
         s.maybe("promise_until", self.promise.map(|p| p.until));
         s.put("released", self.released);

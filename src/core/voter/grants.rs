@@ -40,13 +40,14 @@ impl Voter {
         self.view.standing_promise().map_or(asked, |p| p.until.max(asked))
     }
 
-    /// L4, L5: the first grant of a term and a longer one than ever are flushed, and so is every grant
+    /// L4, L5: the first grant of a term, the first to another boot (I6) and a longer one than ever are flushed, and so is every grant
     /// until that is known to be done, and until the winner's line of history is flushed.
     pub(super) fn is_first(&self, from: MemberId, ask: &LeaseAsk) -> bool {
         if planted(Plant::FirstGrantUnflushed) {
             return false;
         }
         ask.duration > self.view.promise_longest
+            || self.view.promised_boot.is_some_and(|boot| boot != ask.process.boot_id)
             || self.view.bound_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
             || self.view.winner_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
             || !self.view.promise.is_some_and(|p| p.holder == from && p.term == ask.term)
@@ -89,7 +90,8 @@ impl Voter {
         if announced && !l.history.iter().any(|a| a.term == ask.term) {
             return Some(Refusal::WinnerUnknown);
         }
-        if let Some(p) = l.standing_promise().filter(|p| p.holder != from)
+        let other_boot = l.is_promised_to_other_boot(from, ask.process.boot_id);
+        if let Some(p) = l.standing_promise().filter(|p| p.holder != from || other_boot)
             && !planted(Plant::GrantsAgainstPromise)
         {
             return Some(Refusal::PromiseStands { holder: p.holder, left: left(p.until, l.now) });
@@ -166,7 +168,7 @@ impl Voter {
         {
             return Some(Refusal::Overtaken { term: p.term });
         }
-        if let Some(p) = l.standing_promise().filter(|p| p.holder != candidate)
+        if let Some(p) = l.standing_promise().filter(|p| p.holder != candidate || l.may_be_clone(candidate))
             && !planted(Plant::VotesAgainstPromise)
         {
             return Some(Refusal::PromiseStands { holder: p.holder, left: left(p.until, l.now) });

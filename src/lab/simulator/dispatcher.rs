@@ -103,6 +103,7 @@ impl World {
         let flushed = Seq(self.node(id).log.flushed as u64);
         let due = LogEvent::Observed(Observation::HeartbeatDue { flushed });
         self.observe_event(id, Actor::Clock, due);
+        self.flush_for_snapshot(id);
         let node = self.node(id);
         let primary = node.daemon.as_ref().and_then(|d| d.watch.primary());
         let has_postgres = node.postgres.is_some();

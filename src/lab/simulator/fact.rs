@@ -71,6 +71,16 @@ pub enum Fact {
         deadline: Deadline,
         decided: String,
     },
+    /// Member `by` took a clone for `member`.
+    CloneAccepted {
+        member: MemberId,
+        by: MemberId,
+        same_address: bool,
+    },
+    /// The data and the log of a paused primary were restored from a snapshot.
+    SnapshotRestored {
+        member: MemberId,
+    },
     FaultBegan(TimedFault),
     Healed,
     /// Everything was mended long enough ago, and still nothing else happened: told every second.

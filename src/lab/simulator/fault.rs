@@ -293,6 +293,11 @@ faults! {
     WrongPort { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
     /// The daemon is stopped in order, and comes back with `fencing.mode = "off"`.
     FencingOff { member: MemberId, for_ms: u64 } = AtOnce FeltByOthers,
+    /// A copy of the host runs beside the original. A copy of its `memory` has the same boot and process. With `same_address`, the
+    /// copy answers for the members that can't reach the original.
+    CloneHost { member: MemberId, memory: bool, same_address: bool, for_ms: u64 } = FeltByOthers,
+    /// A snapshot is taken of the paused primary's host. It is restored after `for_ms`, with data and log, if the pause is still in force.
+    RestoreSnapshot { for_ms: u64 },
 }
 
 /// A fault and its moment.
@@ -323,6 +328,7 @@ impl Fault {
     pub fn may_disturb(&self) -> bool {
         match self {
             Self::WallStep { by_s, .. } => is_set_forward(*by_s),
+            Self::CloneHost { same_address, .. } => *same_address,
             _ => !self.is(Trait::Harmless),
         }
     }

@@ -188,6 +188,10 @@ impl World {
                 self.queue.at(until, Event::FaultEnds(i));
             }
             Fault::Unidentified { member, .. } => self.node_mut(member).unidentified_until = until,
+            Fault::CloneHost { member, memory, same_address, .. } => {
+                self.clone_host(member, memory, same_address, until)
+            }
+            Fault::RestoreSnapshot { .. } => self.take_snapshot(i, until),
             other => self.begin_disturbance(i, until, other),
         }
     }
@@ -216,6 +220,7 @@ impl World {
                     self.queue_start(member, self.now().plus(Nanos::from_millis(1_000)));
                 }
             }
+            Fault::RestoreSnapshot { .. } => self.restore_snapshot(i),
             Fault::Flap { one, other, every_ms, .. } => self.flap(i, one, other, every_ms),
             Fault::OtherSystem { member, .. } => self.at_postgres(member, |p| p.of_other_system = false),
             Fault::WrongPort { member, .. } => self.turn_sight(member, Sight::Whole, true),

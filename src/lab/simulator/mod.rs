@@ -4,6 +4,7 @@
 mod catching_up;
 mod check;
 mod check_faults;
+mod clones;
 mod course;
 mod daemon;
 mod delays;
@@ -41,8 +42,10 @@ mod shared_view;
 mod shrink;
 mod sight;
 mod slab;
+mod snapshots;
 mod starting_again;
 mod swarm;
+mod swarm_copies;
 mod swarm_rare;
 mod time;
 mod wishes;

@@ -8,7 +8,7 @@ use super::postgres::{Fit, Postgres, Process, Receiver};
 use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{Nanos, Plant, planted};
+use crate::core::{MemberView, Nanos, Plant, planted};
 use crate::events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
 use pgfo_replay::BootNanos;
 
@@ -205,15 +205,17 @@ impl World {
         let daemon = node.view().filter(|_| now >= node.daemon_frozen_until());
         let allowed = daemon.is_some_and(|l| {
             !marked && l.nobody_knows_a_primary()
-                || leased && l.lease_stands()
-                || l.pause_protects() && l.tenure.is_some()
+                || leased && l.lease_stands() && !l.is_copy()
+                || l.pause_allows_start()
         });
+        let awaits_peers =
+            node.settings.fencing != Fencing::Off && daemon.is_some_and(MemberView::start_awaits_peers);
         let may = node.settings.fencing == Fencing::Off || allowed;
         let Some(p) = node.postgres.as_mut() else { return };
         if !powered || p.lives() {
             return;
         }
-        if now < p.stopped_until || fencing || now < p.orphans_until {
+        if now < p.stopped_until || fencing || now < p.orphans_until || awaits_peers && !p.signal {
             let at = p.stopped_until.max(p.orphans_until).max(now.plus(Nanos::from_millis(500)));
             node.start_queued = true;
             return self.queue.at(at, Event::StartPostgres(id));

@@ -167,6 +167,8 @@ pub enum Event {
     /// The operator rebuilds a standby from the primary, with a new log.
     Rebuild(MemberId),
     Write,
+    /// The next heartbeat of the clone with this index is due.
+    CloneBeats(usize),
     FaultBegins(usize),
     FaultEnds(usize),
     Heal,

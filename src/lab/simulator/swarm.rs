@@ -5,6 +5,7 @@ use super::draw::{Domain, Draw, Draws};
 use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
 use super::rare_faults::more_faults;
 use super::scenario::{Scenario, ScenarioMember, Timings};
+use super::swarm_copies::{clones, restored_snapshots};
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
     serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
@@ -113,6 +114,8 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(pauses(stage));
     faults.extend(changed_voters(stage));
     faults.extend(strange_standbys(stage));
+    faults.extend(clones(stage));
+    faults.extend(restored_snapshots(stage, &faults));
     faults.sort_by_key(|f| f.at_ms);
     Scenario {
         name: format!("seed {seed}"),

@@ -1,6 +1,7 @@
 //! The simulated world: all members, the network, the clients, one queue. It moves from event to event
 //! and tells facts; it judges nothing.
 
+use super::clones::ClonedHost;
 use super::course::Course;
 use super::draw::{Domain, Draws};
 use super::fact::Fact;
@@ -14,6 +15,7 @@ use super::postgres::{Histories, Postgres};
 use super::queue::{Event, Happening, Queue, Run, SOURCE_POSTMASTER};
 use super::scenario::Scenario;
 use super::slab::Parcels;
+use super::snapshots::Snapshot;
 use super::time::{HostClock, SimNanos};
 use crate::core::{BootNanos, Effect, Nanos};
 use crate::events::{
@@ -32,6 +34,9 @@ pub struct World {
     pub draws: Draws,
     pub queue: Queue,
     pub nodes: Vec<Node>,
+    pub(super) clones: Vec<ClonedHost>,
+    /// Snapshots that are still to be restored.
+    pub(super) snapshots: Vec<Snapshot>,
     pub network: Network,
     pub histories: Histories,
     /// Whether every member's log was lost at once.
@@ -88,6 +93,8 @@ impl World {
             draws,
             queue: Queue::default(),
             nodes: Vec::new(),
+            clones: Vec::new(),
+            snapshots: Vec::new(),
             network,
             histories: Histories::default(),
             every_log_lost: false,
@@ -307,6 +314,7 @@ impl World {
             Event::BootHost(id) => self.boot_host(id),
             Event::Rebuild(id) => self.rebuild(id),
             Event::Write => self.write(),
+            Event::CloneBeats(index) => self.clone_beats(index),
             Event::FaultBegins(i) => self.begin_fault(i),
             Event::FaultEnds(i) => self.end_fault(i),
             Event::Heal => self.heal(),
@@ -329,7 +337,7 @@ impl World {
         if node.daemon_run() == Some(run) {
             self.happen(id, happening);
         } else {
-            self.forget(happening);
+            self.forget(run, happening);
         }
     }
 
@@ -344,11 +352,14 @@ impl World {
         until.plus(Nanos(later))
     }
 
-    /// What was meant for a run of a daemon that is over.
+    /// What was meant for a run of a daemon that is over, or for a clone.
     #[cold]
-    fn forget(&mut self, happening: Happening) {
+    fn forget(&mut self, run: Run, happening: Happening) {
         match happening {
-            Happening::Delivery { message, .. } => drop(self.messages.take(message)),
+            Happening::Delivery { message, .. } => {
+                let message = self.messages.take(message);
+                self.deliver_to_clone(run, message);
+            }
             Happening::ProbeEnds(_, report) => {
                 self.reports.take(report);
             }

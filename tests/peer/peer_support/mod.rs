@@ -81,6 +81,7 @@ impl Town {
                 handshake_timeout: Duration::from_secs(5),
                 idle_timeout: Duration::from_secs(5),
             },
+            origins: None,
         }
     }
 

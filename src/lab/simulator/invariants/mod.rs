@@ -15,11 +15,13 @@ mod h3_ping_pong;
 mod h4_early;
 mod i1_shown;
 mod i4_serving;
+mod i5_clones;
 mod l1_promise_kept;
 mod l3_grants;
 mod l5_lineage;
 mod l8_release;
 mod m6_members;
+mod m7_restored;
 mod m8_pause_deadline;
 mod m9_removed;
 mod memory;
@@ -94,6 +96,7 @@ fn loses_log(world: &World) -> bool {
             Fault::LoseLog { .. }
                 | Fault::RollBackLog { .. }
                 | Fault::LogRefuses { .. }
+                | Fault::RestoreSnapshot { .. }
                 | Fault::PowerCutLogsLost { .. }
         )
     };
@@ -173,6 +176,8 @@ pub(super) fn registry() -> Vec<Invariant> {
         h4_early::invariant(),
         i4_serving::invariant(),
         i1_shown::invariant(),
+        i5_clones::invariant(),
+        m7_restored::invariant(),
         v1_one_primary::invariant(),
         v2_agreement::invariant(),
         v3_standbys::invariant(),

@@ -30,9 +30,9 @@ pub(super) fn invariant() -> Invariant {
             Decision::FenceOrdered { why, .. }
                 if planned && !matches!(why, FenceReason::Superseded { .. }) =>
             {
-                // One that lost its log knows of no pause.
-                let known =
-                    world.node(*member).view().and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
+                // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
+                let view = world.node(*member).view().filter(|l| !l.is_copy());
+                let known = view.and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
                 if let Some(pause) = paused.filter(|p| p.primary == *member && known == Some(*p)) {
                     return Err(format!("m{} was fenced within the operator's pause {pause:?}", member.0));
                 }

@@ -1,0 +1,54 @@
+//! Rules for copies of a member: a clone that runs beside the original (I5, I6), and a host that was restored from a snapshot (M7).
+
+use super::MemberView;
+use crate::core::{Nanos, Plant, planted};
+use crate::events::{BootId, MemberId};
+
+/// A daemon that has just started delays the start of a paused primary for at most this long, while it waits for its peers.
+const PEERS_WAIT_MAX: Nanos = Nanos::from_millis(10_000);
+
+impl MemberView {
+    /// I6: returns whether a promise to `member` is valid that was made to another boot than `boot`. That boot may still be running.
+    pub fn is_promised_to_other_boot(&self, member: MemberId, boot: BootId) -> bool {
+        member != self.me()
+            && self.standing_promise().is_some_and(|p| p.holder == member)
+            && self.promised_boot.is_some_and(|promised| promised != boot)
+            && !planted(Plant::AnyBootHoldsLease)
+    }
+
+    /// I6: returns whether the process that is connected as `member` may be a clone of the lease holder.
+    pub fn may_be_clone(&self, member: MemberId) -> bool {
+        let process = self.peer(member).and_then(|p| p.process);
+        process.is_some_and(|p| self.is_promised_to_other_boot(member, p.boot_id))
+    }
+
+    /// M7, I5: returns whether this member knows that it is a copy: its log was rolled back, or the original runs elsewhere.
+    pub fn is_copy(&self) -> bool {
+        let known = self.forgetful || self.duplicate;
+        known && self.revision >= 6 && self.leases() && !planted(Plant::RolledBackKeepsPause)
+    }
+
+    /// M7: returns whether a pause allows this member's PostgreSQL to start as the primary. Only the peers can tell whether the log
+    /// was rolled back, so a quorum with registered logs must have been heard.
+    pub fn pause_allows_start(&self) -> bool {
+        let remembers = |m: MemberId| {
+            let registered =
+                self.peer(m).and_then(|p| p.process).is_some_and(|p| self.peer_registered(m, &p));
+            m == self.me() || registered && self.heard_from(m)
+        };
+        // A primary that is the only voter is a quorum by itself.
+        let mut peers =
+            self.settings.others().filter(|m| self.has_joined(*m) && !self.has_left(*m)).peekable();
+        let heard = peers.peek().is_none() || peers.any(remembers);
+        let checked = heard && self.is_quorum(remembers) || planted(Plant::StartsBeforePeersAreHeard);
+        self.pause_protects() && self.tenure.is_some() && checked
+    }
+
+    /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not been heard yet.
+    pub fn start_awaits_peers(&self) -> bool {
+        self.pause_protects()
+            && self.tenure.is_some()
+            && self.now.nanos_since(self.started_at) < PEERS_WAIT_MAX.0
+            && self.settings.others().any(|m| !self.has_left(m) && !self.heard_from(m))
+    }
+}

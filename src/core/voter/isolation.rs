@@ -1,0 +1,51 @@
+//! Detects a rolled-back log that has grown past its former end while no peer was connected (M7).
+//!
+//! A peer remembers the last flushed position that it heard. A position that this log passed in isolation was never sent, so a peer
+//! that remembers such a position heard it from the log as it was before a rollback.
+
+use crate::core::MemberView;
+use crate::events::{Event, Observation, Record};
+use pgfo_replay::Seq;
+use serde::{Deserialize, Serialize};
+
+/// The last period in which no peer was connected, as flushed positions of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Isolation {
+    /// The position at its beginning.
+    from: Seq,
+    /// The position at its last heartbeat but one. The last one may have left on a connection that was recorded just after it.
+    until: Seq,
+    last: Seq,
+    is_over: bool,
+}
+
+impl Isolation {
+    /// Returns the state after `record`, which `view` already contains.
+    pub(super) fn after(before: Option<Self>, view: &MemberView, record: &Record) -> Option<Self> {
+        // A role that failed may have missed a connection.
+        if view.revision < 6 || view.role_failures.is_some() {
+            return None;
+        }
+        let begun = Self { from: view.flushed, until: view.flushed, last: view.flushed, is_over: false };
+        match &record.event {
+            Event::Observed(Observation::ProcessStarted(_)) => Some(begun),
+            Event::Observed(Observation::PeerConnected { .. } | Observation::MessageReceived { .. }) => {
+                before.map(|period| Self { is_over: true, ..period })
+            }
+            Event::Observed(Observation::HeartbeatDue { .. }) if !view.peers.iter().any(|p| p.connected) => {
+                let current = before.filter(|period| !period.is_over);
+                Some(current.map_or(begun, |period| Self {
+                    until: period.last,
+                    last: view.flushed,
+                    ..period
+                }))
+            }
+            _ => before,
+        }
+    }
+
+    /// Returns whether the log passed `position` during this period.
+    pub(super) fn contains(self, position: Seq) -> bool {
+        self.from < position && position < self.until
+    }
+}
