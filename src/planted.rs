@@ -127,6 +127,8 @@ ruled! {
     RolledBackKeepsPause, "M7", "A pause protects a primary whose log was rolled back.";
     StartsBeforePeersAreHeard, "M7", "A paused primary starts writable before any peer could report a rollback of its log.";
     RejoinForgotten, "R3", "Data that left the history counts as such after its rejoin, too.";
+    LoggedLeaseCounts, "L12", "A restarted daemon fences for the lease in its log before its guard has reported a later one.";
+    StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to stand down waits for the disk.";
 }
 
 /// Whether this build knows planted bugs.

@@ -164,6 +164,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::RenewalRequested(_)
         | Decision::LeaseExtended { .. }
         | Decision::HeartbeatSent(_)
+        | Decision::StandDownRepeated(_)
         | Decision::HistoryRequested => Urgency::Overtakes,
         Decision::LeaseGranted { first: true, .. }
         | Decision::FreezePromised { .. }
@@ -326,6 +327,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         }
         Decision::PauseRequested(pause) => everybody(Message::PauseRequested(*pause), out),
         Decision::PauseConfirmed { .. } | Decision::PauseBegun(_) => out.push(Effect::StandDownGuard),
+        Decision::StandDownRepeated(_) => out.push(Effect::StandDownGuard),
         Decision::RestartForwarded { to, postmaster_started } => {
             unless_me(*to, Message::RestartWished { postmaster_started: *postmaster_started }, out);
         }

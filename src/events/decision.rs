@@ -462,6 +462,8 @@ pub enum Decision {
     RejoinTold(Arc<rejoin::Report>),
     /// Send a notice about a planned restart to all other members (M8).
     RestartNoticeSent(Arc<super::RestartNotice>),
+    /// The guard is armed although the confirmation of this pause is flushed, so it stands down without waiting for the log (L12).
+    StandDownRepeated(PauseId),
 }
 
 impl Decision {

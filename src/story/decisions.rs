@@ -336,6 +336,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::RejoinTold(_) => rejoins::passed_on(scene),
         Decision::PausePlanned(planned) => pauses::announced(scene, planned),
         Decision::PauseBegun(_) => pauses::begun(scene),
+        Decision::StandDownRepeated(_) => pauses::stand_down_repeated(scene),
         Decision::PauseNotAgreed { agreed, needed, .. } => pauses::not_agreed(scene, agreed, *needed),
         Decision::PauseTold { to, .. } => pauses::told_anew(scene, *to),
         Decision::PauseOver(_) => pauses::over(scene),

@@ -271,6 +271,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::PauseRequested(pause)
         | Decision::ResumeRepeated { pause, .. }
         | Decision::PauseBegun(pause)
+        | Decision::StandDownRepeated(pause)
         | Decision::PauseNotAgreed { pause, .. }
         | Decision::PauseOver(pause)
         | Decision::PauseVouchedOver(pause)

@@ -53,6 +53,11 @@ pub(super) fn begun(scene: &Scene<'_>) -> Told {
     told(Level::Warning, "pause begun", text)
 }
 
+pub(super) fn stand_down_repeated(scene: &Scene<'_>) -> Told {
+    let text = format!("{} orders its guard to stand down, because the cluster is paused", scene.me());
+    told(Level::Info, "stand-down repeated", text)
+}
+
 pub(super) fn not_agreed(scene: &Scene<'_>, agreed: &[MemberId], needed: u8) -> Told {
     let text = format!(
         "the cluster is not paused: {} of the {needed} needed members agreed, or the guard of {} did not stand down",

@@ -83,7 +83,7 @@ fn a_guard_that_missed_the_word_is_told_again() {
     let (mut a, pause) = paused();
     let armed = Some((Term(1), a.now.plus_nanos(SECOND)));
     let said = a.see(Observation::GuardReported(GuardReport::Present { armed }));
-    assert_eq!(said, [Decision::PauseBegun(pause)]);
+    assert_eq!(said, [Decision::PauseBegun(pause), Decision::StandDownRepeated(pause)]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod core_disturbed;
 mod core_elections;
 mod core_fences;
 mod core_guard;
+mod core_guard_deadline;
 mod core_handovers;
 mod core_identity;
 mod core_knowledge;

@@ -421,6 +421,8 @@ fn cases() -> Vec<Case> {
         case(Plant::AnyBootHoldsLease, 0, &["S2", "L1"], kept("272_clone_takes_the_primarys_address")),
         case(Plant::RolledBackKeepsPause, 0, &["M7"], kept("273_snapshot_restored_in_a_pause")),
         case(Plant::StartsBeforePeersAreHeard, 0, &["M7"], kept("274_snapshot_restored_without_peers")),
+        case(Plant::StandDownAwaitsDisk, 1, &["S9"], kept("261_daemon_killed_before_its_guard_stands_down")),
+        case(Plant::LoggedLeaseCounts, 0, &["L12"], kept("264_restarted_daemon_hears_its_guard_late")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -82,7 +82,7 @@ impl Promoter {
         if self.view.pause_protects() || !self.view.leases() || planted(Plant::WritesWithoutLease) {
             return;
         }
-        if self.leads_unseen() {
+        if self.leads_unseen() || self.now() < self.logged_lease_counts_from() {
             return;
         }
         out.push(decided(Decision::LeaseExpired { term, at: lease.until }));
@@ -190,6 +190,17 @@ impl Promoter {
         };
         if self.settings().others().any(waits) {
             self.fence(winner.term, why, out);
+        }
+    }
+
+    /// L12: extensions are not flushed, so a restarted daemon may read an older lease than the one its guard holds. Returns the
+    /// instant from which the daemon acts on that lease: at once when the guard has answered or is lost, or when this process has
+    /// extended the lease, and otherwise one heartbeat after the start.
+    pub(super) fn logged_lease_counts_from(&self) -> BootNanos {
+        let known = self.lease.guard_present || self.lease.extended || self.view.unguarded_since.is_some();
+        match known || planted(Plant::LoggedLeaseCounts) {
+            true => BootNanos(0),
+            false => self.view.started_at.plus_nanos(self.settings().heartbeat_interval.0),
         }
     }
 

@@ -261,7 +261,8 @@ impl Promoter {
 
     pub(super) fn extend(&self, out: &mut Vec<Event>) {
         // L6: an extension arms the guard, which was told to stand down.
-        let may = !self.orders.fencing && !self.stands_down() && !self.view.is_unshown();
+        let stood_down = self.stands_down() && !self.departure.is_flushing();
+        let may = !self.orders.fencing && !stood_down && !self.view.is_unshown();
         let Some(term) = self.view.tenure.filter(|_| may) else { return };
         let until = self.granted_until();
         let held = self.view.lease.map_or(BootNanos(0), |l| l.until);
@@ -312,7 +313,8 @@ impl Promoter {
             && self.view.leases()
             && !self.leads_unseen()
         {
-            out.push((Deadline::LeaseEnds, lease.until.max(self.orders.fence_again_at)));
+            let not_before = self.orders.fence_again_at.max(self.logged_lease_counts_from());
+            out.push((Deadline::LeaseEnds, lease.until.max(not_before)));
         }
         if let Some(p) = self.departure.pausing.as_ref().filter(|p| p.is_answer_due()) {
             out.push((Deadline::PauseEnds, p.ends_at));

@@ -3,7 +3,7 @@
 //! that this member holds, too.
 
 use super::{Promoter, decided, guard_said, heard};
-use crate::core::{BootNanos, MemberView, Nanos};
+use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
 use crate::events::{
     Deadline, Decision, Event, GuardReport, MemberId, Message, Observation, OperatorRequest, PauseId,
 };
@@ -32,6 +32,9 @@ pub(super) struct Pausing {
     /// An operator asked for the pause, and the daemon stays.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) stays: bool,
+    /// The lease was extended after the confirmation, so the guard may have been armed again after it stood down (L12).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) rearmed: bool,
 }
 
 impl Pausing {
@@ -56,6 +59,12 @@ pub(super) struct Departure {
 }
 
 impl Departure {
+    /// L12: whether the order to stand down may still be waiting for the log. The guard fences at its deadline until it
+    /// receives that order, so the lease is extended meanwhile.
+    pub(super) fn is_flushing(&self) -> bool {
+        self.pausing.as_ref().is_some_and(|p| !p.was_told()) && !planted(Plant::StandDownAwaitsDisk)
+    }
+
     pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
         if let Observation::HeartbeatDue { flushed } = observation {
             self.guard_was_told(l, *flushed);
@@ -106,6 +115,7 @@ impl Departure {
                     confirmed: false,
                     confirmed_in: None,
                     lost: false,
+                    rearmed: false,
                 });
             }
             Decision::PauseAgreed(pause) => self.agreed_by(me, *pause),
@@ -115,6 +125,11 @@ impl Departure {
                     // The guard is told behind the flush of this record; until then nothing is due from it.
                     p.confirmed_in = Some(seq);
                     self.leaving = true;
+                }
+            }
+            Decision::LeaseExtended { .. } | Decision::StandDownRepeated(_) => {
+                if let Some(p) = &mut self.pausing {
+                    p.rearmed = self.leaving && matches!(decision, Decision::LeaseExtended { .. });
                 }
             }
             Decision::StopAllowed => self.pausing = None,
@@ -128,6 +143,15 @@ impl Departure {
             Decision::PauseEnded(pause) if pause.primary == me => self.leaving = false,
             _ => {}
         }
+    }
+}
+
+/// L12: begins an operator's pause whose confirmation is already flushed. The guard's deadline is no longer extended, so the
+/// order to stand down must not wait for the disk.
+pub(super) fn begin_again(pause: PauseId, out: &mut Vec<Event>) {
+    out.push(decided(Decision::PauseBegun(pause)));
+    if !planted(Plant::StandDownAwaitsDisk) {
+        out.push(decided(Decision::StandDownRepeated(pause)));
     }
 }
 
@@ -145,6 +169,10 @@ impl Promoter {
                 self.refuse_stop(out);
             }
             Observation::MessageReceived { message: Message::PauseAgreed(_), .. } => self.confirm_pause(out),
+            Observation::HeartbeatDue { .. } => {
+                let due = self.rearmed_pause().filter(|p| p.was_told());
+                out.extend(due.map(|p| decided(Decision::StandDownRepeated(p.pause))));
+            }
             _ => {}
         }
         let confirmed = self.departure.pausing.as_ref().is_some_and(|p| p.confirmed);
@@ -154,17 +182,16 @@ impl Promoter {
             // Nobody can tell it to stand down: it would stop PostgreSQL. Not before it was to be told: what waits for
             // the disk would then be done after the refusal.
             Some(GuardReport::Lost) if told => self.refuse_stop(out),
+            // L12: an extension may have followed that order, so only the answer to the repeated order counts.
+            Some(GuardReport::StoodDown) if self.rearmed_pause().is_some() => {}
             Some(GuardReport::StoodDown) if confirmed && (holds || self.view.tenure.is_none()) => {
                 out.push(self.ready());
             }
             // It missed the word, or took another's place: it would fence within the operator's pause.
             Some(GuardReport::Present { armed: Some(_) }) if self.departure.pausing.is_none() => {
-                out.extend(
-                    self.view
-                        .paused
-                        .filter(|_| self.view.hands_off())
-                        .map(|p| decided(Decision::PauseBegun(p))),
-                );
+                if let Some(pause) = self.view.paused.filter(|_| self.view.hands_off()) {
+                    begin_again(pause, out);
+                }
             }
             Some(GuardReport::StoodDown) if confirmed => self.refuse_stop(out),
             // The daemon stays after all, or was asked for that before: the guard must not stay down.
@@ -217,6 +244,11 @@ impl Promoter {
         let held = l.paused.filter(|p| l.pause_protects() && p.term == term);
         let another = || PauseId { term, number: l.next_pause_number(self.number), primary: l.me() };
         out.push(decided(Decision::PauseRequested(held.unwrap_or_else(another))));
+    }
+
+    /// Returns the pause that this member holds and whose guard may have been armed after its first order to stand down.
+    fn rearmed_pause(&self) -> Option<&Pausing> {
+        self.departure.pausing.as_ref().filter(|p| p.rearmed && self.view.paused == Some(p.pause))
     }
 
     /// Nothing fences any more.

@@ -1,5 +1,6 @@
 //! A pause that an operator asked for (M5): the primary asks for it, and ends it once its time is up or he says so.
 
+use super::leaving::begin_again;
 use super::{Promoter, decided};
 use crate::core::{Plant, planted};
 use crate::events::{
@@ -100,7 +101,7 @@ impl Promoter {
             out.push(decided(Decision::PauseRequested(pause)));
         } else if !l.hands_off() {
             // Its guard may have been armed for the lease that was to come.
-            out.push(decided(Decision::PauseBegun(pause)));
+            begin_again(pause, out);
         }
     }
 

@@ -86,7 +86,7 @@ impl Promoter {
             .departure
             .pausing
             .as_ref()
-            .map(|p| (p.pause, &p.agreed, p.confirmed, p.confirmed_in, p.lost));
+            .map(|p| (p.pause, &p.agreed, p.confirmed, p.confirmed_in, p.lost, p.rearmed));
         s.put("pausing", pausing);
         s.maybe("pausing", self.departure.pausing.as_ref().map(|p| p.ends_at));
         s.put("proposal", &self.registrar.proposal);

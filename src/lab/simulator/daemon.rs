@@ -518,9 +518,21 @@ impl World {
         }
     }
 
+    /// Returns the record that has to be durable before a binding effect of `sent_by` (S5): that record itself, or the confirmation
+    /// of the pause whose stand-down it repeats (L12).
+    fn justified_by(&self, id: MemberId, sent_by: Seq) -> Seq {
+        let mut records = self.node(id).log.records.iter().rev().skip_while(|record| record.seq > sent_by);
+        let Some(LogEvent::Decided(Decision::StandDownRepeated(repeated))) = records.next().map(|r| &r.event)
+        else {
+            return sent_by;
+        };
+        let confirms = |record: &&Record| matches!(&record.event, LogEvent::Decided(Decision::PauseConfirmed { pause, .. }) if pause == repeated);
+        records.find(confirms).map_or(sent_by, |record| record.seq)
+    }
+
     /// Performs an effect of a member; a message is taken out of it.
     pub(super) fn perform(&mut self, id: MemberId, sent_by: Seq, effect: &mut Effect) {
-        if binds(effect) && sent_by.0 > self.node(id).log.flushed as u64 {
+        if binds(effect) && self.justified_by(id, sent_by).0 > self.node(id).log.flushed as u64 {
             self.fact(Fact::EffectTooEarly { member: id, what: format!("{effect:?}") });
         }
         match *effect {

@@ -16,6 +16,7 @@ mod h4_early;
 mod i1_shown;
 mod i4_serving;
 mod i5_clones;
+mod l12_guard_deadline;
 mod l1_promise_kept;
 mod l3_grants;
 mod l5_lineage;
@@ -157,6 +158,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         l1_promise_kept::invariant(),
         l3_grants::invariant(),
         l8_release::invariant(),
+        l12_guard_deadline::invariant(),
         m6_members::invariant(),
         m8_pause_deadline::invariant(),
         m9_removed::invariant(),

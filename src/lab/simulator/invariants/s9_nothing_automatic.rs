@@ -1,13 +1,21 @@
 //! S9: nothing automatic while paused or manual.
 
-use super::{Fact, Invariant, REST, is_named, loses_log};
-use crate::events::{CandidacyKind, Decision, FenceReason, PauseId};
+use super::{Fact, Invariant, REST, World, is_named, loses_log};
+use crate::events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
+
+/// Whether the primary's log was lost or rolled back past the confirmation of its pause. That primary cannot know that the
+/// others wait for it, so it has to fence (L9).
+fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
+    loses_log(world) && world.node(primary).view().is_some_and(|view| view.pause_confirmed != Some(pause))
+}
 
 pub(super) fn invariant() -> Invariant {
     // The pause that a quorum agreed to.
     let mut paused: Option<PauseId> = None;
     // Whether it is an operator's, who may restart PostgreSQL within it.
     let mut planned = false;
+    // The operator's pause whose primary has forgotten it and confirmed that its PostgreSQL is down.
+    let mut abandoned: Option<PauseId> = None;
     Invariant::new("S9", REST, "nothing automatic while paused or manual", move |world, fact| {
         let Fact::Decided { member, decision } = fact else { return Ok(()) };
         match decision {
@@ -26,14 +34,23 @@ pub(super) fn invariant() -> Invariant {
                 paused = paused.filter(|p| p > pause);
                 planned &= paused.is_some();
             }
+            // A voter that never learned that the pause is an operator's ends it like any other (M3), and the rest follow.
+            Decision::PauseEnded(pause) if abandoned == Some(*pause) && paused == abandoned => {
+                (paused, planned) = (None, false);
+            }
             Decision::DownConfirmed { .. } if !planned => paused = paused.filter(|p| p.primary != *member),
+            Decision::DownConfirmed { .. } => {
+                let forgotten = paused.filter(|p| p.primary == *member && has_forgotten(world, *member, *p));
+                abandoned = forgotten.or(abandoned);
+            }
             Decision::FenceOrdered { why, .. }
                 if planned && !matches!(why, FenceReason::Superseded { .. }) =>
             {
                 // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
                 let view = world.node(*member).view().filter(|l| !l.is_copy());
                 let known = view.and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
-                if let Some(pause) = paused.filter(|p| p.primary == *member && known == Some(*p)) {
+                let holds = |p: &PauseId| known == Some(*p) && !has_forgotten(world, *member, *p);
+                if let Some(pause) = paused.filter(|p| p.primary == *member && holds(p)) {
                     return Err(format!("m{} was fenced within the operator's pause {pause:?}", member.0));
                 }
             }
