@@ -2,7 +2,7 @@
 //! with `--serve`, is the guard process itself (L6).
 
 use super::exit::Exit;
-use super::unit::{self, Installed};
+use super::unit::{self, Installed, Units, monitor};
 use super::{Target, connect, load, pipe};
 use crate::config::{Config, FencingMode};
 use crate::control::Request;
@@ -11,6 +11,7 @@ use crate::guard::protocol::{GuardState, Reply, Status};
 use crate::guard::{self, GuardError, ServeOptions, seal};
 use crate::os::boot_now;
 use crate::rejoin::{self, Standing};
+use crate::set_up::systemd;
 use anyhow::Context as _;
 use std::io::Write as _;
 use std::path::Path;
@@ -30,13 +31,16 @@ pub struct GuardArgs {
     /// Says what would be done, and does nothing.
     #[arg(long, conflicts_with = "serve")]
     dry_run: bool,
-    /// Has systemd ask this before each start of PostgreSQL, and start it again when it ends: writes a drop-in for the
-    /// unit of the configured instance. Exit 1 on a witness, which has none, and 255 when anything is wrong.
+    /// Writes a drop-in for each systemd unit that starts the configured PostgreSQL, so that the unit runs this command first and
+    /// restarts PostgreSQL when it ends. Exits with 1 on a witness, which has no PostgreSQL, and with 255 after an error.
     #[arg(long, conflicts_with_all = ["serve", "dry_run"])]
     install: bool,
     /// Has systemd ask nobody any more: removes what --install wrote.
     #[arg(long, conflicts_with_all = ["serve", "dry_run", "install"])]
     uninstall: bool,
+    /// Keeps verifying PostgreSQL's units for the daemon. pgfo-unit-check.service runs this as root on a host without D-Bus.
+    #[arg(long, conflicts_with_all = ["serve", "dry_run", "install", "uninstall"])]
+    check_units: bool,
 }
 
 impl GuardArgs {
@@ -59,10 +63,15 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
     }
     if args.uninstall {
         let config = std::path::absolute(&args.target.config).context("the configuration's path")?;
-        unit::remove(Path::new("/"), &config)?;
+        unit::remove(&config)?;
         return Ok(Exit::Ok);
     }
     let config = load(&args.target.config)?;
+    if args.check_units {
+        let Some(postgres) = &config.postgres else { return Ok(Exit::Ok) };
+        let path = std::path::absolute(&args.target.config).context("the configuration's path")?;
+        match monitor::serve(Units::of(postgres, &path))? {}
+    }
     let Some(postgres) = &config.postgres else {
         anyhow::bail!(
             "{}: this member is a witness; there is no PostgreSQL to guard",
@@ -106,25 +115,32 @@ fn await_rejoin(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has PostgreSQL's unit ask. What it prints nobody may read any more: that is no failure.
+/// Installs the drop-ins. A unit that stays unguarded is only a warning: the guard's own unit runs this first and has to start,
+/// and `pgfo status` reports the fault. Output that cannot be written is no failure either.
 fn install(path: &Path) -> anyhow::Result<Exit> {
     let config = load(path)?;
     let Some(postgres) = &config.postgres else {
         writeln!(pipe::stdout(), "this member is a witness; there is no PostgreSQL to guard").ok();
         return Ok(Exit::Degraded);
     };
-    let data = &postgres.data_directory;
-    match unit::install(Path::new("/"), data, path)? {
-        Installed::Asks(unit, true) => {
-            writeln!(pipe::stdout(), "{unit} asks pgfo before it starts, from now on").ok();
-        }
-        Installed::Asks(unit, false) => {
-            writeln!(pipe::stdout(), "{unit} asks pgfo before it starts").ok();
-        }
-        Installed::NoUnit => anstream::eprintln!(
+    let units = Units::of(postgres, &std::path::absolute(path).context("the configuration's path")?);
+    if systemd::runs_this_process() && units.is_installed()? {
+        return Ok(Exit::Ok);
+    }
+    let installed = units.install()?;
+    if installed.is_empty() {
+        anstream::eprintln!(
             "pgfo: no systemd unit is known that runs the PostgreSQL in {}: whatever starts it has to run `pgfo guard` first",
-            data.display()
-        ),
+            postgres.data_directory.display()
+        );
+    }
+    for Installed { unit, changed, problem } in installed {
+        if let Some(problem) = problem {
+            anstream::eprintln!("pgfo: {problem}");
+        } else {
+            let since = if changed { ", from now on" } else { "" };
+            writeln!(pipe::stdout(), "{unit} asks pgfo before it starts{since}").ok();
+        }
     }
     Ok(Exit::Ok)
 }

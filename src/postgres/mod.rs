@@ -64,7 +64,7 @@ pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
 pub use link::{Connector, Link, LinkError};
 pub use obstacle::{Obstacle, obstacle_of};
 pub use outcome::{OperationError, Outcome};
-pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, StopMode};
+pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
 pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promote::{Promoted, Promotion, parse_history};

@@ -29,6 +29,9 @@ pub struct PgCtlCommands {
 /// Where PostgreSQL's first words go by the default command, in the data directory.
 pub const START_LOG: &str = "pgfo-start.log";
 
+/// Set to 1 in the environment of a start command. A postmaster that has it was started after the decision of `pgfo guard` (L11).
+pub const STARTED_BY_PGFO: &str = "PGFO_STARTED";
+
 impl Default for PgCtlCommands {
     fn default() -> Self {
         Self {
@@ -77,7 +80,7 @@ impl PgCtl {
             false => String::new(),
         };
         let line = self.expand(&self.commands.start, StopMode::Fast, seconds_until(deadline), &options)?;
-        Ok(run_command(&line, &[], deadline).await)
+        Ok(run_command(&line, &[(STARTED_BY_PGFO, "1")], deadline).await)
     }
 
     /// Stops it.

@@ -9,10 +9,23 @@ pub fn is_there() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
+/// Returns whether systemd started this process for a system service. Every descendant inherits the variable.
+pub fn runs_this_process() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some() && std::os::unix::process::parent_id() == 1
+}
+
 /// Runs `systemctl`; an error has its own words.
 pub fn run(arguments: &[&str]) -> anyhow::Result<String> {
-    let said = || format!("systemctl {}", arguments.join(" "));
-    let output = Command::new("systemctl").args(arguments).output().with_context(said)?;
+    // `systemctl show` may be given dozens of names.
+    let said = || {
+        format!(
+            "systemctl {}",
+            if arguments.first() == Some(&"show") { "show".to_owned() } else { arguments.join(" ") }
+        )
+    };
+    // systemctl would report its own exit status on the socket of the service that runs it.
+    let output =
+        Command::new("systemctl").args(arguments).env_remove("NOTIFY_SOCKET").output().with_context(said)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     ensure!(output.status.success(), "{}: {}: {}", said(), output.status, text(&output.stderr));
     Ok(text(&output.stdout))

@@ -8,3 +8,4 @@ mod config_units;
 mod daemon_check;
 mod import;
 mod runbook_docs;
+mod systemd_services;

@@ -6,7 +6,7 @@ use super::guarding::keep_guard;
 use super::listen::Listening;
 use super::members::Change;
 use super::obstacles::Obstacles;
-use super::own_parts::OwnParts;
+use super::own_parts::{OwnParts, check_units};
 use super::rejoining::Rejoining;
 use super::rejoins::Rejoins;
 use super::renumbered::{removed_primary, renumbered};
@@ -257,6 +257,7 @@ pub(super) async fn serve(
         upkeep: keeper.trouble(),
         storage: crate::actors::StorageWatch::default(),
         poolers: poolers_seen.clone(),
+        units: check_units(&config, &path)?,
         peers: links.clone(),
         sequencer: sequencer.clone(),
         observer: Observer::new(Actor::PostgresController, sequencer.clone().recipient()),

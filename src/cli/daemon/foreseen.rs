@@ -3,6 +3,7 @@
 use super::own_parts::{COMMAND, GUARD, POOLER};
 use super::{certificate, duplicates};
 use crate::cli::status::report::{Fault, ForeseenBy};
+use crate::cli::unit::monitor;
 use crate::core::MemberView;
 use crate::events::{Foreseen, MemberId};
 use crate::runbook::Heading;
@@ -49,7 +50,7 @@ fn told(view: &MemberView, hints: bool) -> Vec<(&Foreseen, String)> {
 /// would stumble over.
 fn heading(check: &str) -> Heading {
     match check {
-        GUARD => Heading::Unguarded,
+        GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
         duplicates::CHECK => Heading::DuplicateMember,
         POOLER => Heading::PoolerLost,

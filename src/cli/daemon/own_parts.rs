@@ -3,12 +3,15 @@
 
 use super::{certificate, duplicates, hooks};
 use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
+use crate::cli::unit::{Units, monitor};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::events::{Actor, Foreseen, GuardReport, Observation};
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, GuardError};
+use crate::set_up::systemd;
 use actix::Addr;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -35,6 +38,8 @@ pub(super) struct OwnParts {
     pub(super) storage: StorageWatch,
     /// The connection poolers, while this member leads.
     pub(super) poolers: watch::Receiver<PoolersSeen>,
+    /// The findings about the systemd units that start PostgreSQL (L11).
+    pub(super) units: watch::Receiver<Vec<Foreseen>>,
     pub(super) peers: certificate::Peers,
     pub(super) sequencer: Addr<Sequencer>,
     /// Tells the roles that a guard hangs, which only a primary asks anything by itself.
@@ -57,6 +62,7 @@ impl OwnParts {
             tokio::select! {
                 changed = self.config.changed() => if changed.is_err() { return },
                 changed = self.poolers.changed() => if changed.is_err() { return },
+                Ok(()) = self.units.changed() => {}
                 changed = self.guard.changed(), if has_guard => match changed {
                     Ok(()) => tokio::time::sleep(GUARD_BACK).await,
                     Err(_) => has_guard = false,
@@ -87,6 +93,9 @@ impl OwnParts {
             )
         }));
         found.extend(duplicates::findings(&self.peers));
+        if config.fencing.mode != FencingMode::Off {
+            found.extend(self.units.borrow_and_update().iter().cloned());
+        }
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("no incident is kept of a failover, and old records stay in the log: {why}");
@@ -142,6 +151,14 @@ impl OwnParts {
         if view.tenure.is_none() {
             self.observer.tell(Observation::GuardReported(report)).await;
         }
+    }
+}
+
+/// Starts the check of the systemd units that start PostgreSQL. A witness, a shadow and a host without systemd have no findings.
+pub(super) fn check_units(config: &Config, path: &Path) -> anyhow::Result<watch::Receiver<Vec<Foreseen>>> {
+    match config.postgres.as_ref().filter(|_| !config.shadow && systemd::is_there()) {
+        Some(postgres) => monitor::spawn(Units::of(postgres, path)),
+        None => Ok(watch::channel(Vec::new()).1),
     }
 }
 

@@ -7,6 +7,7 @@ use super::exit::{Exit, Refusal};
 use super::host::{self, Beside, config_text, own_address};
 use super::member::with_port;
 use super::pipe::say;
+use super::unit::Units;
 use super::{cert, load, pipe};
 use crate::config::{copy_members, is_name};
 use crate::events::ListedMember;
@@ -110,6 +111,9 @@ struct Found {
     has_authority: bool,
     has_config: bool,
     runs: bool,
+    units: Units,
+    /// The units that start PostgreSQL without `pgfo guard`.
+    unguarded: Vec<String>,
 }
 
 /// Runs the command.
@@ -213,6 +217,8 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
             format!("{} does not belong to {USER}, whom pgfo's units run as", instance.data_dir.display());
         return Err(Refusal::refused(format!("{why}: set it up by hand, with units of your own")));
     }
+    let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
+    units.require_owner()?;
     let server = settings::look(&instance)?;
     if server.in_recovery {
         let why = format!("the PostgreSQL in {} is a standby", instance.data_dir.display());
@@ -252,6 +258,8 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
         has_authority: has_authority(&args.cluster)?,
         has_config: before.is_some(),
         runs: systemd::run(&["is-active", "pgfo.service"]).is_ok(),
+        unguarded: units.unguarded()?,
+        units,
         member,
         instance,
         server,
@@ -312,6 +320,12 @@ impl Found {
         if plan.restart {
             plan.add(format!("PostgreSQL is restarted, for the settings ({unit})."), Vec::new());
         }
+        if !self.unguarded.is_empty() {
+            plan.add(
+                "A drop-in, which runs `pgfo guard` before each start of PostgreSQL, for:",
+                self.unguarded.clone(),
+            );
+        }
         if !self.runs {
             plan.add("pgfo is started, now and with the host (pgfo.service).", Vec::new());
         }
@@ -320,6 +334,7 @@ impl Found {
 
     fn apply(&self) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
+        self.units.try_drop_in()?;
         files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
         if !self.has_role() {
             let password = self.password.clone().unwrap_or_else(role::new_password);
@@ -353,6 +368,8 @@ impl Found {
             files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;
         }
         renew(instance, changes, self.runs)?;
+        // After the restart: `pgfo guard` would make PostgreSQL start read-only while no daemon runs.
+        self.units.install_or_refuse()?;
         if !self.runs {
             host::start_pgfo()?;
         }

@@ -104,7 +104,7 @@ fn stop() -> Result<(), Refusal> {
         let why = "the daemon could not end in order, and PostgreSQL would be stopped: see `pgfo status`";
         return Err(Refusal { exit: Exit::Unknown, why: why.to_owned() });
     }
-    unit::remove(Path::new("/"), Path::new(CONFIG))?;
+    unit::remove(Path::new(CONFIG))?;
     systemd::run(&["stop", "pgfo-guard.service"])?;
     Ok(())
 }

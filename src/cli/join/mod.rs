@@ -10,6 +10,7 @@ use super::init::renew;
 use super::member::report::Members;
 use super::pipe::say;
 use super::status::report::{Report, State};
+use super::unit::Units;
 use super::{load, member};
 use crate::config::{Config, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
@@ -96,6 +97,8 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
     }
     let config = load(Path::new(CONFIG))?;
     if let Some(place) = &place {
+        // Before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
+        place.units().install_or_refuse()?;
         bring_data(args, place)?;
     }
     host::start_pgfo()?;
@@ -143,6 +146,9 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
         let (member, primary) = (&invitation.member, &primary.name);
         let why = format!("{member} streams from {primary} already, at {other}: this invitation is used");
         return Err(Refusal::refused(why));
+    }
+    if !args.dry_run {
+        place.units().try_drop_in()?;
     }
     if let (Data::Streams(instance) | Data::Empty(Some(instance)), false) = (&place.data, args.dry_run) {
         let wishes = Wishes {
@@ -317,6 +323,10 @@ fn become_member(
         }
     }
     host::await_report(config, within, takes_part)?;
+    if let Some(postgres) = &config.postgres {
+        // L11: PostgreSQL runs now, so systemd knows which unit owns it.
+        Units::of(postgres, Path::new(CONFIG)).install_or_refuse()?;
+    }
     let now = registered(config, me)?;
     let own = now.find(me).ok_or_else(|| Refusal::refused(format!("{me} was removed meanwhile")))?;
     let wanted = ListedMember { votes: true, ..own.member.clone() };

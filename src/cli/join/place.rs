@@ -1,7 +1,7 @@
 //! Where on this host the data of a new standby is, or goes. It never takes a directory whose PostgreSQL holds anything.
 
 use crate::cli::exit::Refusal;
-use crate::cli::unit;
+use crate::cli::unit::Units;
 use crate::control_file::ControlFile;
 use crate::postgres::program_major;
 use crate::set_up::files::{Owner, USER};
@@ -34,6 +34,10 @@ pub(super) struct Place {
 }
 
 impl Place {
+    pub(super) fn units(&self) -> Units {
+        Units::packaged(&self.data_dir, &self.bin_dir)
+    }
+
     pub(super) fn says(&self) -> String {
         let dir = self.data_dir.display();
         match &self.data {
@@ -77,10 +81,9 @@ pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, R
     let usual = usual.into_iter().map(PathBuf::from).find(|dir| dir.parent().is_some_and(Path::exists));
     let data_dir = data_dir.map(Path::to_path_buf).or(usual);
     let data_dir = data_dir.ok_or("name the place for the data by --data-directory".to_owned())?;
-    let unit = unit::unit_of(Path::new("/"), &data_dir).context("looking for PostgreSQL's unit")?;
-    let unit = unit.ok_or_else(|| {
-        Refusal::refused(format!("no systemd unit is known that runs a PostgreSQL in {}", data_dir.display()))
-    })?;
+    let units = Units::packaged(&data_dir, &bin_dir);
+    let found = units.discover().context("looking for PostgreSQL's unit")?;
+    let unit = found.into_iter().next().ok_or_else(|| units.no_unit())?.name;
     let data = match ControlFile::read(&data_dir).map(|control| control.system_id().0.to_string()) {
         Ok(id) if id == primary.system_id => Data::Copied,
         _ if data_dir.join("PG_VERSION").exists() => {
@@ -102,11 +105,7 @@ fn of_running(primary: &Source, instance: Instance) -> Result<Place, Refusal> {
     if instance.owner != Owner::named(USER)? {
         return Err(Refusal::refused(format!("{dir} does not belong to {USER}, whom pgfo's units run as")));
     }
-    let Some(unit) = instance.unit.clone() else {
-        return Err(Refusal::refused(format!(
-            "systemd does not run the PostgreSQL in {dir}: start it by its unit"
-        )));
-    };
+    let unit = Units::packaged(&instance.data_dir, &instance.bin_dir).require_owner()?;
     let ours = server.system_id == primary.system_id;
     if ours && !server.in_recovery {
         let why = format!(

@@ -1,0 +1,214 @@
+//! Finds the systemd services that start the PostgreSQL of one data directory (L11): the service that owns the running postmaster,
+//! and each service whose command line starts that directory. systemd reports the command line, and PostgreSQL's own programs
+//! report the directory that it leads to.
+
+use super::files::{Owner, USER};
+use super::service::{self, Service, file_name, same_file};
+use super::systemd;
+use crate::guard::procs::name_and_parent;
+use crate::guard::protocol::ProcessId;
+use crate::os::is_gone;
+use crate::postgres::{STARTED_BY_PGFO, unit_of};
+use anyhow::Context as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Debian has one directory `VERSION/CLUSTER` below it for each instance of `postgresql@.service`.
+const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
+/// A service's main process may run the postmaster through this many wrappers, such as `su` and a shell.
+const WRAPPERS_MAX: usize = 2;
+
+/// What started a running postmaster.
+#[derive(Debug)]
+pub enum Origin {
+    Service(Service),
+    /// pgfo started it, after the decision that `pgfo guard` makes.
+    Pgfo,
+    /// A login session, a cron job or a container runtime started it.
+    Other,
+    /// The postmaster has ended.
+    Gone,
+}
+
+/// Returns what started a postmaster.
+pub fn origin(pid: i32) -> anyhow::Result<Origin> {
+    let unit = match unit_of(pid) {
+        Err(why) if is_gone(&why) => return Ok(Origin::Gone),
+        unit => unit.with_context(|| format!("reading the control group of process {pid}"))?,
+    };
+    let service = service::show(unit.as_slice())?.pop();
+    if service.as_ref().is_some_and(Service::is_pgfo_daemon) {
+        return Ok(Origin::Pgfo);
+    }
+    if let Some(service) = service.filter(|service| owns(service, pid)) {
+        return Ok(Origin::Service(service));
+    }
+    // Files that cannot be read prove nothing, so the origin stays unknown.
+    let read = |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).ok();
+    let (postmaster, marker) = (pid.to_string(), format!("{STARTED_BY_PGFO}=1"));
+    let is_marked = read(&postmaster, "environ")
+        .is_some_and(|variables| variables.split(|byte| *byte == 0).any(|one| one == marker.as_bytes()));
+    let shares_service =
+        systemd::runs_this_process() && read(&postmaster, "cgroup") == read("self", "cgroup");
+    Ok(if is_marked || shares_service { Origin::Pgfo } else { Origin::Other })
+}
+
+/// A postmaster that was started by hand may remain in the control group of `ssh.service` or `cron.service`. Such a service does
+/// not start it again, and must get no drop-in. A transient service does not outlive the boot.
+fn owns(service: &Service, pid: i32) -> bool {
+    let parent = |child: &i32| name_and_parent(ProcessId(*child)).ok().flatten().map(|(_, parent)| parent.0);
+    let mut ancestry = std::iter::successors(Some(pid), parent).take(WRAPPERS_MAX + 2);
+    service.property("Transient") != "yes"
+        && match service.property("MainPID").parse() {
+            Ok(0) | Err(_) => matches!(service.property("Type"), "forking" | "oneshot"),
+            Ok(main) => ancestry.any(|ancestor| ancestor == main),
+        }
+}
+
+/// The PostgreSQL of a member.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pub data_dir: PathBuf,
+    pub bin_dir: PathBuf,
+}
+
+/// Returns the services that are loaded, the installed ones whose name suggests PostgreSQL, and `more`. A name only makes a
+/// service a candidate.
+pub fn candidates(more: &[String]) -> anyhow::Result<Vec<Service>> {
+    // systemctl fails if no file matches, so one that always exists is listed, too.
+    let listed = systemd::run(&[
+        "list-unit-files",
+        "--no-legend",
+        "*postgres*.service",
+        "*pg*.service",
+        "basic.target",
+    ])?;
+    let installed = listed.lines().filter_map(|line| line.split_whitespace().next());
+    let installed = installed.filter(|name| name.ends_with(".service") && !name.ends_with("@.service"));
+    let names = installed.chain(["*.service"]).map(str::to_owned).chain(debian_instances());
+    service::show(&names.chain(more.iter().cloned()).collect::<Vec<_>>())
+}
+
+/// systemd lists no instance of a template that is neither enabled nor running.
+fn debian_instances() -> Vec<String> {
+    let names = |dir: &Path| -> Vec<String> {
+        // Other distributions have no such directory.
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(is_plain).collect()
+    };
+    let of_version = |version: String| {
+        let clusters = names(&Path::new(DEBIAN_CLUSTERS).join(&version));
+        clusters.into_iter().map(move |cluster| format!("postgresql@{version}-{cluster}.service"))
+    };
+    names(Path::new(DEBIAN_CLUSTERS)).into_iter().flat_map(of_version).collect()
+}
+
+impl Cluster {
+    /// Returns whether a service starts this PostgreSQL or another one. `None` means that its command line does not show it: the
+    /// service runs a script, or no PostgreSQL at all.
+    pub fn is_started_by(&self, service: &Service) -> Option<bool> {
+        if service.property("Transient") == "yes" {
+            return None;
+        }
+        let of_command = |words: &[&str]| {
+            let words: Vec<String> = words.iter().map(|word| expand(word, service)).collect();
+            let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
+            let at = (0..words.len()).find(|at| starts_postgres(&words, *at))?;
+            let (program, arguments) = words.get(at..)?.split_first()?;
+            match file_name(program) {
+                "pg_ctlcluster" => self.is_debian_cluster(arguments),
+                _ => self.is_named_by(arguments, service.variable("PGDATA")),
+            }
+        };
+        service.commands("ExecStart").iter().filter_map(|command| of_command(&command.words)).max()
+    }
+
+    /// Asks `pg_lsclusters`, which resolves the data directory as `pg_ctlcluster` does.
+    fn is_debian_cluster(&self, arguments: &[&str]) -> Option<bool> {
+        let mut words = arguments.iter().skip_while(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
+        let first = *words.next()?;
+        let (version, cluster) = first.split_once(['-', '/']).or_else(|| Some((first, *words.next()?)))?;
+        let line = output(Command::new("pg_lsclusters").args(["--no-header", version, cluster]))?;
+        // The last columns are the data directory and the log file, and both may contain spaces.
+        let columns = line.get(line.find(" /")? + 1..)?;
+        let mut prefixes = columns.match_indices(' ').map(|(end, _)| columns.split_at(end).0);
+        Some(prefixes.any(|dir| same_file(Path::new(dir), &self.data_dir)))
+    }
+
+    /// Resolves the arguments of `postgres` or `pg_ctl`. Their directory may hold only the configuration, which `postgres -C` reads.
+    fn is_named_by(&self, arguments: &[&str], pgdata: Option<&str>) -> Option<bool> {
+        if let Some(dir) = setting(arguments, "data_directory") {
+            return is_known(dir).then(|| same_file(Path::new(dir), &self.data_dir));
+        }
+        let separate = arguments.windows(2).find_map(|pair| match pair {
+            ["-D" | "--pgdata", dir] => Some(*dir),
+            _ => None,
+        });
+        let joined =
+            || arguments.iter().find_map(|w| w.strip_prefix("--pgdata=").or_else(|| w.strip_prefix("-D")));
+        let dir = separate.or_else(joined).or(pgdata).filter(|dir| is_known(dir));
+        let file = setting(arguments, "config_file").filter(|file| is_known(file));
+        if dir.is_some_and(|dir| same_file(Path::new(dir), &self.data_dir)) && file.is_none() {
+            return Some(true);
+        }
+        let program = self.bin_dir.join("postgres");
+        let mut command = match rustix::process::geteuid().is_root() {
+            true => Owner::of(&self.data_dir).or_else(|_| Owner::named(USER)).ok()?.command(&program),
+            false => Command::new(program),
+        };
+        command
+            .args(["-C", "data_directory", "-D"])
+            .arg(dir.map(Path::new).or(file.and_then(|f| Path::new(f).parent()))?);
+        command.args(file.map(|file| format!("--config_file={file}")));
+        let resolved = output(&mut command);
+        resolved.as_deref().or(dir).map(|dir| same_file(Path::new(dir), &self.data_dir))
+    }
+}
+
+/// Returns whether the word at `at` is a program that starts PostgreSQL. Its user and directories are called `postgres`, too.
+fn starts_postgres(words: &[&str], at: usize) -> bool {
+    let (before, rest) = words.split_at(at);
+    let Some((word, arguments)) = rest.split_first() else { return false };
+    match file_name(word) {
+        "pg_ctl" | "pg_ctlcluster" => arguments.iter().any(|word| matches!(*word, "start" | "restart")),
+        "postgres" | "postmaster" => {
+            matches!(before.last(), None | Some(&("exec" | "--" | "-c")))
+                || is_known(word) && Path::new(word).is_file()
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether a word is an absolute path without a variable, such as one from `EnvironmentFile=`, which systemd does not show.
+fn is_known(path: &str) -> bool {
+    path.starts_with('/') && !path.contains('$')
+}
+
+/// Replaces `$NAME` and `${NAME}` by the service's variables.
+fn expand(word: &str, service: &Service) -> String {
+    let Some((before, rest)) = word.split_once('$') else { return word.to_owned() };
+    let (name, after) = match rest.strip_prefix('{') {
+        Some(braced) => braced.split_once('}').unwrap_or((braced, "")),
+        None => {
+            rest.split_at(rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len()))
+        }
+    };
+    let value = service.variable(name);
+    value.map_or_else(|| word.to_owned(), |value| format!("{before}{value}{}", expand(after, service)))
+}
+
+/// Returns the value of `-c NAME=VALUE` or `--NAME=VALUE`.
+fn setting<'a>(arguments: &[&'a str], name: &str) -> Option<&'a str> {
+    arguments.iter().rev().find_map(|word| {
+        let (key, value) = word.split_once('=')?;
+        (key.trim_start_matches("--").trim_start_matches("-c").replace('-', "_") == name).then_some(value)
+    })
+}
+
+/// Returns what a program prints, or `None` if it cannot answer, as with a configuration that has errors.
+fn output(command: &mut Command) -> Option<String> {
+    let output = command.current_dir("/").output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned())
+}
