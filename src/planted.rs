@@ -129,6 +129,7 @@ ruled! {
     RejoinForgotten, "R3", "Data that left the history counts as such after its rejoin, too.";
     LoggedLeaseCounts, "L12", "A restarted daemon fences for the lease in its log before its guard has reported a later one.";
     StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to stand down waits for the disk.";
+    DiscardsBeyondLimit, "R4", "An automatic rejoin discards diverged WAL of any size.";
 }
 
 /// Whether this build knows planted bugs.

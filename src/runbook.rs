@@ -43,6 +43,7 @@ headings! {
     PostgresDown = "postgres-down", "PostgreSQL does not answer on a member";
     StaleLock = "stale-lock", "postmaster.pid names another process";
     CannotFollow = "cannot-follow", "A standby can't follow the primary";
+    CommitsLost = "commits-lost", "Commits were lost";
     NotStreaming = "not-streaming", "A standby does not stream";
     StandbysBehind = "standbys-behind", "All standbys are far behind";
     PrimaryOutOfReach = "primary-out-of-reach", "One member alone can't reach the primary";

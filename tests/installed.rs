@@ -75,7 +75,12 @@ fn primary(hosts: &Hosts, among: &[&'static str]) -> &'static str {
 
 fn whole(hosts: &Hosts, after: &str) {
     for host in NODES {
-        hosts.await_run(host, &format!("healthy after {after}"), "pgfo status", WHOLE_WITHIN);
+        hosts.await_run(
+            host,
+            &format!("healthy after {after}"),
+            "pgfo acknowledge && pgfo status",
+            WHOLE_WITHIN,
+        );
     }
 }
 

@@ -37,7 +37,7 @@ impl BootNanos {
     }
 }
 
-/// Nanoseconds of the wall clock since 1970-01-01 UTC. For people only: no decision reads it.
+/// Nanoseconds of the wall clock since 1970-01-01 UTC. It may be set at any time, so no election or lease reads it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WallNanos(pub i64);
 

@@ -471,6 +471,7 @@ impl Handler<Perform> for PostgresController {
             | Effect::StayRunning
             | Effect::StartAnew
             | Effect::Rejoin(_)
+            | Effect::AnswerRejoin { .. }
             | Effect::ChangeMembers(_) => {}
         }
     }

@@ -5,6 +5,7 @@ use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
 use crate::core::Effect;
+use crate::events::loss::DiscardVerdict;
 use crate::events::{ListedRoster, for_release, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
@@ -34,6 +35,8 @@ pub struct EffectDispatcher {
     pub daemon: mpsc::Sender<DaemonOrder>,
     /// Who runs `pgfo rejoin`.
     pub rejoins: mpsc::Sender<rejoin::Wish>,
+    /// The automatic rejoins that wait for a verdict.
+    pub verdicts: tokio::sync::broadcast::Sender<(rejoin::RunId, DiscardVerdict)>,
     pub logger: Logger,
 }
 
@@ -63,6 +66,11 @@ impl EffectDispatcher {
                 if let Err(why) = self.rejoins.try_send(wish) {
                     debug!(self.logger, "a rejoin is not begun"; "why" => %why);
                 }
+                true
+            }
+            Effect::AnswerRejoin { run, verdict } => {
+                // A rejoin that no longer waits has discarded nothing.
+                let _unawaited = self.verdicts.send((run, verdict));
                 true
             }
             Effect::StayRunning => self.daemon.try_send(DaemonOrder::StayRunning).is_ok(),

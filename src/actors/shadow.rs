@@ -54,6 +54,7 @@ impl PostgresController {
             | Effect::ReleaseGuard { .. }
             | Effect::Restart { .. }
             | Effect::Rejoin(_)
+            | Effect::AnswerRejoin { .. }
             | Effect::PrepareSwitchover { .. }
             | Effect::SwitchOver { .. }
             | Effect::Send { .. }

@@ -56,6 +56,8 @@ enum Command {
     Postgres(cli::postgres::PostgresArgs),
     /// Makes an old primary whole again after a failover: saves what only it has, rewinds it, and has it stream.
     Rejoin(cli::rejoin::RejoinArgs),
+    /// Acknowledges the lost commits that `pgfo status` shows, on all members.
+    Acknowledge(cli::acknowledge::AcknowledgeArgs),
     /// Copies the cluster's data into the empty data directory beside this member; `pgfo join` does that, too.
     Clone(cli::clone::CloneArgs),
     /// Rehearses failures: a simulated cluster over the very code that decides.
@@ -109,6 +111,7 @@ fn main() -> ExitCode {
         Command::Guard(args) => cli::guard::run(args),
         Command::Postgres(args) => cli::postgres::run(args),
         Command::Rejoin(args) => cli::rejoin::run(args),
+        Command::Acknowledge(args) => cli::acknowledge::run(args),
         Command::Clone(args) => cli::clone::run(args),
         Command::Simulate(args) => commands::simulate::run(args),
         Command::Sweep(args) => commands::sweep::run(args),

@@ -1,5 +1,6 @@
 //! One file per subcommand: parse, resolve, run. Decides nothing about failover.
 
+pub mod acknowledge;
 pub mod adopt;
 pub mod cert;
 pub mod clone;

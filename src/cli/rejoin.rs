@@ -14,6 +14,7 @@ use super::{Target, connect, guard, load, owner};
 use crate::config::{Config, Keep, Postgres, RejoinMode, read_duration};
 use crate::control::{Request, StreamPart};
 use crate::core::Nanos;
+use crate::events::loss::Limit;
 use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use crate::os::names_postgres;
 use crate::postgres::{
@@ -52,7 +53,7 @@ pub struct RejoinArgs {
     /// Says what would be done, what is lost, and how long it would take, and does nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Takes a new base backup where the data can't be rewound; the old data stays beside it.
+    /// Replaces the data by a new base backup, even if it could be rewound; the old data stays beside it.
     #[arg(long)]
     rebuild: bool,
     /// How long to wait, at the end, until it streams.
@@ -65,8 +66,15 @@ pub struct RejoinArgs {
     #[arg(long, hide = true)]
     run: Option<u64>,
     /// The daemon has waited for other members' rejoins, and no pause held it back: waiting here would outlast that.
+    /// Such a rejoin is automatic, and discards only what R4 allows.
     #[arg(long, hide = true)]
     in_turn: bool,
+    /// Another command runs this one, so R4 applies. A copy is kept of data that must not be discarded.
+    #[arg(long, hide = true)]
+    implicit: bool,
+    /// Only records with the daemon how many commits the primary lacks.
+    #[arg(long, hide = true)]
+    count_loss: bool,
 }
 
 impl From<RejoinError> for Refusal {
@@ -107,10 +115,15 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
             (args.rebuild, "--rebuild"),
             (args.json, "--json"),
             (args.in_turn, "--in-turn"),
+            (args.implicit, "--implicit"),
+            (args.count_loss, "--count-loss"),
         ];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         command.args(args.run.map(|run| format!("--run={run}")));
         return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
+    }
+    if args.count_loss {
+        return Ok(count_loss(&config, postgres).map_or_else(|refusal| refusal.told(), |()| Exit::Ok));
     }
     if !args.dry_run {
         say_if_interrupted("PostgreSQL may stay stopped: run `pgfo rejoin` again, which goes on".to_owned())?;
@@ -122,6 +135,16 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let mut outcome = Outcome::default();
     let ended = rejoin(args, &config, postgres, &mut teller, &mut outcome);
     Ok(teller.end(outcome, ended))
+}
+
+fn count_loss(config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
+    let job =
+        Job { daemon: Some(control_socket(config)), ..job(config, postgres, &primary(config)?, false)? };
+    Ok(rejoin::count_loss(&job)?)
+}
+
+fn control_socket(config: &Config) -> std::path::PathBuf {
+    config.node.run_directory.join(super::CONTROL_SOCKET)
 }
 
 /// Has the daemon here ask that of another member, and tells what the rejoin there tells.
@@ -155,9 +178,16 @@ fn rejoin(
 ) -> Result<(), Refusal> {
     let primary = primary(config)?;
     outcome.primary = Some(primary.clone());
-    let job = job(config, postgres, &primary, args.rebuild)?;
+    let mut job = job(config, postgres, &primary, args.rebuild)?;
+    job.allowed.always_rebuild = args.rebuild;
     if args.dry_run {
         return foresee(&job, teller, outcome);
+    }
+    job.daemon = Some(control_socket(config));
+    if args.in_turn || args.implicit {
+        job.allowed.limit =
+            Some(Limit { bytes: config.rejoin.loss_max.0, span: config.rejoin.loss_span_max });
+        job.allowed.copy_protected = job.allowed.keep_copy || args.implicit;
     }
     let looked = match begun(&job, teller)? {
         true => None,
@@ -317,9 +347,11 @@ pub(super) fn job(
         primary_connector: connector(conninfo.expose(), primary)?,
         source: None,
         copy_command: None,
+        daemon: None,
         allowed: Allowed {
             rebuild: rebuild || config.rejoin.mode == RejoinMode::Rebuild,
             keep_copy: config.rejoin.keep == Keep::Copy,
+            ..Allowed::default()
         },
     })
 }

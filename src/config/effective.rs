@@ -193,6 +193,8 @@ fn pace(config: &Config, out: &mut Entries) {
     out.section("[rejoin]", Applies::Live);
     out.text("mode", word_of(config.rejoin.mode));
     out.text("keep", word_of(config.rejoin.keep));
+    out.text("loss_max", &config.rejoin.loss_max.to_string());
+    out.duration("loss_span_max", config.rejoin.loss_span_max);
     out.section("[heartbeat]", Applies::Live);
     out.duration("interval", config.heartbeat.interval);
     out.duration("timeout", config.heartbeat.timeout);

@@ -36,7 +36,7 @@ pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
 pub use pooler::Pooler;
 pub use schema::{
     ATTEMPTS_MAX, Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, INCIDENTS_MAX,
-    LOG_AGE_MIN, LOG_SIZE_MIN, Lease, Log, Node, PRIORITY_MAX, Postgres, Replication, Tls,
+    LOG_AGE_MIN, LOG_SIZE_MIN, Lease, Log, Node, PRIORITY_MAX, Postgres, Rejoin, Replication, Tls,
 };
 pub use units::{ByteCount, DURATION_MAX};
 pub(crate) use validate_times::LeaseTimes;

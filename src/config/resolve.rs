@@ -142,6 +142,8 @@ fn rejoin(mut section: Section<'_, '_>) -> Rejoin {
     Rejoin {
         mode: section.or("mode", values::word, RejoinMode::Manual),
         keep: section.or("keep", values::word, Keep::Wal),
+        loss_max: section.or("loss_max", values::size, super::units::ByteCount(16 << 20)),
+        loss_span_max: section.or("loss_span_max", values::duration, Nanos::from_millis(10_000)),
     }
 }
 

@@ -143,6 +143,10 @@ pub struct Rejoin {
     pub mode: RejoinMode,
     /// `keep`: what stays of the old data; default `wal`.
     pub keep: Keep,
+    /// `loss_max`: the most committed WAL that an automatic rejoin discards; default 16 MB.
+    pub loss_max: ByteCount,
+    /// `loss_span_max`: the longest time between the first and the last commit that it discards; default 10 s.
+    pub loss_span_max: Nanos,
 }
 
 /// `[heartbeat]`.

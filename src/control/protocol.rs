@@ -5,6 +5,7 @@
 //! `{"item":…}`, one of several results; `{"chunk":n}`, after which `n` raw bytes follow; and at
 //! the end either `{"done":…}` or `{"error":{"code":…,"message":…,"remedy":…}}`.
 
+use crate::events::loss::{Divergence, Limit};
 use crate::events::{ListedMember, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,10 @@ pub enum Request {
     Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
     /// What a rejoin of the local data tells.
     RejoinReport { report: Box<rejoin::Report> },
+    /// Records the local WAL that the primary lacks. With a limit, the reply says whether it may be discarded (R4).
+    Divergence { found: Divergence, limit: Option<Limit> },
+    /// Acknowledges the lost commits that the status shows, and lists them (R5).
+    AcknowledgeLosses { dry_run: bool },
     /// Who the members are (M6).
     Members,
     /// Has the members agree that this one is as it is given, new or changed.

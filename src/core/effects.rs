@@ -5,6 +5,7 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
+use crate::events::loss::DiscardVerdict;
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
     Observation, Record, Settings, Term, rejoin,
@@ -91,6 +92,11 @@ pub enum Effect {
     ChangeMembers(Option<Arc<ListedRoster>>),
     /// Run `pgfo rejoin` (R1).
     Rejoin(rejoin::Wish),
+    /// Give an automatic rejoin the verdict that it waits for (R4).
+    AnswerRejoin {
+        run: rejoin::RunId,
+        verdict: DiscardVerdict,
+    },
 }
 
 /// When effects may be performed.
@@ -146,6 +152,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
         | Observation::RejoinBegun
+        | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
         | Observation::MembersKept(_)
@@ -199,6 +206,8 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::PauseBegun(_)
         | Decision::RestartOrdered { .. }
         | Decision::RejoinOrdered(_)
+        | Decision::DiscardJudged { .. }
+        | Decision::LossesShared { to: None, .. }
         | Decision::PauseVouchedOver(_)
         | Decision::RoleFailed { .. } => Urgency::Durable,
         Decision::SuspicionRaised { .. }
@@ -242,6 +251,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::MembersProposed(_)
         | Decision::MembersShared { .. }
         | Decision::RejoinForwarded { .. }
+        | Decision::LossesShared { to: Some(_), .. }
         | Decision::RejoinTold(_) => Urgency::InOrder,
     }
 }
@@ -337,6 +347,13 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         }
         Decision::RejoinForwarded { to, wish } => unless_me(*to, Message::RejoinWished(*wish), out),
         Decision::RejoinOrdered(wish) => out.push(Effect::Rejoin(*wish)),
+        Decision::DiscardJudged { run, verdict } => {
+            out.push(Effect::AnswerRejoin { run: *run, verdict: *verdict });
+        }
+        Decision::LossesShared { to: None, losses } => everybody(Message::Losses(Arc::clone(losses)), out),
+        Decision::LossesShared { to: Some(to), losses } => {
+            unless_me(*to, Message::Losses(Arc::clone(losses)), out)
+        }
         Decision::RejoinTold(report) => everybody(Message::RejoinReported(Arc::clone(report)), out),
         Decision::PauseForwarded { primary, wish, resumed } => {
             unless_me(*primary, Message::PauseWished { wish: Arc::clone(wish), resumed: *resumed }, out);

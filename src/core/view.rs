@@ -10,6 +10,7 @@ mod folding;
 mod former_primary;
 mod identity;
 mod lines;
+mod losses;
 mod members;
 mod projection;
 mod serving;
@@ -17,6 +18,7 @@ mod standing;
 mod successor;
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
+use crate::events::loss::LostCommits;
 use crate::events::{
     Announcement, Answer, BootId, Fencing, FlushedMark, Foresight, FreezeOutcome, Heartbeat, LeaseAsk,
     Lineage, ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState,
@@ -284,6 +286,12 @@ pub struct MemberView {
     /// When that was planned, or planned anew; 0: before this boot.
     #[serde(default, skip_serializing_if = "never")]
     pub planned_at: BootNanos,
+    /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub elected_until: Option<WallNanos>,
+    /// The commits that the cluster lost, as far as this member knows (R5).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<LostCommits>,
 }
 
 impl MemberView {
@@ -355,6 +363,8 @@ impl MemberView {
             not_given_over: None,
             planned_pause: None,
             planned_at: BootNanos(0),
+            elected_until: None,
+            losses: Vec::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 //! passes on what others missed. Nothing it says binds anybody; it never votes.
 
 use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
+use crate::events::loss::{Count, LostCommits};
 use crate::events::{
     Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, MemberId, Message, NoSwitchover,
     Observation, OperatorRequest, Record, Refusal, Settings, Testimony, Verdict,
@@ -82,6 +83,18 @@ impl Witness {
         }
     }
 
+    /// R5: each member derives the uncounted losses from the announcements that it sees. A list of only those is an advisory
+    /// report for a member that was away, and waits for the first readiness check.
+    fn share_losses(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let is_due = |loss: &LostCommits| {
+            loss.count != Count::Uncounted || loss.acknowledged || view.foreseen.is_some()
+        };
+        if view.losses.iter().any(is_due) {
+            out.push(Event::Decided(Decision::LossesShared { to, losses: Arc::new(view.losses.clone()) }));
+        }
+    }
+
     fn learn(&self, winner: &Announcement, out: &mut Vec<Event>) {
         let member = usize::from(winner.primary.0) < self.view.settings.members.len();
         if member && !self.view.history.iter().any(|a| a.term == winner.term) {
@@ -154,17 +167,27 @@ impl Machine for Witness {
             ) => {
                 out.push(self.heartbeat());
                 match seen {
-                    Observation::PeerConnected { member, .. } => self.tell_foresight(Some(*member), out),
+                    Observation::PeerConnected { member, .. } => {
+                        self.tell_foresight(Some(*member), out);
+                        self.share_losses(Some(*member), out);
+                    }
                     _ => self.ask_for_history(out),
                 }
             }
-            Event::Observed(Observation::Foreseen(_)) => self.tell_foresight(None, out),
             // E14: a candidate must have the end of the WAL before it has this member's answer to its freeze request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
                 if self.view.outage.is_some() =>
             {
                 out.push(self.heartbeat());
             }
+            Event::Observed(Observation::Foreseen(_)) => {
+                self.tell_foresight(None, out);
+                self.share_losses(None, out);
+            }
+            Event::Observed(
+                Observation::DivergenceMeasured { .. }
+                | Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(_)),
+            ) => self.share_losses(None, out),
             // Others wait for this to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
                 out.push(self.heartbeat());

@@ -5,6 +5,7 @@ use super::facts::{
     PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::foresight::Foresight;
+use super::loss::{DiscardVerdict, LostCommits};
 use super::message::{CandidacyKind, Heartbeat, Testimony, VoteAsk};
 use super::rejoin;
 use crate::events::{BootId, Lsn, MemberId, Term};
@@ -464,6 +465,17 @@ pub enum Decision {
     RestartNoticeSent(Arc<super::RestartNotice>),
     /// The guard is armed although the confirmation of this pause is flushed, so it stands down without waiting for the log (L12).
     StandDownRepeated(PauseId),
+    /// Whether an automatic rejoin may discard the WAL that it measured (R4).
+    DiscardJudged {
+        run: rejoin::RunId,
+        verdict: DiscardVerdict,
+    },
+    /// Send the list of lost commits (R5).
+    LossesShared {
+        /// `None`: to all members.
+        to: Option<MemberId>,
+        losses: Arc<Vec<LostCommits>>,
+    },
 }
 
 impl Decision {

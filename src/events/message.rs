@@ -5,6 +5,7 @@ use super::facts::{
     PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::foresight::Foresight;
+use super::loss::LostCommits;
 use super::rejoin;
 use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
 use pgfo_replay::Nanos;
@@ -269,4 +270,6 @@ pub enum Message {
     RejoinReported(Arc<rejoin::Report>),
     /// A request, result or failure that concerns a planned restart (M8).
     RestartNotice(Arc<super::RestartNotice>),
+    /// The lost commits that the sender knows of, acknowledged or not (R5).
+    Losses(Arc<Vec<LostCommits>>),
 }

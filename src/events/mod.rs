@@ -4,6 +4,7 @@ mod decision;
 mod facts;
 mod foresight;
 mod ids;
+pub mod loss;
 mod message;
 mod observation;
 mod older;

@@ -6,6 +6,7 @@ use super::facts::{
     StartOutcome, SwitchoverFailure,
 };
 use super::foresight::Foresight;
+use super::loss::{Divergence, Limit, LostCommits};
 use super::message::Message;
 use super::rejoin;
 use super::settings::Settings;
@@ -103,6 +104,8 @@ pub enum OperatorRequest {
     ChangeMembers(Arc<MemberList>),
     /// Have another member make its data whole (R1).
     Rejoin { member: MemberId, wish: rejoin::Wish },
+    /// Stop showing these losses in the status (R5).
+    AcknowledgeLosses(Arc<Vec<LostCommits>>),
 }
 
 /// What the guard said (L6).
@@ -289,5 +292,12 @@ pub enum Observation {
     RefusedAsDuplicate {
         /// The member's address.
         original: String,
+    },
+    /// A rejoin has read the local WAL that the primary lacks (R4, R5).
+    DivergenceMeasured {
+        run: rejoin::RunId,
+        found: Arc<Divergence>,
+        /// Set if the rejoin is automatic, and waits for a verdict.
+        limit: Option<Limit>,
     },
 }

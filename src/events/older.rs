@@ -67,6 +67,8 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
         // An earlier release cannot check its configuration, and `pgfo restart` says so.
         Message::RestartNotice(_) => return None,
+        // Earlier releases do not show lost commits. A member receives the list when it connects after its upgrade.
+        Message::Losses(_) => return None,
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }

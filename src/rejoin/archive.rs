@@ -4,7 +4,7 @@ use super::error::{RejoinError, at};
 use super::tools::Tools;
 use crate::postgres::{CommandEnd, StartOptions, run_command, shell_quote};
 use crate::restore_command::{hides_other, is_pgfos, original};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,7 +14,11 @@ const ASK_MAX: Duration = Duration::from_secs(10);
 
 /// A `restore_command`.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Archive(String);
+pub(super) struct Archive {
+    command: String,
+    /// PostgreSQL runs the command in the data directory, so paths in it may be relative to that.
+    data_dir: PathBuf,
+}
 
 impl Archive {
     /// Returns the operator's, if there is one.
@@ -32,18 +36,19 @@ impl Archive {
         } else {
             value
         };
-        Ok(Some(Self(own)).filter(|archive| !archive.0.trim().is_empty()))
+        Ok((!own.trim().is_empty()).then(|| Self { command: own, data_dir: data_dir.to_path_buf() }))
     }
 
     pub(super) fn command(&self) -> &str {
-        &self.0
+        &self.command
     }
 
     /// Fetches one file; returns whether it is there. Only what it brought proves anything.
     pub(super) fn fetch(&self, tools: &Tools, file: &str, into: &Path) -> bool {
         let path = shell_quote(&into.display().to_string());
-        let line = self.0.replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
+        let line = self.command.replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
         let line = line.replace("%r", "000000010000000000000000").replace('\u{1}', "%");
+        let line = format!("cd {} || exit; {line}", shell_quote(&self.data_dir.display().to_string()));
         let report = tools.wait(async { run_command(&line, &[], Instant::now() + FILE_MAX).await });
         let came = report.end == CommandEnd::Exited(0) && std::fs::metadata(into).is_ok_and(|m| m.len() > 0);
         if !came {

@@ -4,6 +4,7 @@
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
+use super::removed::Removed;
 use super::room::{Room, data_in};
 use super::saved::{files, wal_files};
 use super::settings;
@@ -19,9 +20,17 @@ const OPEN_BY: &str = "pgfo.conf";
 const CLIENTS: &str = "pgfo.hba";
 
 /// Writes the report, for machines and for people.
-pub(super) fn report(kept: &Path, loss: &Loss) -> Result<(), RejoinError> {
+pub(super) fn report(kept: &Path, loss: &Loss, removed: &Removed) -> Result<(), RejoinError> {
+    #[derive(serde::Serialize)]
+    struct Report<'r> {
+        #[serde(flatten)]
+        loss: &'r Loss,
+        #[serde(flatten)]
+        removed: &'r Removed,
+    }
     copy::make_dir(kept).map_err(at("making", kept))?;
-    let text = serde_json::to_vec_pretty(loss).map_err(at("writing the report in", kept))?;
+    let text =
+        serde_json::to_vec_pretty(&Report { loss, removed }).map_err(at("writing the report in", kept))?;
     copy::write(&kept.join(REPORT), &text).map_err(at("writing the report in", kept))
 }
 
@@ -65,7 +74,15 @@ pub(super) fn copy_data(room: &Room, kept: &Path, needed: u64) -> Result<bool, R
         fs::rename(&link, &place).map_err(at("moving", &link))?;
         std::os::unix::fs::symlink(&place, &link).map_err(at("linking", &link))?;
     }
+    for dir in [links, kept.join("tablespaces"), to, kept.to_path_buf(), room.path().to_path_buf()] {
+        if_there(copy::flush_dir(&dir)).map_err(at("flushing", &dir))?;
+    }
     Ok(true)
+}
+
+/// Returns whether `kept` holds a complete copy that PostgreSQL can open.
+pub(super) fn is_openable(kept: &Path) -> bool {
+    kept.join("data").join(crate::guard::seal::SEAL_FILE).exists()
 }
 
 fn tree(from: &Path, to: &Path) -> io::Result<()> {
@@ -73,11 +90,10 @@ fn tree(from: &Path, to: &Path) -> io::Result<()> {
         return copy::file(from, to).map(drop);
     }
     copy::make_dir(to)?;
-    for entry in fs::read_dir(from)? {
-        let name = entry?.file_name();
+    for name in super::mounts::names_in(from)? {
         tree(&from.join(&name), &to.join(&name))?;
     }
-    Ok(())
+    copy::flush_dir(to)
 }
 
 /// Lets PostgreSQL open old data by itself, read-only: it follows nobody, and its only socket is beside it.

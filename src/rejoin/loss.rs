@@ -2,17 +2,21 @@
 //! committed there.
 
 use super::error::RejoinError;
-use super::histories::Stretch;
+use super::histories::{Stretch, file_name};
 use super::tools::{Tools, last_words};
 use crate::events::Lsn;
+use crate::events::loss::Divergence;
 use crate::events::rejoin::{Loss, Table};
 use crate::postgres::CommandEnd;
+use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Tables of a lower number are PostgreSQL's own.
 const OWN_BELOW: u32 = 16_384;
 const PAGE_BYTES: u64 = 8_192;
+/// The OID of `pg_default`.
+const DEFAULT_TABLESPACE: u32 = 1663;
 
 /// A table's file: tablespace, database, number.
 pub(super) type Node = (u32, u32, u32);
@@ -25,12 +29,24 @@ pub(super) struct Rows {
 }
 
 /// What the WAL says, before tables have names.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Reading {
     open: BTreeMap<u64, BTreeMap<Node, Rows>>,
     pub(super) tables: BTreeMap<Node, Rows>,
     /// Files that were made past the fork, by database and number: the new primary may have given the number to another table.
     made: BTreeSet<(u32, u32)>,
+    /// The files that committed transactions deleted.
+    deleted: BTreeSet<Node>,
+    pub(super) dropped_databases: BTreeSet<u32>,
+    /// The transactions in which pgfo proved that the primary commits. They hold no data.
+    proofs: BTreeSet<u64>,
+    /// The size of all records so far, and of those through the last commit.
+    bytes: u64,
+    committed_bytes: u64,
+    commit_times: Option<(WallNanos, WallNanos)>,
+    /// The WAL was read up to here; a switch to the next segment skips the rest of one.
+    read_to: Lsn,
+    switched: bool,
     transactions: u64,
     first_commit: Option<String>,
     last_commit: Option<String>,
@@ -54,12 +70,24 @@ impl Reading {
             let Some(stretch) = stretch else { continue };
             let arguments = stretch.dump_arguments(wal, segment_bytes);
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-            let report =
-                tools.run("pg_waldump", &arguments, &[], &mut |bytes| reading.feed(bytes), &mut |_| {});
+            (reading.read_to, reading.switched) = (stretch.from, false);
+            let report = tools.run(
+                "pg_waldump",
+                &arguments,
+                &[("TZ", "UTC")],
+                &mut |bytes| reading.feed(bytes),
+                &mut |_| {},
+            );
             // It ends with 1 where the WAL ends, which is what it was asked for.
             if !matches!(report.end, CommandEnd::Exited(0 | 1)) {
                 let why = last_words(&report.output_tail);
                 return Err(RejoinError::Failed(format!("pg_waldump did not get to the end: {why}")));
+            }
+            // It also ends with 1 at a damaged record.
+            let end = reading.read_to.0;
+            let end = if reading.switched { end.next_multiple_of(segment_bytes) } else { end };
+            if stretch.to.0 > end + PAGE_BYTES {
+                reading.missing.get_or_insert_with(|| file_name(stretch.timeline, Lsn(end), segment_bytes));
             }
         }
         Ok(reading)
@@ -68,6 +96,21 @@ impl Reading {
     /// Returns the tables that were there before the fork, which the new primary may know.
     pub(super) fn common(&self) -> impl Iterator<Item = &Node> {
         self.tables.keys().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
+    }
+
+    /// Returns the files of before the fork that were deleted.
+    pub(super) fn deleted_files(&self) -> impl Iterator<Item = &Node> {
+        self.deleted.iter().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
+    }
+
+    pub(super) const fn is_complete(&self) -> bool {
+        self.missing.is_none()
+    }
+
+    /// Returns how much was committed, and when; the other fields are the caller's to fill.
+    pub(super) fn extent(&self) -> Divergence {
+        let Self { committed_bytes, transactions, commit_times, .. } = *self;
+        Divergence { committed_bytes, transactions, commit_times, ..Divergence::default() }
     }
 
     /// Returns at most how much of the data was changed.
@@ -85,9 +128,17 @@ impl Reading {
     fn record(&mut self, line: &str) {
         let Some((head, description)) = line.split_once(", desc: ") else { return };
         let manager = head.strip_prefix("rmgr: ").and_then(|rest| rest.split(' ').next()).unwrap_or_default();
-        let transaction =
-            head.split_once("tx:").and_then(|(_, rest)| rest.split(',').next()?.trim().parse().ok());
-        let Some(transaction) = transaction else { return };
+        let field = |name: &str| Some(head.split_once(name)?.1.split(',').next()?.trim());
+        let Some(transaction) = field("tx:").and_then(|number| number.parse().ok()) else { return };
+        let length =
+            field("len (rec/tot):").and_then(|both| both.split('/').nth(1)?.trim().parse::<u64>().ok());
+        let length = length.unwrap_or(0);
+        self.bytes += length;
+        if let Some(begin) = field("lsn:").and_then(|lsn| lsn.parse::<Lsn>().ok()) {
+            // Each page that the record continues on has a header of up to 40 bytes.
+            self.read_to = Lsn(begin.0 + length + length / PAGE_BYTES * 40);
+        }
+        self.switched = manager == "XLOG" && description.starts_with("SWITCH");
         self.blocks += description.matches("blkref #").count() as u64;
         match manager {
             "Heap" | "Heap2" => {
@@ -106,15 +157,33 @@ impl Reading {
             }
             "Transaction" => self.transaction(transaction, description),
             "Storage" => self.made.extend(made(description)),
+            "Database" => self.dropped_databases.extend(dropped_database(description)),
+            "LogicalMessage" if description.contains("prefix \"pgfo\"") => {
+                self.proofs.insert(transaction);
+            }
             _ => {}
         }
     }
 
     fn transaction(&mut self, transaction: u64, description: &str) {
+        // A prepared transaction is a promise to its coordinator, so it is protected as a commit is.
+        if description.starts_with("PREPARE") {
+            let time = description.split(';').next().and_then(|first| first.rsplit(": ").next());
+            return self.acknowledged(time.unwrap_or_default());
+        }
         let Some(committed) = description.strip_prefix("COMMIT") else { return };
-        // `COMMIT_PREPARED` names the transaction itself.
-        let prepared =
-            committed.strip_prefix("_PREPARED ").and_then(|rest| rest.split([':', ' ']).next()?.parse().ok());
+        if self.proofs.remove(&transaction) && !self.open.contains_key(&transaction) {
+            return;
+        }
+        // `COMMIT_PREPARED 766: ` names the transaction itself.
+        let (prepared, committed) =
+            match committed.strip_prefix("_PREPARED ").and_then(|rest| rest.split_once(": ")) {
+                Some((number, rest)) => (number.parse().ok(), rest),
+                None => (None, committed),
+            };
+        let files =
+            description.split_once("; rels: ").map_or("", |(_, rest)| rest.split(';').next().unwrap_or(""));
+        self.deleted.extend(files.split(' ').filter_map(file_node));
         let below =
             description.split_once("subxacts: ").map_or("", |(_, rest)| rest.split(';').next().unwrap_or(""));
         let all = below.split(' ').filter_map(|number| number.parse().ok());
@@ -128,8 +197,19 @@ impl Reading {
         }
         self.transactions += 1;
         let time = committed.trim_start().split(';').next().unwrap_or_default().trim().to_owned();
+        self.acknowledged(&time);
         self.first_commit.get_or_insert_with(|| time.clone());
         self.last_commit = Some(time);
+    }
+
+    /// Notes that a client may rely on all WAL so far. A time that can't be read counts as later than any election.
+    fn acknowledged(&mut self, time: &str) {
+        let time = humantime::parse_rfc3339_weak(time.trim().trim_end_matches(" UTC")).ok();
+        let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let at = WallNanos(nanos.and_then(|nanos| i64::try_from(nanos.as_nanos()).ok()).unwrap_or(i64::MAX));
+        let (first, last) = self.commit_times.unwrap_or((at, at));
+        self.commit_times = Some((first.min(at), last.max(at)));
+        self.committed_bytes = self.bytes;
     }
 
     /// Returns the loss, with the names that are known of its tables. What belongs to PostgreSQL itself is left out.
@@ -167,11 +247,25 @@ fn node(description: &str) -> Option<Node> {
     Some((parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?))
 }
 
-/// The file that a record makes: `CREATE base/5/16390`, or below `pg_tblspc`.
+/// The file that a record makes: `CREATE base/5/16390`.
 fn made(description: &str) -> Option<(u32, u32)> {
-    let mut parts = description.strip_prefix("CREATE ")?.split(' ').next()?.rsplit('/');
-    let (number, database) = (parts.next()?, parts.next()?);
-    Some((database.parse().ok()?, number.parse().ok()?))
+    let (_, database, number) = file_node(description.strip_prefix("CREATE ")?.split(' ').next()?)?;
+    Some((database, number))
+}
+
+/// Reads `base/5/16390` or `pg_tblspc/16400/PG_15_202209061/5/16390`.
+fn file_node(path: &str) -> Option<Node> {
+    let (tablespace, database, number) = match path.split('/').collect::<Vec<_>>()[..] {
+        ["base", database, number] => (DEFAULT_TABLESPACE, database, number),
+        ["pg_tblspc", tablespace, _, database, number] => (tablespace.parse().ok()?, database, number),
+        _ => return None,
+    };
+    Some((tablespace, database.parse().ok()?, number.parse().ok()?))
+}
+
+/// The database that a record drops: `DROP dir 1663/16384`.
+fn dropped_database(description: &str) -> Option<u32> {
+    description.strip_prefix("DROP dir ")?.split(' ').next()?.rsplit('/').next()?.parse().ok()
 }
 
 /// How many rows a record inserts: `3 tuples` up to PostgreSQL 15, `ntuples: 3` from 16 on.

@@ -9,15 +9,20 @@ mod archive;
 mod backup;
 mod controldata;
 mod copy;
+mod discard;
 mod error;
 mod gone_past;
 mod histories;
 mod kept;
+mod logs;
 mod loss;
+mod mounts;
 mod names;
 mod plan;
+mod prerequisites;
 mod primary;
 mod progress;
+mod removed;
 mod rewind;
 mod room;
 mod run;
@@ -30,6 +35,7 @@ mod tools;
 mod twin;
 
 pub use copy::free_bytes;
+pub use discard::count_loss;
 pub use error::RejoinError;
 pub use plan::{Looked, look};
 pub use primary::{WalHeld, hold_wal, slot_name};
@@ -38,16 +44,23 @@ pub use settings::set as set_settings;
 pub use state::{Lock, Standing, noted_in, standing, wait_for_end};
 pub use streaming::await_streaming;
 
+use crate::events::loss::Limit;
 use crate::postgres::Connector;
 use std::path::PathBuf;
 
 /// What may become of data that can't simply follow, and what stays of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
     /// A new base backup, where a rewind is not possible.
     pub rebuild: bool,
     /// A copy of all old data stays, where there is room.
     pub keep_copy: bool,
+    /// A new base backup is taken whatever the state of the data.
+    pub always_rebuild: bool,
+    /// How much may be discarded (R4); `None` if the operator ordered the rejoin.
+    pub limit: Option<Limit>,
+    /// Data that must not be discarded is copied, and then rewound. Otherwise the rejoin is refused.
+    pub copy_protected: bool,
 }
 
 /// All that a rejoin needs to know.
@@ -69,5 +82,7 @@ pub struct Job {
     pub source: Option<Connector>,
     /// What brings the copy instead, such as a restore of a backup; `%d` is the directory that it fills.
     pub copy_command: Option<String>,
+    /// The control socket of the daemon that records the loss; `None` in a dry run.
+    pub daemon: Option<PathBuf>,
     pub allowed: Allowed,
 }

@@ -1,24 +1,28 @@
 //! What a rejoin would do, why, how much it would copy and for how long; or why not. It only looks.
 
 use super::archive::Archive;
+use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::gone_past::{Own, Stands, compare};
 use super::histories::{History, parse_name};
-use super::loss::Reading;
 use super::names::{self, Names};
+use super::prerequisites::{self, Work};
 use super::primary::Primary;
 use super::room::data_in;
 use super::tools::Tools;
-use super::{Allowed, Job, copy};
+use super::{Allowed, Job, discard};
 use crate::events::rejoin::{Loss, Method, Plan};
 use crate::events::{Lsn, Timeline};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Instant;
 
 /// So much of the primary's WAL is fetched to see how fast it comes.
 const SAMPLE_BYTES: u64 = 4 << 20;
 /// What data has that was rewound or copied, until it has started.
 pub(super) const FRESH: &str = "backup_label";
+const ORDERED: &str = "the operator ordered a rebuild";
+const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and leaves the old data beside it";
 const HINTS: &str = "without wal_log_hints = on or data checksums nothing tells which blocks it changed";
 
 /// What would be done, with the names of tables that only a running PostgreSQL could tell.
@@ -46,12 +50,23 @@ pub(super) struct Found {
 pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
-    if let Some((method, why)) = without_looking(job)? {
-        return Ok(Looked { plan: plan(job, &primary, method, why, None, 0)?, names: Names::new() });
+    let unexamined = |method, why| {
+        Ok(Looked { plan: plan(&tools, job, &primary, method, why, None, 0)?, names: Names::new() })
+    };
+    if let Some((method, why)) = without_looking(&tools, job, &primary)? {
+        return unexamined(method, why);
     }
     // One that does not run, or lets nobody in, is judged by its files.
     let link = tools.open(&job.local).ok();
-    let found = find(&tools, job, &primary, Own::look(&tools, job, link.as_ref())?)?;
+    let found = match Own::look(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
+        Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
+            return unexamined(
+                Method::BaseBackup,
+                format!("{ORDERED}, and its data can't be examined: {why}"),
+            );
+        }
+        found => found?,
+    };
     if let Some(standbys) = &found.own.standbys
         && found.method != Method::Nothing
     {
@@ -60,21 +75,36 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     }
     let mut names = Names::new();
     let (mut loss, mut changed) = (None, 0);
-    if let Stands::Past { fork, wal, .. } = &found.stands {
-        let reading =
-            Reading::of(&tools, &job.data_dir.join("pg_wal"), wal, found.own.control.segment_bytes)?;
+    let diverged = match discard::measure(&tools, job, &found.own, &found.stands) {
+        // The run tries again, and reports the failure.
+        Err(_) if job.allowed.always_rebuild => None,
+        measured => measured?,
+    };
+    if let Some(discard::Diverged { reading, found: divergence, end, .. }) = diverged {
+        discard::needs_copy(job, found.method, &divergence)?;
         changed = reading.changed_bytes();
         names::learn(&tools, &job.local, reading.tables.keys(), &mut names);
         primary.learn_names(job, reading.common(), &mut names);
-        loss = Some(reading.named(*fork, found.own.end, &names));
+        loss = Some(reading.named(divergence.fork, end, &names));
     }
-    let plan = plan(job, &primary, found.method, found.why, loss, changed)?;
+    let plan = plan(&tools, job, &primary, found.method, found.why, loss, changed)?;
     Ok(Looked { plan, names })
 }
 
 /// Returns what is to be done with data that tells nothing yet, or is not there.
-pub(super) fn without_looking(job: &Job) -> Result<Option<(Method, String)>, RejoinError> {
+pub(super) fn without_looking(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+) -> Result<Option<(Method, String)>, RejoinError> {
     if job.data_dir.join(FRESH).exists() {
+        if job.allowed.always_rebuild {
+            return Ok(Some((Method::BaseBackup, ORDERED.to_owned())));
+        }
+        if let Some(why) = never_consistent(tools, job, primary, &job.data_dir)? {
+            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            return Ok(Some((Method::BaseBackup, why)));
+        }
         let why = "its data was rewound or copied, and has not started since";
         return Ok(Some((Method::Follow, why.to_owned())));
     }
@@ -87,8 +117,82 @@ pub(super) fn without_looking(job: &Job) -> Result<Option<(Method, String)>, Rej
     Ok(Some((Method::BaseBackup, why)))
 }
 
+/// Returns where the recovery of data begins that was rewound or copied, and has not started since.
+pub(super) fn begins_at(data: &Path) -> Option<Lsn> {
+    let label = std::fs::read_to_string(data.join(FRESH)).ok()?;
+    label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.parse().ok()
+}
+
+/// Returns why data that was rewound or copied can't follow the primary, if WAL is gone that it does not have itself.
+pub(super) fn never_consistent(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    data: &Path,
+) -> Result<Option<String>, RejoinError> {
+    let Some(begin) = begins_at(data) else { return Ok(None) };
+    let control = ControlData::read(tools, data)?;
+    same_system(job, primary, &control)?;
+    let (wal, segment) = (data.join("pg_wal"), control.segment_bytes);
+    let own = super::saved::wal_files(&wal, segment).map_err(at("reading", &wal))?;
+    let mut last = begin.0 / segment;
+    while own.iter().any(|(.., number)| *number == last + 1) {
+        last += 1;
+    }
+    // A rewind also copies the segments that its source had only allocated, so their names prove nothing.
+    let from = if control.replayed > begin { control.replayed } else { Lsn(last * segment) };
+    wal_gone(tools, job, primary, from, segment)
+}
+
+/// Returns a reason if neither the primary nor the archive has the WAL from a position on.
+pub(super) fn wal_gone(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    from: Lsn,
+    segment_bytes: u64,
+) -> Result<Option<String>, RejoinError> {
+    let (timeline, now) = primary.position()?;
+    match missing(primary, &primary.history(timeline)?, from, now, segment_bytes)? {
+        Some(file) if archive_with(tools, job, &file)?.is_none() => Ok(Some(file_gone(job, &file))),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the archive, if it has this file.
+fn archive_with(tools: &Tools, job: &Job, file: &str) -> Result<Option<Archive>, RejoinError> {
+    let found = Archive::find(tools, &job.data_dir, &job.state_dir)?;
+    let probe = job.state_dir.join("rejoin.probe");
+    let archive = found.filter(|archive| archive.fetch(tools, file, &probe));
+    let _probed = std::fs::remove_file(&probe);
+    Ok(archive)
+}
+
+fn file_gone(job: &Job, file: &str) -> String {
+    format!("neither {} nor an archive has the WAL file {file} any more", job.primary)
+}
+
+/// Only the operator's `--rebuild` replaces the data of another cluster.
+pub(super) fn same_system(
+    job: &Job,
+    primary: &Primary<'_>,
+    control: &ControlData,
+) -> Result<(), RejoinError> {
+    if control.system_id == primary.system_id()? {
+        return Ok(());
+    }
+    let why = "its data is of another cluster: the system identifiers differ";
+    Err(match job.allowed.always_rebuild {
+        true => RejoinError::Failed(why.to_owned()),
+        false => {
+            RejoinError::Refused(format!("{} can't follow {}: {why}; {REMEDY}", job.member, job.primary))
+        }
+    })
+}
+
 /// Adds to what is to be done how much that copies, and for how long; refuses what has no room.
 fn plan(
+    tools: &Tools,
     job: &Job,
     primary: &Primary<'_>,
     method: Method,
@@ -104,9 +208,7 @@ fn plan(
         Method::BaseBackup => primary.size_bytes()? + wal_bytes()?,
     };
     // Before PostgreSQL is stopped for it. Each step asks again for what it needs, once that is known exactly.
-    if let Some(there) = job.data_dir.ancestors().find(|dir| dir.exists()).filter(|_| copy_bytes > 0) {
-        has_room(copy_bytes, there)?;
-    }
+    prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
     let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
     let (primary, timeline) = (job.primary.clone(), timeline.0);
     Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })
@@ -127,10 +229,7 @@ fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
 
 /// Compares both sides, and decides how to go about it.
 pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) -> Result<Found, RejoinError> {
-    if own.control.system_id != primary.system_id()? {
-        let why = "its data is of another cluster: the system identifiers differ";
-        return Err(RejoinError::Refused(format!("{} can't follow {}: {why}", job.member, job.primary)));
-    }
+    same_system(job, primary, &own.control)?;
     let (timeline, now) = primary.position()?;
     let theirs = primary.history(timeline)?;
     let stands = match compare(&own, primary, job, &theirs)? {
@@ -152,19 +251,16 @@ pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) ->
         Some(from) if !own.streams || !matches!(stands, Stands::Behind { .. }) => {
             let gap = missing(primary, &theirs, from, now, own.control.segment_bytes)?;
             if let Some(file) = &gap {
-                let found = Archive::find(tools, &job.data_dir, &job.state_dir)?;
-                let probe = job.state_dir.join("rejoin.probe");
-                archive = found.filter(|archive| archive.fetch(tools, file, &probe));
-                let _probed = std::fs::remove_file(&probe);
+                archive = archive_with(tools, job, file)?;
             }
             gap.filter(|_| archive.is_none())
         }
         _ => None,
     };
-    let gone =
-        gap.map(|file| format!("neither {} nor an archive has the WAL file {file} any more", job.primary));
+    let gone = gap.map(|file| file_gone(job, &file));
     let past = |fork: &Lsn| format!("it has {} bytes past the fork at {fork}", own.end.bytes_since(*fork));
     let (method, why) = match (&stands, gone) {
+        _ if job.allowed.always_rebuild => (Method::BaseBackup, ORDERED.to_owned()),
         (Stands::Behind { .. }, None) if own.streams && own.history == theirs => {
             (Method::Nothing, format!("it streams timeline {timeline}"))
         }
@@ -193,8 +289,7 @@ pub(super) fn allowed(method: Method, why: &str, job: &Job, allowed: Allowed) ->
     if method != Method::BaseBackup || allowed.rebuild {
         return Ok(());
     }
-    let remedy = "`pgfo rejoin --rebuild` takes a new base backup, and leaves the old data beside it";
-    Err(RejoinError::Refused(format!("{} can't be rewound: {why}; {remedy}", job.member)))
+    Err(RejoinError::Refused(format!("{} can't be rewound: {why}; {REMEDY}", job.member)))
 }
 
 /// Returns the first WAL file from a position on that the primary does not have.
@@ -218,19 +313,4 @@ pub(super) fn missing(
         }
     }
     Ok(None)
-}
-
-/// Refuses what has no room.
-pub(super) fn has_room(needed: u64, dir: &std::path::Path) -> Result<(), RejoinError> {
-    let free = copy::free_bytes(dir).map_err(at("looking for room in", dir))?;
-    if free > needed {
-        return Ok(());
-    }
-    let megabytes = |bytes: u64| bytes.div_ceil(1 << 20);
-    Err(RejoinError::Refused(format!(
-        "{} has {} MB left, and {} MB are needed: make room there first",
-        dir.display(),
-        megabytes(free),
-        megabytes(needed)
-    )))
 }

@@ -3,7 +3,9 @@
 use super::Job;
 use super::error::{RejoinError, at};
 use super::histories::Stretch;
+use super::mounts::LOST_AND_FOUND;
 use super::progress::Meter;
+use super::room::is_data;
 use super::tools::{Tools, last_words, succeeded};
 use crate::events::rejoin::{News, Step};
 use crate::events::{Lsn, Timeline};
@@ -39,6 +41,9 @@ pub(super) fn trial(
         });
         let said = String::from_utf8_lossy(&said).into_owned();
         let Err(why) = succeeded("pg_rewind", &report) else { return Ok(parse(&said)) };
+        if failed_outside_the_data(&said, data) {
+            return Ok(parse(&said));
+        }
         let Some(file) = lacking(&said) else { return Err(why) };
         if !fetch(file, &data.join("pg_wal").join(file))? {
             return Err(why);
@@ -104,6 +109,18 @@ fn parse(said: &str) -> Trial {
     });
     let megabytes: u64 = after("need to copy ").and_then(|number| number.parse().ok()).unwrap_or(0);
     Trial { checkpoint, copy_bytes: megabytes << 20 }
+}
+
+/// Returns whether a dry run in the data directory failed on a file that the real run, in the room, will not see: a `lost+found`,
+/// or a `log` that is a link here and a directory on the primary.
+fn failed_outside_the_data(said: &str, data: &Path) -> bool {
+    let Some((_, rest)) = said.split_once("reading target file list") else { return false };
+    let Some(file) = rest.split('"').nth(1).map(Path::new) else { return false };
+    let file = file.strip_prefix(data).unwrap_or(file);
+    let first = file.iter().next().and_then(|first| first.to_str()).filter(|_| file.is_relative());
+    let in_mount_point = file.ends_with(LOST_AND_FOUND)
+        && file.ancestors().all(|dir| dir.as_os_str().is_empty() || !data.join(dir).is_symlink());
+    first.is_some_and(|first| !is_data(first) || in_mount_point)
 }
 
 /// Returns the WAL file that it could not open.

@@ -3,6 +3,7 @@
 
 use super::copy::{flush_dir, make_dir};
 use super::error::{RejoinError, at};
+use super::mounts::Mounts;
 use crate::os::if_there;
 use std::fs;
 use std::io;
@@ -27,7 +28,10 @@ impl Room {
         let data = data_dir.canonicalize().map_err(at("finding", data_dir))?;
         let beside = PathBuf::from(format!("{}.pgfo", data.display()));
         let here = |path: &Path| fs::metadata(path).map(|meta| meta.dev());
-        let fits = make_dir(&beside).is_ok()
+        let mounts = Mounts::read().map_err(at("finding the mount points of", &data))?;
+        let fits = !mounts.is_point(&data)
+            && !mounts.is_point(&beside)
+            && make_dir(&beside).is_ok()
             && here(&beside).and_then(|other| Ok(here(&data)? == other)).map_err(at("looking at", &data))?;
         if !fits {
             // One that is not empty is another's.
@@ -36,6 +40,14 @@ impl Room {
         let path = if fits { beside } else { data.join(INSIDE) };
         make_dir(&path).map_err(at("making", &path))?;
         Ok(Self { data, path })
+    }
+
+    /// Returns the room that holds work of an earlier run, if there is one.
+    pub(super) fn existing(data_dir: &Path) -> Result<Option<Self>, RejoinError> {
+        let data = data_dir.canonicalize().map_err(at("finding", data_dir))?;
+        let places = [PathBuf::from(format!("{}.pgfo", data.display())), data.join(INSIDE)];
+        let mut rooms = places.into_iter().map(|path| Self { data: data.clone(), path });
+        Ok(rooms.find(|room| room.work().exists()))
     }
 
     /// Returns the room that an earlier run made.
@@ -86,7 +98,8 @@ impl Room {
             return Ok(());
         }
         make_dir(to).map_err(at("making", to))?;
-        let mut names = data_in(from).map_err(at("reading", from))?;
+        let mounts = Mounts::read().map_err(at("finding the mount points of", from))?;
+        let mut names = entries(from, is_data).map_err(at("reading", from))?;
         // From the data directory it goes first, to it last: in between, nobody can start either.
         names.retain(|name| name != FIRST);
         let arrives = to.join(FIRST);
@@ -101,7 +114,7 @@ impl Room {
             flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("flushing", from))?;
         }
         for name in names {
-            rename(&from.join(&name), &to.join(&name)).map_err(at("moving", &from.join(&name)))?;
+            mounts.transfer(&from.join(&name), &to.join(&name)).map_err(at("moving", &from.join(&name)))?;
         }
         flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("flushing", to))?;
         if held.exists() {
@@ -110,38 +123,51 @@ impl Room {
         }
         Ok(())
     }
-}
 
-/// A link that is relative leads elsewhere from another directory.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::read_link(from) {
-        Ok(target) if target.is_relative() => {
-            std::os::unix::fs::symlink(from.canonicalize()?, to)?;
-            fs::remove_file(from)
+    /// Moves each other directory named `pg_…` into the data directory, unless that has its own. An extension may keep its files in
+    /// one, and release 0.2 moved all of them into the room.
+    pub(super) fn take_over_missing(&self, from: &Path) -> Result<(), RejoinError> {
+        let is_other = |name: &str| name.starts_with("pg_") && !name.contains('.') && !is_data(name);
+        for name in entries(from, is_other).map_err(at("reading", from))? {
+            let place = self.data.join(&name);
+            if fs::symlink_metadata(&place).is_err() {
+                fs::rename(from.join(&name), &place).map_err(at("writing", &place))?;
+            }
         }
-        _ => fs::rename(from, to),
+        Ok(())
     }
 }
 
-/// Returns the names of what is PostgreSQL's data in a data directory; none if that is not there.
+/// Returns the names of what is PostgreSQL's data in a data directory; none if that is not there. The mount points that data has
+/// left behind do not count.
 pub(super) fn data_in(dir: &Path) -> io::Result<Vec<String>> {
-    let Some(entries) = if_there(fs::read_dir(dir))? else { return Ok(Vec::new()) };
-    let mut names = Vec::new();
-    for entry in entries {
-        if let Ok(name) = entry?.file_name().into_string()
-            && is_data(&name)
-        {
-            names.push(name);
+    let names = entries(dir, is_data)?;
+    if names.is_empty() || names.iter().any(|name| name == FIRST) {
+        return Ok(names);
+    }
+    let (dir, mounts, mut filled) = (dir.canonicalize()?, Mounts::read()?, Vec::new());
+    for name in names {
+        if !mounts.is_emptied(&dir.join(&name))? {
+            filled.push(name);
         }
     }
+    Ok(filled)
+}
+
+fn entries(dir: &Path, wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
+    let names = if_there(super::mounts::names_in(dir))?.unwrap_or_default();
+    let mut names: Vec<String> =
+        names.into_iter().filter_map(|name| name.into_string().ok()).filter(|name| wanted(name)).collect();
     names.sort();
     Ok(names)
 }
 
-/// `pg_hba.conf` and `pg_ident.conf` are configuration.
-fn is_data(name: &str) -> bool {
-    let exact = ["base", "global", FIRST, "tablespace_map", "backup_manifest", "backup_label"];
-    exact.contains(&name) || name.starts_with("pg_") && !name.contains('.')
+/// Returns whether an entry of a data directory is part of the data. Any other, such as `pg_log`, belongs to the member.
+pub(super) fn is_data(name: &str) -> bool {
+    const DATA: &str = "base global pg_commit_ts pg_dynshmem pg_logical pg_multixact pg_notify pg_replslot pg_serial \
+        pg_snapshots pg_stat pg_stat_tmp pg_subtrans pg_tblspc pg_twophase pg_wal pg_xact pg_tde \
+        tablespace_map backup_manifest backup_label";
+    name == FIRST || DATA.split(' ').any(|data| data == name)
 }
 
 #[cfg(test)]
@@ -152,7 +178,7 @@ mod tests {
     fn only_data_moves_and_a_relative_link_still_leads_there() {
         let outer = tempfile::tempdir().unwrap();
         let data = outer.path().join("data");
-        for dir in ["data/base/1", "data/global", "data/log", "wal"] {
+        for dir in ["data/base/1", "data/global", "data/log", "data/pg_log", "wal"] {
             fs::create_dir_all(outer.path().join(dir)).unwrap();
         }
         for file in ["PG_VERSION", "postgresql.conf", "pg_hba.conf", "standby.signal", "server.key"] {

@@ -3,18 +3,19 @@
 
 use super::archive::{Archive, setting};
 use super::controldata::ControlData;
+use super::discard::{self, Diverged};
 use super::error::{RejoinError, at};
 use super::gone_past::{Own, Stands, history_in};
 use super::histories::{self, History};
-use super::loss::Reading;
 use super::names::{Names, learn};
-use super::plan::{self, Found, Looked, allowed, has_room};
+use super::plan::{self, Found, Looked, allowed, begins_at};
+use super::prerequisites::{self, Work};
 use super::primary::Primary;
+use super::removed::Removed;
 use super::room::{Room, data_in};
 use super::state::{Lock, Phase, State};
 use super::tools::Tools;
-use super::{Job, backup, copy, kept, rewind, saved, settings, settle};
-use crate::events::Lsn;
+use super::{Job, backup, copy, kept, logs, rewind, saved, settings, settle};
 use crate::events::rejoin::{Loss, Method, News, Step};
 use crate::guard::seal;
 use crate::postgres::{ConnInfo, NO_SLOT, Sweep, confirm_gone};
@@ -88,22 +89,87 @@ impl Run<'_> {
         let data = &job.data_dir;
         // From here on whoever starts it gets a standby.
         seal::seal(data).map_err(at("sealing", data))?;
-        match plan::without_looking(job)? {
+        self.keep_abandoned_work()?;
+        match plan::without_looking(self.tools, job, &self.primary)? {
             Some((Method::BaseBackup, _)) => return self.rebuild(None, None),
             Some(_) => return self.point_fresh(),
             None => {}
         }
-        let control = ControlData::read(self.tools, data)?;
+        let (found, diverged) = match self.examine() {
+            Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
+                (self.tell)(News::Note(format!("the old data is kept without a report: {why}")));
+                return self.rebuild(None, None);
+            }
+            examined => examined?,
+        };
+        let diverged = diverged.as_ref();
+        let protected = diverged.map_or(Ok(false), |d| discard::needs_copy(job, found.method, &d.found))?;
+        match (found.method, diverged) {
+            (Method::Nothing | Method::Follow, _) => self.follow(&found, diverged, protected),
+            (Method::Rewind, Some(diverged)) => self.rewind(&found, diverged, protected),
+            (Method::Rewind, None) => Err(RejoinError::Failed("nothing is past the fork".to_owned())),
+            (Method::BaseBackup, _) => self.rebuild(diverged, None),
+        }
+    }
+
+    /// Lets the data recover, compares it with the primary's, and reads the WAL that only it has.
+    fn examine(&mut self) -> Result<(Found, Option<Diverged>), RejoinError> {
+        let job = self.job;
+        let control = ControlData::read(self.tools, &job.data_dir)?;
+        plan::same_system(job, &self.primary, &control)?;
         if !control.is_settled() {
             self.step(Step::Settle);
             settle::run_alone(self.tools, job, |_| {})?;
         }
         let found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
-        match found.method {
-            Method::Nothing | Method::Follow => self.follow(&found),
-            Method::Rewind => self.rewind(&found),
-            Method::BaseBackup => self.rebuild(Some(&found), None),
+        let diverged = discard::measure(self.tools, job, &found.own, &found.stands)?;
+        Ok((found, diverged))
+    }
+
+    /// The state of an interrupted rewind may have been moved away with the event log. Its data is kept like any old data.
+    fn keep_abandoned_work(&mut self) -> Result<(), RejoinError> {
+        let Some(room) = Room::existing(&self.job.data_dir)? else { return Ok(()) };
+        if !data_in(&room.work()).map_err(at("reading", &room.work()))?.is_empty() {
+            let place = room.kept(&format!("{}-abandoned", stamp()));
+            std::fs::rename(room.work(), &place).map_err(at("moving", &room.work()))?;
+            (self.tell)(News::Note(format!("the data of an earlier rejoin is kept in {}", place.display())));
         }
+        Ok(())
+    }
+
+    /// Checks the prerequisites; returns the bytes that the work needs on the file system of the room.
+    fn check(&self, method: Method, data: &Path, rewind_bytes: u64) -> Result<u64, RejoinError> {
+        prerequisites::check(self.tools, self.job, &self.primary, &Work { method, data, rewind_bytes })
+    }
+
+    /// Copies all data into `kept`, and leaves `needed` bytes free. R4: protected data is not changed without that copy.
+    fn keep_copy(
+        &mut self,
+        (room, kept): (&Room, &Path),
+        own: &Own,
+        needed: u64,
+        protected: Option<&Diverged>,
+    ) -> Result<(), RejoinError> {
+        if kept::copy_data(room, kept, needed)? {
+            return kept::make_openable(kept, &own.control);
+        }
+        if let Some(diverged) = protected {
+            copy::remove(kept).map_err(at("removing", kept))?;
+            let why = format!("{} has no room for a copy", room.path().display());
+            return Err(discard::waits(self.job, &diverged.found, &why));
+        }
+        (self.tell)(News::Note("there is no room for a copy of the old data: its WAL is kept".to_owned()));
+        Ok(())
+    }
+
+    fn done(&self, method: Method, kept: PathBuf) -> Result<Done, RejoinError> {
+        let open_by = kept::is_openable(&kept).then(|| kept::open_by(&self.job.bin_dir, &kept));
+        Ok(Done {
+            method,
+            loss: kept::reported(&kept)?,
+            kept: Some(kept).filter(|kept| kept.exists()),
+            open_by,
+        })
     }
 
     /// Data that was rewound or copied, and has not started since, has to start as it is: its first start needs WAL that only the
@@ -115,12 +181,25 @@ impl Run<'_> {
         Ok(Done { method: Method::Follow, loss: None, kept: None, open_by: None })
     }
 
-    /// Nothing is undone.
-    fn follow(&mut self, found: &Found) -> Result<Done, RejoinError> {
-        self.step(Step::PutBack);
+    /// Nothing that was replayed is undone. WAL past the fork that was only received is moved into the room.
+    fn follow(
+        &mut self,
+        found: &Found,
+        diverged: Option<&Diverged>,
+        protected: bool,
+    ) -> Result<Done, RejoinError> {
         let mut left = None;
         if let Stands::Behind { loose: Some(fork), .. } = &found.stands {
-            let into = Room::make(&self.job.data_dir)?.kept(&stamp()).join("wal");
+            let room = Room::make(&self.job.data_dir)?;
+            let kept = room.kept(&unused_stamp(&room));
+            if protected {
+                self.step(Step::Save);
+                self.keep_copy((&room, &kept), &found.own, 0, diverged)?;
+            }
+            if let Some(diverged) = diverged {
+                self.tell_loss(diverged, &kept)?;
+            }
+            let into = kept.join("wal");
             let (wal, segment) = (self.job.data_dir.join("pg_wal"), found.own.control.segment_bytes);
             copy::make_dir(&into).map_err(at("making", &into))?;
             for (name, _, number) in saved::wal_files(&wal, segment).map_err(at("reading", &wal))? {
@@ -130,17 +209,21 @@ impl Run<'_> {
                     std::fs::remove_file(wal.join(&name)).map_err(at("removing", &wal.join(&name)))?;
                 }
             }
-            left = into.parent().map(Path::to_path_buf);
+            left = Some(kept);
         }
+        self.step(Step::PutBack);
         self.point(&found.theirs, found.archive.as_ref())?;
-        Ok(Done { method: Method::Follow, loss: None, kept: left, open_by: None })
+        match left {
+            Some(kept) => self.done(Method::Follow, kept),
+            None => Ok(Done { method: Method::Follow, loss: None, kept: None, open_by: None }),
+        }
     }
 
-    fn rewind(&mut self, found: &Found) -> Result<Done, RejoinError> {
+    fn rewind(&mut self, found: &Found, diverged: &Diverged, protected: bool) -> Result<Done, RejoinError> {
         let job = self.job;
-        let Stands::Past { fork, wal: past, .. } = &found.stands else {
-            return Err(RejoinError::Failed("nothing is past the fork".to_owned()));
-        };
+        self.check(Method::Rewind, &job.data_dir, 0)?;
+        // Without it the member's logs can't be protected.
+        logs::directory(self.tools, &job.data_dir)?;
         self.step(Step::Checkpoint);
         self.primary.checkpoint()?;
         let archive = match &found.archive {
@@ -161,13 +244,14 @@ impl Run<'_> {
         });
         let (trial, checkpoint) = match tried {
             Ok(tried) => tried,
-            Err(why) => return self.rebuild_instead(Some(found), &why, None),
+            Err(why) => return self.rebuild_instead(Some(diverged), &why, None),
         };
+        let needed = self.check(Method::Rewind, &job.data_dir, trial.copy_bytes)?;
         let room = Room::make(&job.data_dir)?;
         let state = State {
             phase: Phase::Saving,
             room: room.path().to_path_buf(),
-            stamp: stamp(),
+            stamp: unused_stamp(&room),
             primary: job.primary.clone(),
         };
         state.save(&job.state_dir)?;
@@ -177,20 +261,11 @@ impl Run<'_> {
         self.step(Step::Save);
         let wal = job.data_dir.join("pg_wal");
         let redo = rewind::redo_of(self.tools, &wal, checkpoint, segment)?;
-        let wal_bytes = saved::wal_files(&wal, segment).map_err(at("reading", &wal))?.len() as u64 * segment;
-        let needed = trial.copy_bytes + wal_bytes;
-        has_room(needed, room.path())?;
-        saved::save_wal(&job.data_dir, &kept.join("wal"), redo.0 / segment, segment)?;
-        if job.allowed.keep_copy {
-            if kept::copy_data(&room, &kept, needed)? {
-                kept::make_openable(&kept, &found.own.control)?;
-            } else {
-                (self.tell)(News::Note(
-                    "there is no room for a copy of the old data: its WAL is kept".to_owned(),
-                ));
-            }
+        if job.allowed.keep_copy || protected {
+            self.keep_copy((&room, &kept), &found.own, needed, Some(diverged).filter(|_| protected))?;
         }
-        self.tell_loss(*fork, &found.own, past, &kept)?;
+        saved::save_wal(&job.data_dir, &kept.join("wal"), redo.0 / segment, segment)?;
+        self.tell_loss(diverged, &kept)?;
         saved::note(&job.data_dir, &room)?;
         copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
         let state = State { phase: Phase::Rewinding, ..state };
@@ -200,32 +275,46 @@ impl Run<'_> {
 
     /// Moves the data out of its directory. A start that was allowed just before this rejoin began may only come now.
     fn vacate(&self, room: &Room, to: &Path) -> Result<(), RejoinError> {
+        if room.data().join("PG_VERSION").exists() {
+            match logs::directory(self.tools, room.data()) {
+                Ok(dir) => logs::set_aside(room, &dir)?,
+                // After a base backup the old data stays, with any logs in it.
+                Err(_) if to != room.work() => {}
+                Err(why) => return Err(why),
+            }
+        }
         let vacated = Room::relocate_if(room.data(), to, || nobody_works_in(room.data()));
         if matches!(vacated, Err(RejoinError::Refused(_))) {
             // All is where it was.
+            logs::put_back(room)?;
             State::forget(&self.job.state_dir)?;
         }
         vacated
     }
 
     /// Reads what is lost while all of it is there, and writes that down.
-    fn tell_loss(
-        &mut self,
-        fork: Lsn,
-        own: &Own,
-        past: &[histories::Stretch],
-        kept: &Path,
-    ) -> Result<(), RejoinError> {
+    fn tell_loss(&mut self, diverged: &Diverged, kept: &Path) -> Result<(), RejoinError> {
         self.step(Step::TellLoss);
-        let reading =
-            Reading::of(self.tools, &self.job.data_dir.join("pg_wal"), past, own.control.segment_bytes)?;
+        let reading = &diverged.reading;
         self.primary.learn_names(self.job, reading.common(), &mut self.names);
-        if !reading.tables.keys().all(|table| self.names.contains_key(table)) {
-            // Tables that were made past the fork; the old PostgreSQL did not run when it was to be asked.
+        let mut removed = Removed::named(self.tools, &self.job.primary_connector, reading);
+        let unnamed = !reading.tables.keys().all(|table| self.names.contains_key(table));
+        // Only the old data knows the tables that were made or dropped past the fork. A start would replay WAL that it only received.
+        if (unnamed || removed.has_tables()) && diverged.replayed {
             let (tools, names) = (self.tools, &mut self.names);
-            settle::run_alone(tools, self.job, |old| learn(tools, old, reading.tables.keys(), names))?;
+            let asked = settle::run_alone(tools, self.job, |old| {
+                learn(tools, old, reading.tables.keys(), names);
+                removed.tell_apart(tools, old);
+            });
+            match asked {
+                Err(why) if self.job.allowed.always_rebuild => {
+                    (self.tell)(News::Note(format!("some tables stay unnamed: {why}")));
+                }
+                asked => asked?,
+            }
         }
-        kept::report(kept, &reading.named(fork, own.end, &self.names))
+        removed.sentences().into_iter().for_each(|sentence| (self.tell)(News::Note(sentence)));
+        kept::report(kept, &reading.clone().named(diverged.found.fork, diverged.end, &self.names), &removed)
     }
 
     fn rewind_in_room(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
@@ -239,6 +328,15 @@ impl Run<'_> {
         let line = control.timeline.max(control.replayed_timeline);
         let fork = histories::fork(&history_in(&work, line)?, &theirs).and_then(|fork| fork.at);
         let fork = fork.ok_or_else(|| RejoinError::Failed("the histories don't part any more".to_owned()));
+        // The source of an interrupted run may have failed, and its successor may lack the WAL.
+        plan::same_system(job, &self.primary, &control)?;
+        if let Ok(fork) = &fork
+            && let Some(why) = plan::wal_gone(self.tools, job, &self.primary, *fork, segment)?
+        {
+            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
+        }
+        self.check(Method::Rewind, &work, 0)?;
         self.step(Step::Rewind);
         // Another primary may lead since the run that was interrupted.
         self.primary.checkpoint()?;
@@ -265,7 +363,7 @@ impl Run<'_> {
     /// A rewind did not work: everything is copied, if that is allowed.
     fn rebuild_instead(
         &mut self,
-        found: Option<&Found>,
+        diverged: Option<&Diverged>,
         why: &RejoinError,
         state: Option<&State>,
     ) -> Result<Done, RejoinError> {
@@ -277,22 +375,24 @@ impl Run<'_> {
             return Err(RejoinError::Failed(format!("{why}; the data can't be started as it is: {remedy}")));
         }
         (self.tell)(News::Note(format!("{why}; a new base backup is taken instead")));
-        self.rebuild(found, state)
+        self.rebuild(diverged, state)
     }
 
     /// Takes a base backup into the room, and changes nothing else until it is whole.
-    fn rebuild(&mut self, found: Option<&Found>, state: Option<&State>) -> Result<Done, RejoinError> {
+    fn rebuild(&mut self, diverged: Option<&Diverged>, state: Option<&State>) -> Result<Done, RejoinError> {
         let job = self.job;
         let room = match state {
             Some(state) => Room::known(&job.data_dir, state.room.clone())?,
             None => Room::make(&job.data_dir)?,
         };
-        let stamp = state.map_or_else(stamp, |state| state.stamp.clone());
+        let stamp = state.map_or_else(|| unused_stamp(&room), |state| state.stamp.clone());
         let kept = room.kept(&stamp);
-        let wal_bytes: u64 = self.primary.wal_files()?.iter().map(|(_, size)| size).sum();
-        has_room(self.primary.size_bytes()? + wal_bytes, room.path())?;
-        if let Some(Found { stands: Stands::Past { fork, wal, .. }, own, .. }) = found {
-            self.tell_loss(*fork, own, wal, &kept)?;
+        // What an earlier attempt copied takes room.
+        copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
+        let old = if state.is_some() { room.work() } else { job.data_dir.clone() };
+        self.check(Method::BaseBackup, &old, 0)?;
+        if let Some(diverged) = diverged {
+            self.tell_loss(diverged, &kept)?;
         }
         self.step(Step::BaseBackup);
         self.lock.share(true)?;
@@ -306,14 +406,16 @@ impl Run<'_> {
     }
 
     fn move_aside(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
-        let old = room.kept(&state.stamp).join("data");
+        // A copy from before a failed rewind must stay as it is.
+        let has_copy = kept::is_openable(&room.kept(&state.stamp));
+        let old = room.kept(&state.stamp).join(if has_copy { "partly-rewound" } else { "data" });
         self.vacate(room, &old)?;
         Room::relocate(&room.work(), &old)?;
         if data_in(&old).map_err(at("reading", &old))?.is_empty() {
             copy::remove(&old).map_err(at("removing", &old))?;
             // Where nothing was, nothing is kept; a report of what was lost stays.
             let _kept = std::fs::remove_dir(room.kept(&state.stamp));
-        } else if let Ok(control) = ControlData::read(self.tools, &old) {
+        } else if !has_copy && let Ok(control) = ControlData::read(self.tools, &old) {
             // What was half rewound may not be readable any more.
             kept::make_openable(&room.kept(&state.stamp), &control)?;
         }
@@ -334,7 +436,10 @@ impl Run<'_> {
         let theirs = self.primary.history(timeline)?;
         let archive = match begins_at(&from) {
             Some(begin) => {
-                let segment = ControlData::read(self.tools, &from)?.segment_bytes;
+                // A move that was interrupted may have taken the control file along.
+                let control =
+                    ControlData::read(self.tools, &from).or_else(|_| ControlData::read(self.tools, data));
+                let segment = control?.segment_bytes;
                 match plan::missing(&self.primary, &theirs, begin, now, segment)? {
                     Some(_) => Archive::find(self.tools, data, &self.job.state_dir)?,
                     None => None,
@@ -346,16 +451,14 @@ impl Run<'_> {
         if method == Method::BaseBackup {
             self.bring_configuration(&from)?;
         }
+        room.take_over_missing(&from)?;
         Room::relocate(&from, data)?;
+        logs::put_back(room)?;
         State::forget(&self.job.state_dir)?;
         for left in [room.new_data(), room.work(), room.before()] {
             copy::remove(&left).map_err(at("removing", &left))?;
         }
-        let kept = room.kept(&state.stamp);
-        let loss = kept::reported(&kept)?;
-        let openable = kept.join("data").join(seal::SEAL_FILE).exists();
-        let open_by = openable.then(|| kept::open_by(&self.job.bin_dir, &kept));
-        Ok(Done { method, loss, kept: Some(kept).filter(|kept| kept.exists()), open_by })
+        self.done(method, room.kept(&state.stamp))
     }
 
     /// A data directory that was lost had the configuration in it, unless that is found elsewhere: the primary's takes its place.
@@ -378,8 +481,12 @@ impl Run<'_> {
         let room = Room::known(&self.job.data_dir, state.room.clone())?;
         match state.phase {
             Phase::Saving => {
+                // A complete copy may be the only one by now, if the operator has replaced the data since.
                 let half = room.kept(&state.stamp);
-                copy::remove(&half).map_err(at("removing", &half))?;
+                if !kept::is_openable(&half) {
+                    copy::remove(&half).map_err(at("removing", &half))?;
+                }
+                State::forget(&self.job.state_dir)?;
                 self.begin()
             }
             Phase::PuttingBack if nowhere(&self.job.data_dir, &room) => {
@@ -395,16 +502,43 @@ impl Run<'_> {
                 )))
             }
             Phase::Rewinding => {
-                Room::relocate(room.data(), &room.work())?;
-                saved::begin_anew(&room, &room.kept(&state.stamp).join("wal"))?;
-                self.rewind_in_room(&room, &state)
+                room.take_over_missing(&room.work())?;
+                self.vacate(&room, &room.work())?;
+                if self.job.allowed.always_rebuild {
+                    return self.rebuild(None, Some(&state));
+                }
+                // A base backup that was to replace a failed rewind may be incomplete.
+                copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
+                match saved::begin_anew(&room, &room.kept(&state.stamp).join("wal")) {
+                    Ok(()) => self.rewind_in_room(&room, &state),
+                    Err(why) => self.rebuild_instead(None, &why, Some(&state)),
+                }
             }
-            Phase::MovingAside => self.move_aside(&room, &state),
+            Phase::MovingAside => {
+                let done = self.move_aside(&room, &state)?;
+                self.check_resumed(done)
+            }
             Phase::PuttingBack => {
                 let method = if room.new_data().exists() { Method::BaseBackup } else { Method::Rewind };
-                self.put_back(&room, &state, method)
+                let done = self.put_back(&room, &state, method)?;
+                self.check_resumed(done)
             }
         }
+    }
+
+    /// An earlier run prepared this data, and the primary may have removed the WAL since that it needs.
+    fn check_resumed(&mut self, done: Done) -> Result<Done, RejoinError> {
+        let job = self.job;
+        if !job.allowed.always_rebuild || done.method == Method::BaseBackup {
+            let Some(why) = plan::never_consistent(self.tools, job, &self.primary, &job.data_dir)? else {
+                return Ok(done);
+            };
+            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            (self.tell)(News::Note(format!("{why}; a new base backup is taken instead")));
+        }
+        // The first run kept what the member had before.
+        let rebuilt = self.rebuild(None, None)?;
+        Ok(if done.kept.is_some() { Done { method: rebuilt.method, ..done } } else { rebuilt })
     }
 
     /// Writes the settings of a standby of the new primary.
@@ -439,24 +573,28 @@ impl Run<'_> {
     }
 }
 
-/// Returns where the recovery of data begins that was rewound or copied, and has not started since.
-fn begins_at(data: &Path) -> Option<Lsn> {
-    let label = std::fs::read_to_string(data.join(plan::FRESH)).ok()?;
-    label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.parse().ok()
-}
-
 /// Names what is kept by the time.
 fn stamp() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "")
 }
 
+/// Two runs within one second must not share what they keep.
+fn unused_stamp(room: &Room) -> String {
+    let mut stamp = stamp();
+    while room.kept(&stamp).exists() {
+        stamp.push('+');
+    }
+    stamp
+}
+
 fn has_data(dir: &Path) -> bool {
-    dir.join("base").exists()
+    // A directory that can't be read may hold anything.
+    data_in(dir).map_or(true, |names| names.iter().any(|name| name == "base"))
 }
 
 /// Whether somebody put other data into the data directory while its own lies in the room.
 fn twice(data_dir: &Path, room: &Room) -> bool {
-    has_data(data_dir) && (has_data(&room.work()) || has_data(&room.new_data()))
+    data_dir.join("PG_VERSION").exists() && (has_data(&room.work()) || has_data(&room.new_data()))
 }
 
 fn nowhere(data_dir: &Path, room: &Room) -> bool {

@@ -139,13 +139,12 @@ pub(super) fn files(data: &Path) -> io::Result<Vec<(String, u64)>> {
     while let Some(path) = left.pop() {
         // A tablespace that is not mounted: whoever copies it says so.
         let Some(meta) = if_there(fs::metadata(data.join(&path)))? else { continue };
-        if meta.is_file() {
+        if !meta.is_dir() {
             found.push((path.to_string_lossy().into_owned(), meta.len()));
             continue;
         }
-        for entry in fs::read_dir(data.join(&path))? {
-            left.push(path.join(entry?.file_name()));
-        }
+        let names = if_there(super::mounts::names_in(&data.join(&path)))?.unwrap_or_default();
+        left.extend(names.into_iter().map(|name| path.join(name)));
     }
     found.sort();
     Ok(found)

@@ -334,6 +334,8 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::RejoinForwarded { to, .. } => rejoins::forwarded(scene, *to),
         Decision::RejoinOrdered(wish) => rejoins::ordered(scene, wish),
         Decision::RejoinTold(_) => rejoins::passed_on(scene),
+        Decision::DiscardJudged { verdict, .. } => super::losses::judged(scene, *verdict),
+        Decision::LossesShared { losses, .. } => super::losses::shared(scene.me(), losses),
         Decision::PausePlanned(planned) => pauses::announced(scene, planned),
         Decision::PauseBegun(_) => pauses::begun(scene),
         Decision::StandDownRepeated(_) => pauses::stand_down_repeated(scene),

@@ -129,7 +129,7 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
     let nobody = MemberId(u8::MAX);
     match decision {
         Decision::MassageOrdered { .. } => Some(Noise::Probe),
-        Decision::RejoinTold(_) => Some(Noise::Step),
+        Decision::RejoinTold(_) | Decision::LossesShared { .. } => Some(Noise::Step),
         Decision::LeaseGranted { first: false, .. }
         | Decision::LeaseRequested(_)
         | Decision::RenewalRequested(_) => Some(Noise::Renewal),

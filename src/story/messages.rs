@@ -139,6 +139,7 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         ),
         Message::RejoinWished(wish) => rejoins::wished(scene, peer, wish),
         Message::RejoinReported(report) => rejoins::reported(peer, &report.news),
+        Message::Losses(losses) => super::losses::shared(peer, losses),
         Message::PausePlanned(planned) => pauses::announced(scene, planned),
         Message::ResumeWished(_) => pauses::resumed(scene, false, Some(from)),
         Message::PauseVouchedOver(pause) => pauses::vouched_over(scene, peer, pause.primary),

@@ -4,6 +4,7 @@
 mod decisions;
 mod dedup;
 mod elections;
+mod losses;
 pub mod members;
 mod memory;
 mod messages;
@@ -16,6 +17,7 @@ mod settings;
 mod switchovers;
 mod wording;
 
+pub use losses::{lost_commits, lost_transactions, protection};
 pub use memory::{Folded, StoryMemory};
 pub use pauses::{moment, planned};
 pub use rejoins::{rejoin_plan, rejoin_progress, rejoin_step};
@@ -158,6 +160,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
         | Observation::RejoinBegun
+        | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::RejoinReported(_)
         | Observation::PoolerReported(_)
@@ -227,6 +230,7 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::RestartWished { .. }
         | Message::RestartNotice(_)
         | Message::RejoinWished(_)
+        | Message::Losses(_)
         | Message::RejoinReported(_)
         | Message::Foreseen(_) => None,
         Message::PausePlanned(planned) => Some(planned.pause.term),
@@ -291,6 +295,8 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::RestartNoticeSent(_)
         | Decision::RejoinForwarded { .. }
         | Decision::RejoinOrdered(_)
+        | Decision::DiscardJudged { .. }
+        | Decision::LossesShared { .. }
         | Decision::RejoinTold(_)
         | Decision::SwitchoverRefused { .. }
         | Decision::StartOrdered { .. }

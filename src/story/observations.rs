@@ -164,6 +164,10 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             rejoins::asked(scene, *member, wish)
         }
         Observation::RejoinBegun => rejoins::begun(scene),
+        Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
+        Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses)) => {
+            super::losses::acknowledged(scene, losses)
+        }
         Observation::RejoinEnded(end) => rejoins::ended(me, end),
         Observation::RejoinReported(report) => rejoins::reported(me, &report.news),
         Observation::PoolerReported(report) => poolers::seen(scene, report),

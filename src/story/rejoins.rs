@@ -40,7 +40,7 @@ pub fn rejoin_plan(member: &str, plan: &Plan) -> String {
 const fn what(wish: &Wish) -> &'static str {
     match (wish.dry_run, wish.rebuild) {
         (true, _) => "a dry run of a rejoin",
-        (false, true) => "a rejoin, by a new base backup if need be,",
+        (false, true) => "a rebuild",
         (false, false) => "a rejoin",
     }
 }

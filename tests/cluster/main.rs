@@ -29,6 +29,8 @@ mod pgbouncer;
 mod postgres_versions;
 mod receiver_end;
 mod rejoin;
+mod rejoin_layouts;
+mod rejoin_loss;
 mod reload;
 mod restart;
 #[cfg(feature = "fault-injection")]

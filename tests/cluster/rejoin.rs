@@ -13,7 +13,7 @@ use std::time::Duration;
 use support::{finish, healthy, wait_followed, within};
 
 /// Has node1 write what nobody receives, and fail. Returns the new primary.
-fn past_the_fork<'a>(cluster: &'a Cluster, lost: &str) -> &'a Node {
+pub(crate) fn past_the_fork<'a>(cluster: &'a Cluster, lost: &str) -> &'a Node {
     let standbys: Vec<&Node> = cluster.data_nodes().filter(|node| node.name() != "node1").collect();
     leave_behind(cluster, &standbys, cluster.node("node1"), lost)
 }
@@ -31,7 +31,7 @@ fn leave_behind<'a>(cluster: &'a Cluster, standbys: &[&Node], old: &Node, lost: 
 }
 
 /// Runs `pgfo rejoin --json` on a member; returns its exit code and what it printed.
-fn rejoin(node: &Node, more: &[&str]) -> (i32, Vec<Value>) {
+pub(crate) fn rejoin(node: &Node, more: &[&str]) -> (i32, Vec<Value>) {
     let config = node.config_file();
     let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
     let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
@@ -42,7 +42,7 @@ fn rejoin(node: &Node, more: &[&str]) -> (i32, Vec<Value>) {
     (output.status.code().unwrap_or(-1), lines)
 }
 
-fn said<'l>(lines: &'l [Value], key: &str) -> &'l Value {
+pub(crate) fn said<'l>(lines: &'l [Value], key: &str) -> &'l Value {
     lines.iter().rev().find_map(|line| line.get(key)).unwrap_or_else(|| panic!("no {key} in {lines:?}"))
 }
 
@@ -64,7 +64,7 @@ fn await_held(cluster: &Cluster, asked: &Node, name: &str) -> Result<(), String>
 }
 
 /// Opens the data that a rejoin kept by the commands that it names, and asks it.
-fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
+pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     let (open, kept) = (result["open_by"].as_str().unwrap(), result["kept"].as_str().unwrap());
     let bin = cluster.sandbox().postgres().dir().display().to_string();
     let script = format!("{open} -Atc '{sql}'; exec {bin}/pg_ctl stop -s -D {kept}/data");
@@ -291,7 +291,7 @@ fn lay_out(node: &Node) {
 }
 
 /// Runs `pgfo rejoin`, and kills it with SIGKILL as soon as it tells `word`; returns how it ended, and all that it told.
-fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>, String) {
+pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>, String) {
     let config = node.config_file();
     let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
     let mut child = node.spawn_pgfo(&[&arguments, more].concat()).unwrap();
@@ -405,12 +405,13 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
 
 /// Keeps WAL for nobody, and archives it.
 fn archiving(builder: Builder, archive: &Path) -> Builder {
+    // PostgreSQL runs `restore_command` in the data directory, so it may name files there.
     let archive = archive.display();
     builder
         .setting("wal_keep_size = 0")
         .setting("archive_mode = on")
         .setting(format!("archive_command = 'cp %p {archive}/%f'"))
-        .setting(format!("restore_command = 'cp {archive}/%f %p'"))
+        .setting(format!("restore_command = 'test -f postgresql.auto.conf && cp {archive}/%f %p'"))
 }
 
 /// A DBA may rely on this: WAL that the new primary has recycled comes out of the archive.

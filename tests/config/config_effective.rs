@@ -38,6 +38,8 @@ validation_timeout = "29s"
 [rejoin]
 mode = "rebuild"
 keep = "copy"
+loss_max = "3MB"
+loss_span_max = "7s"
 [heartbeat]
 interval = "1001ms"
 timeout = "1002ms"
@@ -173,6 +175,7 @@ fn each_key_is_noticed_by_diff() {
         ("[\"here\", \"there\"]", "[\"there\"]", "failover.locations", false),
         ("lag_max = \"1536kB\"\n", "", "failover.lag_max", false),
         ("\"rebuild\"", "\"rewind\"", "rejoin.mode", false),
+        ("loss_max = \"3MB\"", "loss_max = \"0B\"", "rejoin.loss_max", false),
         ("\"1001ms\"", "\"1s\"", "heartbeat.interval", false),
         ("attempts = 4", "attempts = 5", "escalation.attempts", false),
         ("\"151ms\"", "\"152ms\"", "election.testimony_timeout", false),

@@ -51,6 +51,8 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
             | Request::Restart { .. }
             | Request::Rejoin { .. }
             | Request::RejoinReport { .. }
+            | Request::Divergence { .. }
+            | Request::AcknowledgeLosses { .. }
             | Request::Members
             | Request::ChangeMember { .. } => {
                 // Never answers.

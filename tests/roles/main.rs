@@ -16,6 +16,7 @@ mod core_knowledge;
 mod core_late;
 mod core_lease;
 mod core_lines;
+mod core_losses;
 mod core_member_lists;
 mod core_members;
 mod core_operators_pause;

@@ -423,6 +423,12 @@ fn cases() -> Vec<Case> {
         case(Plant::StartsBeforePeersAreHeard, 0, &["M7"], kept("274_snapshot_restored_without_peers")),
         case(Plant::StandDownAwaitsDisk, 1, &["S9"], kept("261_daemon_killed_before_its_guard_stands_down")),
         case(Plant::LoggedLeaseCounts, 0, &["L12"], kept("264_restarted_daemon_hears_its_guard_late")),
+        case(
+            Plant::DiscardsBeyondLimit,
+            290,
+            &["R4"],
+            kept("290_an_automatic_rejoin_leaves_a_large_loss_to_the_operator"),
+        ),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

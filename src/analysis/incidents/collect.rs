@@ -79,6 +79,7 @@ impl Gathering {
         self.clock.see(record);
         let shown = self.reading.see(record);
         let (seq, me) = (record.seq, self.reading.settings().map(|s| s.me));
+        self.found.counted.extend(me.into_iter().flat_map(|me| super::counted::in_record(record, me)));
         match &record.event {
             Event::Observed(Observation::ProbeCompleted { target, report, took, .. }) => {
                 let answer = match report {

@@ -4,6 +4,7 @@ use super::clock_segments::{Stretch, stretch_of};
 use crate::analysis::{Audit, Log, Part};
 use crate::core::Nanos;
 use crate::detection::Deed;
+use crate::events::loss::Count;
 use crate::events::{
     Ability, Announcement, Event, Foresight, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity,
     Record, Settings, Term, Unelectable,
@@ -93,6 +94,15 @@ pub struct Paused {
     pub planned: Option<Arc<PlannedPause>>,
 }
 
+/// A count of the commits that a member had past a fork.
+#[derive(Clone, Copy, Debug)]
+pub struct Counted {
+    pub seq: Seq,
+    pub member: MemberId,
+    pub fork: Lsn,
+    pub count: Count,
+}
+
 /// One log, audited and read.
 #[derive(Debug, Default)]
 pub struct Gathered {
@@ -111,6 +121,7 @@ pub struct Gathered {
     /// What a failover would stumble over, as members said it, in order.
     pub foretold: Vec<Foretold>,
     pub pauses: Vec<Paused>,
+    pub counted: Vec<Counted>,
     /// The records that had the local PostgreSQL restarted.
     pub restarts: Vec<Seq>,
     /// What each member was heard to say last of what it can do, this one included.
@@ -138,6 +149,7 @@ impl Part for Gathered {
         self.streamed.retain(|m| m.seq < seq);
         self.foretold.retain(|f| f.seq < seq);
         self.pauses.retain(|p| p.seq < seq);
+        self.counted.retain(|c| c.seq < seq);
         self.restarts.retain(|at| *at < seq);
         self.log.end_before(seq);
     }

@@ -4,12 +4,14 @@
 
 use super::candidates::asked_at;
 use super::clocks::tied;
+use super::counted::at_fork;
 use super::gathered::{Gathered, Kept, Told};
 use super::incident::Incident;
 use crate::analysis::span;
 use crate::detection::What;
+use crate::events::loss::Count;
 use crate::events::{Decision, Event, Lsn, MemberId, Observation, PromotionOutcome, Term};
-use crate::story::grouped;
+use crate::story::{grouped, lost_transactions};
 use serde::Serialize;
 
 /// What may be lost.
@@ -34,6 +36,9 @@ pub struct Loss {
     pub forked_at: Option<String>,
     /// Whether the old primary was seen or heard to be back, as a standby.
     pub came_back: bool,
+    /// The committed transactions past the fork, as the headline has them.
+    #[serde(skip)]
+    pub count: Option<Count>,
 }
 
 /// Where the old primary's WAL ended, as somebody heard.
@@ -93,6 +98,7 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
         found_bytes: found,
         forked_at: forked.map(|at| at.to_string()),
         came_back: is_back(logs, incident, end),
+        count: forked.and_then(|fork| at_fork(logs, old, fork)),
     })
 }
 
@@ -181,6 +187,13 @@ fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
 pub(crate) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
     let mut words = Vec::new();
     let at = loss.forked_at.as_deref().unwrap_or("the fork");
+    if let Some(count) = loss.count {
+        let size = loss.bytes_max.map_or_else(String::new, |bytes| format!(", in {} bytes", grouped(bytes)));
+        return vec![format!(
+            "{}{size}: counted in the WAL that {old} wrote past {at}, where the new timeline begins",
+            lost_transactions(count)
+        )];
+    }
     match (loss.bytes_max, loss.bytes_min) {
         (Some(0), _) => {
             words.push(format!(

@@ -6,6 +6,7 @@ mod choice;
 mod clock_segments;
 mod clocks;
 mod collect;
+mod counted;
 mod delays;
 mod first_sign;
 mod first_write;

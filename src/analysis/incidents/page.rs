@@ -4,6 +4,7 @@
 use super::candidates::{Candidate, candidates};
 use super::cause::{Cause, cause};
 use super::clocks::clock_words;
+use super::counted::of_fenced;
 use super::foreseen::foretold;
 use super::gathered::{Gathered, Kept};
 use super::incident::{Incident, Mark, kept, silent_terms};
@@ -17,8 +18,9 @@ use super::shadow::supposed;
 use super::why_not::why_not;
 use crate::analysis::{span, time};
 use crate::detection::What;
+use crate::events::loss::Count;
 use crate::events::{FenceReason, MemberId, Settings, Term};
-use crate::story::{fence_reason, listed};
+use crate::story::{fence_reason, listed, lost_transactions};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 
@@ -97,6 +99,9 @@ pub struct Page {
     pub write_outage: Option<Outage>,
     /// What may be lost; only where another took over.
     pub loss: Option<Loss>,
+    /// The committed transactions that were lost, once a member has counted them in its WAL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_transactions: Option<u64>,
     /// Followers, and the old primary.
     pub afterwards: Vec<Line>,
     /// What became of the old primary; only where another took over.
@@ -121,10 +126,16 @@ impl Page {
         let view = View { logs, incident, settings: &settings };
         let kind = view.kind(write_outage.as_ref());
         let undated: Vec<usize> = incident.undated.iter().map(|m| m.log).collect();
+        let loss = loss(logs, incident, stopped);
+        let count = loss.as_ref().map_or_else(|| of_fenced(logs, incident), |loss| loss.count);
+        let lost = match count {
+            None | Some(Count::Exactly(0)) => String::new(),
+            Some(count) => format!("; {} lost", lost_transactions(count)),
+        };
         Self {
             primary: Some(settings.name(incident.about.0).to_owned()),
             term: Some(incident.about.1.0),
-            headline: view.headline(kind, write_outage.as_ref()),
+            headline: view.headline(kind, write_outage.as_ref()) + &lost,
             shadow: supposed(logs, incident, &settings),
             cause: why.filter(|_| kind != Kind::FormerPrimaryRefused),
             pause: pause(logs, incident),
@@ -152,7 +163,8 @@ impl Page {
             voters: view.voters(),
             taken_over: view.lines(|_, k| view.is_of_take_over(k)),
             phases: phases(logs, incident, &settings),
-            loss: loss(logs, incident, stopped),
+            loss,
+            lost_transactions: count.and_then(Count::transactions),
             write_outage,
             old_primary: became(logs, incident, &settings),
             afterwards: view.lines(|mark, k| view.is_afterwards(mark, k)),

@@ -5,6 +5,7 @@ use super::beside::Beside;
 use super::certificate::{self, Peers};
 use super::changing_members::{change, members, withdraw};
 use super::listen::Listening;
+use super::losses;
 use super::naming::adopt;
 use super::obstacles::Obstacles;
 use super::own_parts::unguarded;
@@ -211,6 +212,20 @@ pub(super) async fn answer(
                     .tell(Observation::RejoinReported(Arc::new(Report::new(report.run, report.news))))
                     .await;
                 end(reply, Ok(serde_json::Value::Null));
+            }
+            Request::Divergence { found, limit } => {
+                let (around, daemon) = (around.clone(), daemon.clone());
+                // The verdict waits for the disk.
+                actix::spawn(async move {
+                    end(reply, losses::judge(found, limit, &around.rejoins, &daemon).await)
+                });
+            }
+            Request::AcknowledgeLosses { dry_run } => {
+                let answer = match view(&sequencer).await {
+                    Ok(view) => Ok(losses::acknowledge(dry_run, &view, &daemon).await),
+                    Err(why) => Err(why),
+                };
+                end(reply, answer);
             }
             Request::Members => {
                 let members = view(&sequencer).await.map(|view| members(&view, &around.config()));

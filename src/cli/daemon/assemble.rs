@@ -118,6 +118,7 @@ pub(super) async fn serve(
     let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
     let rejoins = Rejoins::new();
     let start_checks = StartChecks::new();
+    let verdicts = rejoins.verdict_sender();
     let (lost_guard, guard_lost) = mpsc::channel(1);
     let (guard_in, guard) = watch::channel(GuardSeen::default());
     let (peers, peer_events) = PeerLink::start::<Envelope>(link_config(&config, &process, listening.address))
@@ -184,6 +185,7 @@ pub(super) async fn serve(
                     operator,
                     daemon: orders_in,
                     rejoins: rejoin_orders_in,
+                    verdicts,
                     logger,
                 }
             },

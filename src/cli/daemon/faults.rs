@@ -82,6 +82,7 @@ pub(super) fn faults(
         !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
     };
     found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
+    found.extend(super::losses::faults(view));
     found.extend(foreseen::faults(view));
     found.extend(beside.certificate.clone().map(|why| Fault::new(Heading::CertificateExpires, why)));
     found.extend(beside.notes.iter().map(|note| Fault::new(Heading::CommandFails, note.as_str())));
@@ -186,7 +187,7 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         // Its own fault explains it, and the usual advice to rejoin would discard the newer data.
         (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
         (State::NotStreaming, _) => match cannot_follow(view, id) {
-            Some(why) => Some(Fault::new(Heading::CannotFollow, why)),
+            Some(why) => Some(Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
             // Without a primary there is nobody to stream from: that was said.
             None => has_primary.then(|| Fault::new(Heading::NotStreaming, so)),
         },
@@ -221,6 +222,14 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     found
 }
 
+/// Adds the reason why the last rejoin of a member stopped. A rejoin that waits for the operator names the ways out itself (R4).
+fn with_last_rejoin(fault: String, id: MemberId, beside: &Beside) -> String {
+    match beside.rejoins.stopped.get(&id) {
+        Some(why) => format!("{fault}. Its last rejoin stopped: {why}"),
+        None => fault,
+    }
+}
+
 /// Says how far the rejoin of a member is that does not stream yet.
 fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Option<String> {
     let name = &m.name;
@@ -228,8 +237,12 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
     let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
     match (own, beside.rejoins.under_way.get(&id)) {
         _ if !is_down && m.state != State::NotStreaming => None,
-        (Some(Standing::Interrupted { doing }), _) if is_down => Some(format!(
-            "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin {name}`, which goes on"
+        (Some(Standing::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
+            format!(
+                "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin {name}`, which goes on"
+            ),
+            id,
+            beside,
         )),
         (_, Some(rejoin)) => {
             let step = || story::rejoin_step(rejoin.step).to_owned();
@@ -239,7 +252,9 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
         (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is under way")),
         _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
             let step = story::rejoin_step(*step);
-            format!("{name}: its rejoin broke off ({step}); run `pgfo rejoin {name}`, which goes on")
+            let fault =
+                format!("{name}: its rejoin broke off ({step}); run `pgfo rejoin {name}`, which goes on");
+            with_last_rejoin(fault, id, beside)
         }),
     }
 }

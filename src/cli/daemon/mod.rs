@@ -18,6 +18,7 @@ mod foreseen;
 mod guarding;
 mod hooks;
 mod listen;
+mod losses;
 mod members;
 mod naming;
 mod obstacles;

@@ -1,5 +1,5 @@
-//! Has this member made whole, where `[rejoin]` allows it or an operator at another member asks: runs `pgfo rejoin`, which goes on if
-//! the daemon ends, and reports by itself. What may be done to the data is that command's to judge.
+//! Runs `pgfo rejoin` where `[rejoin]` allows it or an operator at another member asks. The command survives the daemon, and reports
+//! by itself. An automatic run asks the core before it discards anything (R4). Where none runs, the lost commits are still counted.
 
 use super::faults::cannot_follow;
 use super::rejoins::Rejoins;
@@ -7,7 +7,7 @@ use super::seen::is_primary;
 use super::settings;
 use crate::actors::{GetLedger, Observer, Sequencer};
 use crate::cli::exit::Exit;
-use crate::config::{Config, RejoinMode};
+use crate::config::{Config, Rejoin, RejoinMode};
 use crate::core::MemberView;
 use crate::events::rejoin::{News, Outcome, Report, RunId, Wish};
 use crate::events::{Observation, Term};
@@ -43,8 +43,17 @@ pub(super) struct Rejoining {
 /// The last one that failed.
 struct Failed {
     term: Term,
+    /// The operator may change the settings to let it pass.
+    settings: Rejoin,
     again_at: Instant,
     pause: Duration,
+}
+
+/// The last count of lost commits.
+struct Counted {
+    term: Term,
+    /// Set if it failed.
+    again_at: Option<Instant>,
 }
 
 impl Rejoining {
@@ -61,43 +70,67 @@ impl Rejoining {
 
     /// Looks whether one is needed, for as long as the daemon runs.
     pub(super) async fn watch(self: Rc<Self>) {
-        let (mut seen, mut failed) = (None::<(Term, usize)>, None::<Failed>);
+        let (mut seen, mut failed, mut counted) = (None::<(Term, usize)>, None::<Failed>, None::<Counted>);
         loop {
             sleep(LOOK_INTERVAL).await;
             let before = seen.take();
-            let Some((term, ahead)) = self.needed().await else { continue };
+            // The watchdog notices when the sequencer is gone.
+            let Ok(view) = self.sequencer.send(GetLedger).await else { continue };
+            let Some((term, ahead)) = self.needed(&view).await else {
+                self.count_loss(&view, &mut counted).await;
+                continue;
+            };
             let looks = before.filter(|(of, _)| *of == term).map_or(0, |(_, looks)| looks) + 1;
             seen = Some((term, looks));
+            let settings = self.config.borrow().rejoin.clone();
             // Another primary may have what the last one lacked.
-            let rests = failed.as_ref().is_some_and(|f| f.term == term && Instant::now() < f.again_at);
-            if looks < 2 + 2 * ahead || rests {
+            failed = failed.filter(|f| f.term == term && f.settings == settings);
+            if failed.as_ref().is_some_and(|f| Instant::now() < f.again_at) {
+                self.count_loss(&view, &mut counted).await;
+                continue;
+            }
+            if looks < 2 + 2 * ahead {
                 continue;
             }
             self.observer.tell(Observation::RejoinBegun).await;
             failed = (!self.run(RunId(rand::random()), &["--in-turn".to_owned()]).await).then(|| {
-                let pause =
-                    failed.filter(|f| f.term == term).map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
-                Failed { term, again_at: Instant::now() + pause, pause }
+                let pause = failed.map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
+                Failed { term, settings, again_at: Instant::now() + pause, pause }
             });
             seen = None;
         }
     }
 
+    /// R5: counts the commits past the fork once a term, so that a loss is on record however the member is repaired.
+    async fn count_loss(&self, view: &MemberView, counted: &mut Option<Counted>) {
+        if cannot_follow(view, view.me()).is_none() {
+            *counted = None;
+            return;
+        }
+        let (term, now) = (view.announced_term(), Instant::now());
+        let done = counted.as_ref().is_some_and(|c| c.term == term && c.again_at.is_none_or(|at| now < at));
+        let has_primary = view.primary().is_some_and(|primary| is_primary(view, primary));
+        if done || !has_primary || !view.settled() || self.rejoins.is_busy(now) {
+            return;
+        }
+        let ended = self.command(&["--count-loss".to_owned()]).await;
+        let again_at = (!ended.is_ok_and(|status| status.success())).then(|| Instant::now() + PAUSE_MIN);
+        *counted = Some(Counted { term, again_at });
+    }
+
     /// Returns the primary's term if this member has to rejoin it, and may, and how many members are let go first.
-    async fn needed(&self) -> Option<(Term, usize)> {
+    async fn needed(&self, view: &MemberView) -> Option<(Term, usize)> {
         if self.config.borrow().rejoin.mode == RejoinMode::Manual {
             return None;
         }
-        // The guardian notices when the sequencer is gone.
-        let view = self.sequencer.send(GetLedger).await.ok()?;
         let primary = view.primary().filter(|p| *p != view.me())?;
         // In manual mode the operator does everything himself.
         let rests = !view.settings.automatic || view.paused.is_some() || view.tenure.is_some();
         let is_busy = self.rejoins.is_busy(Instant::now());
-        if rests || is_busy || !is_primary(&view, primary) || !self.is_apart(&view).await {
+        if rests || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
             return None;
         }
-        let ahead = view.settings.ids().filter(|m| *m < view.me() && cannot_follow(&view, *m).is_some());
+        let ahead = view.settings.ids().filter(|m| *m < view.me() && cannot_follow(view, *m).is_some());
         Some((view.announced_term(), ahead.count()))
     }
 
@@ -136,7 +169,7 @@ impl Rejoining {
                 }
             }
         };
-        let ended = self.command(run, options).await;
+        let ended = self.command(&[&[format!("--run={}", run.0)][..], options].concat()).await;
         if timeout(ASK_MAX, told_its_end).await.is_err() {
             let is_well = ended.as_ref().is_ok_and(ExitStatus::success);
             let how = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);
@@ -153,9 +186,9 @@ impl Rejoining {
         ended.is_ok_and(|status| status.success())
     }
 
-    async fn command(&self, run: RunId, options: &[String]) -> io::Result<ExitStatus> {
+    async fn command(&self, options: &[String]) -> io::Result<ExitStatus> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["rejoin", "--json", "--run", &run.0.to_string()]).args(options);
+        command.args(["rejoin", "--json"]).args(options);
         command.arg("--config").arg(&self.path);
         // Who works in the data directory would count as PostgreSQL.
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).status().await

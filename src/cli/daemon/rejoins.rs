@@ -8,7 +8,8 @@ use crate::cli::rejoin::SILENCE_MAX;
 use crate::config::Config;
 use crate::control::{ControlError, Replier};
 use crate::core::{MemberView, Nanos};
-use crate::events::rejoin::{News, Progress, Report, RunId, Step, Wish};
+use crate::events::loss::DiscardVerdict;
+use crate::events::rejoin::{News, Outcome, Progress, Report, RunId, Step, Wish};
 use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -40,6 +41,8 @@ pub(super) struct RejoinsSeen {
     pub(super) stuck: BTreeSet<MemberId>,
     /// Those that failed or fell silent at this step, with PostgreSQL stopped.
     pub(super) broken_off: BTreeMap<MemberId, Step>,
+    /// Why the last rejoin of a member ended without success.
+    pub(super) stopped: BTreeMap<MemberId, String>,
 }
 
 /// What was heard last of a member's run.
@@ -71,11 +74,28 @@ impl Heard {
 pub(super) struct Rejoins {
     last: Rc<RefCell<BTreeMap<MemberId, Heard>>>,
     reports: broadcast::Sender<Arc<Report>>,
+    verdicts: broadcast::Sender<(RunId, DiscardVerdict)>,
+    stopped: Rc<RefCell<BTreeMap<MemberId, String>>>,
 }
 
 impl Rejoins {
     pub(super) fn new() -> Self {
-        Self { last: Rc::default(), reports: broadcast::Sender::new(WAITING_MAX) }
+        Self {
+            last: Rc::default(),
+            reports: broadcast::Sender::new(WAITING_MAX),
+            verdicts: broadcast::Sender::new(WAITING_MAX),
+            stopped: Rc::default(),
+        }
+    }
+
+    /// Returns the channel for the core's verdicts (R4).
+    pub(super) fn verdict_sender(&self) -> broadcast::Sender<(RunId, DiscardVerdict)> {
+        self.verdicts.clone()
+    }
+
+    /// Returns every verdict from now on.
+    pub(super) fn verdicts(&self) -> broadcast::Receiver<(RunId, DiscardVerdict)> {
+        self.verdicts.subscribe()
     }
 
     /// Takes in a record of the member `me`.
@@ -97,6 +117,9 @@ impl Rejoins {
 
     /// Status goes by heartbeats: until one says that the member streams, its rejoin is the reason why not.
     fn hear(&self, member: MemberId, heartbeat: &Heartbeat) {
+        if heartbeat.electable.is_ok() && heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
+            self.stopped.borrow_mut().remove(&member);
+        }
         if heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
             let is_over = |heard: &Heard| heard.only_starts() || !heard.goes_on(Instant::now());
             self.last.borrow_mut().retain(|of, heard| *of != member || !is_over(heard));
@@ -104,6 +127,13 @@ impl Rejoins {
     }
 
     fn note(&self, member: MemberId, report: &Report, now: Instant) {
+        match &report.news {
+            News::Result(Outcome { why: Some(why), .. }) => {
+                self.stopped.borrow_mut().insert(member, why.clone())
+            }
+            News::Step(_) => self.stopped.borrow_mut().remove(&member),
+            _ => None,
+        };
         let mut last = self.last.borrow_mut();
         let other = last.get(&member).copied();
         let before = other.filter(|before| before.run == report.run);
@@ -129,7 +159,7 @@ impl Rejoins {
     }
 
     pub(super) fn seen(&self, now: Instant) -> RejoinsSeen {
-        let mut seen = RejoinsSeen::default();
+        let mut seen = RejoinsSeen { stopped: self.stopped.borrow().clone(), ..RejoinsSeen::default() };
         for (member, heard) in &*self.last.borrow() {
             match heard.work {
                 Some(work) if heard.goes_on(now) => {
@@ -220,7 +250,6 @@ fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::rejoin::Outcome;
 
     /// Returns whether others wait after these reports, each so many seconds after the first.
     fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {

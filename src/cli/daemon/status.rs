@@ -72,6 +72,7 @@ pub(super) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
         log: config.log.directory.display().to_string(),
         members,
         poolers: beside.poolers.iter().map(pooler).collect(),
+        lost_commits: super::losses::seen(view),
     }
 }
 

@@ -317,7 +317,8 @@ fn become_member(
     if was_here && host::await_report(config, FOLLOWS_WITHIN.min(within), &mut takes_part).is_err() {
         // Data of a standby that was away may need more than a start. A new copy may replay WAL from the archive for long.
         let program = std::env::current_exe().context("this program's own path")?;
-        let rejoined = Command::new(program).arg("rejoin").status().context("running `pgfo rejoin`")?;
+        let rejoined =
+            Command::new(program).args(["rejoin", "--implicit"]).status().context("running `pgfo rejoin`")?;
         if !rejoined.success() {
             say("`pgfo rejoin` could not help yet");
         }

@@ -241,6 +241,7 @@ mod tests {
             members,
             sites: Vec::new(),
             poolers: Vec::new(),
+            lost_commits: Vec::new(),
         }
     }
 

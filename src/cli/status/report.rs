@@ -129,6 +129,24 @@ pub(crate) struct Report {
     /// What the member that leads knows of the poolers; none on others.
     #[serde(default)]
     pub(crate) poolers: Vec<Pooler>,
+    /// The losses that the operator has not acknowledged.
+    #[serde(default)]
+    pub(crate) lost_commits: Vec<LossSeen>,
+}
+
+/// Commits that one member had, and that the primary lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LossSeen {
+    pub(crate) member: String,
+    /// The term of the primary that was first found to lack them.
+    pub(crate) term: u64,
+    pub(crate) fork_lsn: String,
+    pub(crate) bytes: u64,
+    /// `None` until the member's WAL was read.
+    pub(crate) transactions: Option<u64>,
+    /// Whether all of that WAL was read; otherwise the numbers are lower bounds.
+    pub(crate) exact: bool,
+    pub(crate) what: String,
 }
 
 /// The WAL that only the primary has.

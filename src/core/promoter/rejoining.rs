@@ -1,5 +1,5 @@
-//! Making the local data whole because an operator at another member wants it. What is done to the data is for `pgfo rejoin` to
-//! judge, which stops PostgreSQL first.
+//! Decisions about rejoins: whether to run one that an operator requested at another member (R1), and whether an automatic one may
+//! discard diverged WAL (R4).
 
 use super::{Promoter, decided, heard};
 use crate::core::{Plant, planted};
@@ -8,6 +8,10 @@ use crate::events::{Decision, Event, Message, Observation};
 impl Promoter {
     /// R1: the operator spoke of a member that was to follow the primary of his term. By now it may have won.
     pub(super) fn decide_rejoin(&self, observation: &Observation, out: &mut Vec<Event>) {
+        if let Observation::DivergenceMeasured { run, found, limit: Some(limit) } = observation {
+            let verdict = self.view.discard_verdict(found, *limit);
+            return out.push(decided(Decision::DiscardJudged { run: *run, verdict }));
+        }
         let Some((_, Message::RejoinWished(wish))) = heard(observation) else { return };
         let follows = self.view.tenure.is_none() && wish.term == self.view.announced_term();
         if follows || planted(Plant::RejoinsWhoLeads) {

@@ -17,6 +17,7 @@ impl MemberView {
             self.awake_since = record.boot;
         }
         self.now = record.boot;
+        self.fold_losses(record);
         self.just_frozen = matches!(record.event, Event::Observed(Observation::FreezeCompleted { .. }));
         if let Event::Observed(Observation::ProcessStarted(_)) = &record.event {
             // What was read back from the disk is durable.

@@ -51,6 +51,7 @@ fn binds(effect: &Effect) -> bool {
         | Effect::Promote { .. }
         | Effect::Follow { .. }
         | Effect::CatchUp { .. }
+        | Effect::AnswerRejoin { .. }
         | Effect::StandDownGuard => true,
         _ => false,
     }
@@ -552,6 +553,7 @@ impl World {
             Effect::PrepareSwitchover { drain } => self.prepare_switchover(id, drain),
             Effect::Restart { .. } => self.restart_in_order(id),
             Effect::Rejoin(wish) => self.rejoin(id, wish.run),
+            Effect::AnswerRejoin { run, verdict } => self.obey_verdict(id, run, verdict),
             Effect::SwitchOver { until } => self.switch_over(id, until),
             Effect::Freeze { term } => self.freeze(id, term),
             Effect::Fence { .. } => {

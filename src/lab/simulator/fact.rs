@@ -60,6 +60,12 @@ pub enum Fact {
         member: MemberId,
         source: MemberId,
     },
+    /// An automatic rejoin discarded the end of this line of history.
+    DiscardedAutomatically {
+        member: MemberId,
+        branch: super::postgres::BranchId,
+        bytes: u64,
+    },
     /// A durable effect was performed before its record was flushed.
     EffectTooEarly {
         member: MemberId,

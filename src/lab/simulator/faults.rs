@@ -486,7 +486,9 @@ impl World {
             return;
         };
         if self.scenario.rejoins {
-            self.ask_for_rejoin(source, id);
+            if !self.rejoin_automatically(id, source) {
+                self.ask_for_rejoin(source, id);
+            }
             return self.queue.after(Nanos(2 * again.0), Event::Rebuild(id));
         }
         self.tell(|_| format!("-- operator rebuilds m{} from m{}", id.0, source.0));

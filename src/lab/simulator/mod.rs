@@ -8,6 +8,7 @@ mod clones;
 mod course;
 mod daemon;
 mod delays;
+mod discarding;
 mod dispatcher;
 mod disturbances;
 mod draw;

@@ -181,6 +181,8 @@ pub struct Postgres {
     pub spoilt: bool,
     /// Whether one of another cluster answers in its place.
     pub of_other_system: bool,
+    /// What an automatic rejoin has asked the core about (R4).
+    pub measured: Option<super::discarding::Measured>,
 }
 
 /// The system identifier of every simulated cluster.

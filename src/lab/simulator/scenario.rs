@@ -131,6 +131,9 @@ pub struct Scenario {
     /// Whether the operator rebuilds by `pgfo rejoin`, which keeps daemon and log.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rejoins: bool,
+    /// `rejoin.loss_max` in bytes, where daemons try a rejoin before the operator does; needs `rejoins`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejoin_loss_max: Option<u64>,
     /// Whether the fence after a postmaster's end goes before its flush where nothing else waits, as a daemon's does (L7); else it waits
     /// as behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -164,6 +167,7 @@ impl Default for Scenario {
             started_by_pgfo: false,
             postgres_unit: false,
             rejoins: false,
+            rejoin_loss_max: None,
             sweeps_at_once: false,
         }
     }

@@ -137,6 +137,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         started_by_pgfo: starts_again(seed),
         postgres_unit: knows_unit(seed),
         rejoins: rejoins(seed),
+        rejoin_loss_max: super::swarm_rare::rejoin_loss_max(seed),
         sweeps_at_once: sweeps_at_once(seed),
     }
 }

@@ -48,6 +48,12 @@ pub(super) fn rejoins(seed: u64) -> bool {
     Dice::new(seed ^ 0x02E7_0135, Domain::Swarm).one_in(5)
 }
 
+/// The limit of automatic rejoins, in a third of the seeds that have rejoins. A lease's worth of writes is about 200 kB.
+pub(super) fn rejoin_loss_max(seed: u64) -> Option<u64> {
+    let drawn = |salt: u64, one_in| Dice::new(seed ^ salt, Domain::Swarm).one_in(one_in);
+    (rejoins(seed) && drawn(0x0105_53A8, 3)).then(|| if drawn(0x0105_53A9, 2) { 32 << 10 } else { 16 << 20 })
+}
+
 /// Whether the fence after a postmaster's end goes before its flush.
 pub(super) fn sweeps_at_once(seed: u64) -> bool {
     Dice::new(seed ^ 0x005E_EE95, Domain::Swarm).one_in(10)

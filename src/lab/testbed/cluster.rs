@@ -151,7 +151,7 @@ impl Cluster {
     /// Waits until every running daemon's status is healthy, with the same primary and a term of at
     /// least 1; returns the first one's status.
     pub fn wait_healthy(&self, deadline: Deadline) -> Result<Status> {
-        self.wait_agreed("all daemons to be healthy and agree", deadline, |status| status.exit_code == 0)
+        self.wait_agreed("all daemons to be healthy and agree", deadline, Status::is_restored)
     }
 
     /// Waits until every running daemon names the same primary, other than `excluding`, and that

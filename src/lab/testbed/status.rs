@@ -54,6 +54,12 @@ impl Status {
         })
     }
 
+    /// Returns whether the cluster is healthy, or would be if the operator acknowledged the commits that a failover lost.
+    pub fn is_restored(&self) -> bool {
+        let only_losses = |faults: &Vec<Value>| faults.iter().all(|fault| fault["kind"] == "commits-lost");
+        self.exit_code == 0 || self.exit_code == 1 && self.raw["faults"].as_array().is_some_and(only_losses)
+    }
+
     /// Says in a few words what this status holds, for an error.
     pub fn summary(&self) -> String {
         let primary = self.primary.as_deref().unwrap_or("none");

@@ -70,7 +70,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
     let mut builder = Cluster::builder()
         .data(2)
         .witness(1)
-        .toml("[rejoin]\nmode = \"rewind\"\n")
+        .toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"1TB\"\nloss_span_max = \"1h\"\n")
         .pgfo(&bench.pgfo)
         .sandbox(bench.sandbox.clone());
     let mut faults = Fault::ALL.to_vec();

@@ -27,6 +27,7 @@ mod m8_pause_deadline;
 mod m9_removed;
 mod memory;
 mod r1_rejoin;
+mod r4_discard;
 mod s10_recovery;
 mod s11_audit;
 mod s12_bounds;
@@ -172,6 +173,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e14_stale::invariant(),
         g4_successor::invariant(),
         r1_rejoin::invariant(),
+        r4_discard::invariant(),
         h1_false_failover::invariant(),
         h2_one_per_cause::invariant(),
         h3_ping_pong::invariant(),

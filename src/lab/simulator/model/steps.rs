@@ -171,6 +171,7 @@ impl ClusterModel {
             | Effect::StayRunning
             | Effect::Start { .. }
             | Effect::Restart { .. }
+            | Effect::AnswerRejoin { .. }
             | Effect::StartAnew
             | Effect::ChangeMembers(_) => return,
         };

@@ -67,7 +67,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, seed: u64, clients: u16) 
     let mut builder = Cluster::builder()
         .data(3)
         .setting(floor::room_for(clients))
-        .toml("[rejoin]\nmode = \"rewind\"\n")
+        .toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"1TB\"\nloss_span_max = \"1h\"\n")
         .pgfo(&bench.pgfo)
         .sandbox(bench.sandbox.clone());
     let mut acts = &Act::ALL[..];

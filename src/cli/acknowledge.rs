@@ -1,0 +1,48 @@
+//! `pgfo acknowledge`: confirms that the operator knows of the lost commits that `pgfo status` shows (R5).
+
+use super::exit::{Exit, Refusal};
+use super::status::report::LossSeen;
+use super::{Target, ask, load, pipe};
+use crate::control::Request;
+use crate::events::printable;
+use anyhow::Context as _;
+use serde_json::json;
+use std::io::Write as _;
+
+/// Arguments of `pgfo acknowledge`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Exit code: 0 no loss is left to acknowledge, 7 the daemon can't be asked.")]
+pub struct AcknowledgeArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Lists the losses, and acknowledges none.
+    #[arg(long)]
+    dry_run: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.target.config)?;
+    let answer = match ask(&config, &Request::AcknowledgeLosses { dry_run: args.dry_run }) {
+        Ok(answer) => answer,
+        Err(why) => return Ok(Refusal::from(&why).told()),
+    };
+    let losses: Vec<LossSeen> =
+        serde_json::from_value(answer).context("the daemon runs another version than this program")?;
+    let mut out = pipe::stdout();
+    if args.json {
+        writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "lost_commits": losses }))?;
+        return Ok(Exit::Ok);
+    }
+    if losses.is_empty() {
+        writeln!(out, "{} knows of no loss that is not acknowledged", config.node.name)?;
+    }
+    let done = if args.dry_run { "not acknowledged yet" } else { "acknowledged" };
+    for loss in losses {
+        writeln!(out, "{done}: {}", printable(loss.what))?;
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,158 @@
+//! R4: the verdict on diverged WAL that an automatic rejoin would discard. R5: the list of lost commits.
+//!
+//! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
+
+use super::MemberView;
+use crate::core::{Plant, planted};
+use crate::events::loss::{Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection};
+use crate::events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
+use pgfo_replay::{Nanos, WallNanos};
+
+/// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.
+const STREAMING_HEARTBEATS: u64 = 2;
+
+impl MemberView {
+    /// R4: decides whether an automatic rejoin may discard this WAL.
+    pub fn discard_verdict(&self, found: &Divergence, limit: Limit) -> DiscardVerdict {
+        let protection = self.unelected(found).or_else(|| beyond(found, limit));
+        protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
+    }
+
+    /// Returns the reason if this log does not show that an elected primary wrote all of the WAL.
+    fn unelected(&self, found: &Divergence) -> Option<Protection> {
+        if self.system_id() != Some(found.system_id) {
+            return Some(Protection::OtherSystem);
+        }
+        if self.has_left(self.me()) {
+            return Some(Protection::FormerMember);
+        }
+        // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
+        // read its history file announced position 0.
+        let begins_elsewhere = |winner: &Announcement| {
+            Some(winner.lineage) == self.lineage
+                && winner.forked.is_some_and(|(_, at)| at != Lsn(0) && at != found.timeline_begin)
+        };
+        if self.lineage.map(|line| line.timeline) != Some(found.timeline)
+            || self.history.iter().any(begins_elsewhere)
+        {
+            return Some(Protection::UnelectedTimeline(found.timeline));
+        }
+        // A server that is started without `standby.signal` writes on its old timeline.
+        let (_, last_commit) = found.commit_times?;
+        let elected = !self.strayed && self.elected_until.is_some_and(|until| last_commit <= until);
+        (!elected).then_some(Protection::UnelectedCommits)
+    }
+
+    /// R5: returns the losses that the operator has not acknowledged.
+    pub fn open_losses(&self) -> impl Iterator<Item = &LostCommits> {
+        self.losses.iter().filter(|loss| loss.is_open())
+    }
+
+    /// Folds a record before the rest of the view does.
+    pub(super) fn fold_losses(&mut self, record: &Record) {
+        if self.revision < 6 {
+            return;
+        }
+        match &record.event {
+            Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
+            Event::Decided(Decision::ElectionWon { .. }) => {
+                self.elected_until = Some(later(record.wall, self.settings.lease_duration));
+            }
+            // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
+            Event::Decided(Decision::LeaseReleased { term, .. }) => {
+                let observed = self.lease.is_some_and(|lease| lease.until > self.started_at);
+                if self.tenure == Some(*term) && observed {
+                    self.elected_until = Some(record.wall);
+                }
+            }
+            Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
+                self.estimate_loss(winner);
+            }
+            Event::Observed(Observation::DivergenceMeasured { found, .. }) => self.merge_loss(LostCommits {
+                member: self.me(),
+                fork: found.fork,
+                term: self.announced_term(),
+                bytes: found.committed_bytes,
+                count: found.count(),
+                acknowledged: false,
+            }),
+            Event::Observed(
+                Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses))
+                | Observation::MessageReceived { message: Message::Losses(losses), .. },
+            ) => losses.iter().for_each(|loss| self.merge_loss(*loss)),
+            _ => {}
+        }
+    }
+
+    fn extend_elected(&mut self, now: WallNanos) {
+        let streams = || {
+            self.answer().is_some_and(|answer| answer.streaming)
+                && self.lineage == self.announced().map(|winner| winner.lineage)
+        };
+        if self.lease_stands() || self.hands_off() {
+            self.elected_until = Some(later(now, self.settings.lease_duration));
+        } else if streams() {
+            let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
+            self.elected_until = Some(later(now, unseen));
+        }
+    }
+
+    /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.
+    fn estimate_loss(&mut self, winner: &Announcement) {
+        let replaced = self.announced().filter(|old| old.term < winner.term && old.primary != winner.primary);
+        let (Some(old), Some((parent, fork)), Some((term, reported))) =
+            (replaced, winner.forked, self.primary_lsn)
+        else {
+            return;
+        };
+        if term == old.term && parent == old.lineage && fork != Lsn(0) && reported > fork {
+            self.merge_loss(LostCommits {
+                member: old.primary,
+                fork,
+                term: winner.term,
+                bytes: reported.bytes_since(fork),
+                count: Count::Uncounted,
+                acknowledged: false,
+            });
+        }
+    }
+
+    /// A higher count is new information, so it has to be acknowledged again.
+    fn merge_loss(&mut self, new: LostCommits) {
+        if usize::from(new.member.0) >= self.settings.members.len() {
+            return;
+        }
+        match self.losses.iter_mut().find(|known| (known.member, known.fork) == (new.member, new.fork)) {
+            Some(known) if new.count.quality() > known.count.quality() => *known = new,
+            Some(known) if new.count == known.count => {
+                known.acknowledged |= new.acknowledged;
+                known.bytes = known.bytes.max(new.bytes);
+                known.term = known.term.min(new.term);
+            }
+            Some(_) => {}
+            None => self.losses.push(new),
+        }
+        // A full list drops its oldest closed entry.
+        self.losses.sort_by_key(|loss| (loss.is_open(), loss.term, loss.fork, loss.member));
+        if self.losses.len() > LOSSES_MAX {
+            self.losses.remove(0);
+        }
+    }
+}
+
+/// Returns the reason if the WAL is not known to be within the limit.
+fn beyond(found: &Divergence, limit: Limit) -> Option<Protection> {
+    if !found.complete {
+        return Some(Protection::UnknownAmount);
+    }
+    if found.committed_bytes > limit.bytes && !planted(Plant::DiscardsBeyondLimit) {
+        return Some(Protection::TooLarge { bytes: found.committed_bytes, max: limit.bytes });
+    }
+    let (first, last) = found.commit_times?;
+    let span = Nanos(last.0.abs_diff(first.0));
+    (span > limit.span).then_some(Protection::TooLong { span, max: limit.span })
+}
+
+fn later(wall: WallNanos, by: Nanos) -> WallNanos {
+    WallNanos(wall.0.saturating_add_unsigned(by.0))
+}

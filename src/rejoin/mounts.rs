@@ -1,0 +1,137 @@
+//! Moves files and directories where mount points are in the way. A mount point stays where it is, and its content moves.
+
+use super::copy;
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+/// This directory belongs to the file system, and only root can read it.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
+
+/// The mount points that this process sees. Device numbers would not reveal a bind mount.
+#[derive(Debug, Default)]
+pub(super) struct Mounts(Vec<PathBuf>);
+
+impl Mounts {
+    pub(super) fn read() -> io::Result<Self> {
+        Ok(Self::parse(&fs::read("/proc/self/mountinfo")?))
+    }
+
+    fn parse(table: &[u8]) -> Self {
+        let points =
+            table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
+        let mut points: Vec<PathBuf> = points.map(unescaped).collect();
+        points.sort();
+        points.dedup();
+        Self(points)
+    }
+
+    /// Returns the mount points at or below a canonical path.
+    pub(super) fn within<'m>(&'m self, path: &'m Path) -> impl Iterator<Item = &'m PathBuf> {
+        self.0.iter().filter(move |point| point.starts_with(path))
+    }
+
+    pub(super) fn is_point(&self, path: &Path) -> bool {
+        self.0.iter().any(|point| point == path)
+    }
+
+    /// Returns whether a directory only remains because of a mount point: it holds no file.
+    pub(super) fn is_emptied(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.within(path).next().is_some() && holds_no_file(path)?)
+    }
+
+    /// Moves a file, link or directory; a directory that exists at `to` is filled. After an interruption, a second call completes
+    /// the move: no file is removed before its copy is durable.
+    pub(super) fn transfer(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let meta = fs::symlink_metadata(from)?;
+        let has_mount = self.within(from).next().is_some();
+        // Links, which `pg_tblspc` holds, may be relative.
+        let one_by_one = has_mount || meta.is_dir() && (to.exists() || from.ends_with("pg_tblspc"));
+        if !meta.is_symlink() && !one_by_one {
+            match fs::rename(from, to) {
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
+                renamed => return renamed,
+            }
+        }
+        let flush_name = || to.parent().map_or(Ok(()), copy::flush_dir);
+        if meta.is_dir() {
+            fs::DirBuilder::new().recursive(true).mode(meta.permissions().mode() & 0o777).create(to)?;
+            flush_name()?;
+            for name in names_in(from)? {
+                self.transfer(&from.join(&name), &to.join(&name))?;
+            }
+            copy::flush_dir(to)?;
+            return if has_mount { copy::flush_dir(from) } else { fs::remove_dir(from) };
+        }
+        if meta.is_symlink() {
+            let target = fs::read_link(from)?;
+            let target = match target.is_relative() {
+                true => from.canonicalize().unwrap_or_else(|_| from.with_file_name(&target)),
+                false => target,
+            };
+            copy::remove_file(to)?;
+            std::os::unix::fs::symlink(target, to)?;
+        } else {
+            copy::file(from, to)?;
+        }
+        flush_name()?;
+        fs::remove_file(from)
+    }
+}
+
+/// Returns the entries of a directory, without the file system's own.
+pub(super) fn names_in(dir: &Path) -> io::Result<Vec<OsString>> {
+    let names: io::Result<Vec<OsString>> = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect();
+    Ok(names?.into_iter().filter(|name| name != LOST_AND_FOUND).collect())
+}
+
+fn holds_no_file(path: &Path) -> io::Result<bool> {
+    if !fs::symlink_metadata(path)?.is_dir() {
+        return Ok(false);
+    }
+    for name in names_in(path)? {
+        if !holds_no_file(&path.join(name))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The kernel writes a space as `\040`.
+fn unescaped(mut field: &[u8]) -> PathBuf {
+    let mut bytes = Vec::new();
+    while let [first, rest @ ..] = field {
+        let digits =
+            rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| std::str::from_utf8(digits).ok());
+        let code = digits.and_then(|digits| u8::from_str_radix(digits, 8).ok());
+        bytes.push(code.unwrap_or(*first));
+        field = if code.is_some() { &rest[3..] } else { rest };
+    }
+    OsString::from_vec(bytes).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_point_stays_and_its_content_moves_there_and_back() {
+        let outer = tempfile::tempdir().unwrap();
+        let (data, work) = (outer.path().join("da ta"), outer.path().join("work"));
+        fs::create_dir_all(data.join("base/5").join(LOST_AND_FOUND)).unwrap();
+        fs::create_dir(&work).unwrap();
+        fs::write(data.join("base/5/7"), "rows").unwrap();
+        let line = format!("36 35 98:0 / {}/da\\040ta/base/5 rw - ext4 /dev/a rw\n", outer.path().display());
+        let mounts = Mounts::parse(line.as_bytes());
+        assert!(!mounts.is_emptied(&data.join("base")).unwrap());
+        mounts.transfer(&data.join("base"), &work.join("base")).unwrap();
+        assert!(mounts.is_emptied(&data.join("base")).unwrap());
+        assert_eq!(names_in(&work.join("base/5")).unwrap(), ["7"]);
+        mounts.transfer(&work.join("base"), &data.join("base")).unwrap();
+        assert_eq!(fs::read_to_string(data.join("base/5/7")).unwrap(), "rows");
+        assert!(!work.join("base").exists());
+    }
+}

@@ -1,0 +1,89 @@
+//! Describes lost commits, and the verdict on discarding them.
+
+use super::{Level, Scene, Told, grouped, told};
+use crate::events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection};
+
+/// Returns a phrase such as `at least 200 committed transactions`.
+pub fn lost_transactions(count: Count) -> String {
+    let number = |number: u64| match number {
+        1 => "1 committed transaction".to_owned(),
+        _ => format!("{} committed transactions", grouped(number)),
+    };
+    match count {
+        Count::Uncounted | Count::AtLeast(0) => "an unknown number of committed transactions".to_owned(),
+        Count::AtLeast(transactions) => format!("at least {}", number(transactions)),
+        Count::Exactly(transactions) => number(transactions),
+    }
+}
+
+/// Returns a sentence about a loss of the member called `name`.
+pub fn lost_commits(name: &str, loss: &LostCommits) -> String {
+    let LostCommits { fork, term, .. } = loss;
+    match loss.count {
+        Count::Uncounted => format!(
+            "commits may be lost: the primary of term {term} lacks at least {} bytes of WAL that {name} wrote after {fork}",
+            grouped(loss.bytes)
+        ),
+        count => format!(
+            "commits are lost: the primary of term {term} lacks {} that {name} had after {fork}",
+            lost_transactions(count)
+        ),
+    }
+}
+
+/// Returns why an automatic rejoin must not discard a member's diverged WAL.
+pub fn protection(why: Protection) -> String {
+    match why {
+        Protection::OtherSystem => "its data has another system identifier".to_owned(),
+        Protection::FormerMember => "the cluster continued without this member".to_owned(),
+        Protection::UnelectedTimeline(timeline) => format!(
+            "its event log shows no election for its timeline {timeline}, as after a manual promotion or a restore"
+        ),
+        Protection::UnelectedCommits => {
+            "its event log does not show that an elected primary wrote these commits".to_owned()
+        }
+        Protection::UnknownAmount => "a part of its WAL past the fork can't be read".to_owned(),
+        Protection::TooLarge { bytes, max } => format!(
+            "its commits take {} bytes of WAL, and rejoin.loss_max is {} bytes",
+            grouped(bytes),
+            grouped(max)
+        ),
+        Protection::TooLong { span, max } => format!(
+            "its commits span {} ms, and rejoin.loss_span_max is {} ms",
+            grouped(span.as_millis()),
+            grouped(max.as_millis())
+        ),
+    }
+}
+
+pub(super) fn measured(scene: &Scene<'_>, found: &Divergence) -> Told {
+    let level = if found.count() == Count::Exactly(0) { Level::Info } else { Level::Warning };
+    let (me, lost) = (scene.me(), lost_transactions(found.count()));
+    told(level, "divergence measured", format!("the primary lacks {lost} that {me} has after {}", found.fork))
+}
+
+pub(super) fn judged(scene: &Scene<'_>, verdict: DiscardVerdict) -> Told {
+    let me = scene.me();
+    match verdict {
+        DiscardVerdict::Allowed => {
+            let text = format!("the rejoin of {me} may discard its diverged WAL, which is within the limit");
+            told(Level::Info, "discard allowed", text)
+        }
+        DiscardVerdict::Protected(why) => {
+            let text = format!("the rejoin of {me} must not discard its diverged WAL: {}", protection(why));
+            told(Level::Warning, "discard refused", text)
+        }
+    }
+}
+
+pub(super) fn acknowledged(scene: &Scene<'_>, losses: &[LostCommits]) -> Told {
+    let each: Vec<String> =
+        losses.iter().map(|loss| lost_commits(scene.words.name(loss.member), loss)).collect();
+    told(Level::Warning, "loss acknowledged", format!("the operator acknowledged that {}", each.join("; ")))
+}
+
+pub(super) fn shared(by: &str, losses: &[LostCommits]) -> Told {
+    let open = losses.iter().filter(|loss| loss.is_open()).count();
+    let text = format!("{by} sends its list of lost commits; entries that are not acknowledged: {open}");
+    told(if open == 0 { Level::Debug } else { Level::Info }, "losses shared", text)
+}

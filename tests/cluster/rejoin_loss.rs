@@ -1,0 +1,133 @@
+//! R4 and R5 on real servers: an automatic rejoin discards only a bounded loss, and every loss is shown until it is acknowledged.
+
+use crate::rejoin::{ask_kept, past_the_fork, rejoin, said};
+use crate::support;
+
+use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::PathBuf;
+use support::{finish, healthy, wait_followed, within};
+
+fn await_status(cluster: &Cluster, node: &Node, what: &str, good: impl Fn(&Value) -> bool) -> Value {
+    let found = cluster.wait_until(&format!("{} to show {what}", node.name()), within(20), || {
+        let status = node.status().map_err(|e| e.to_string())?.raw;
+        if good(&status) {
+            Ok(status)
+        } else {
+            Err(format!("{}: {}", status["complaints"], status["lost_commits"]))
+        }
+    });
+    found.unwrap()
+}
+
+fn await_complaint(cluster: &Cluster, node: &Node, words: &str) -> String {
+    await_status(cluster, node, words, |status| status["complaints"].to_string().contains(words))["complaints"].to_string()
+}
+
+fn kept_directories(node: &Node) -> Vec<PathBuf> {
+    let room = format!("{}.pgfo", node.data_directory().unwrap().display());
+    fs::read_dir(room).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledged() {
+    let builder = support::quick_cluster().data(2).witness(1).setting("max_prepared_transactions = 2");
+    let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"64kB\"\n"));
+    let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
+    old.query("CREATE TABLE emptied AS SELECT 1 AS id; CREATE TABLE gone (id int PRIMARY KEY)").unwrap();
+    old.query("BEGIN; INSERT INTO emptied VALUES (2); PREPARE TRANSACTION 'p'").unwrap();
+    support::wait_received(&cluster, old, cluster.node("node2"));
+    cluster.node("node2").query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    cluster.node("node2").query("SELECT pg_reload_conf()").unwrap();
+    cluster.wait_streaming(old, 0, within(10)).unwrap();
+    old.query("COMMIT PREPARED 'p'").unwrap();
+    let lost = "TRUNCATE emptied; DROP TABLE gone; CREATE TABLE orders AS SELECT generate_series(1, 5000)";
+    let primary = past_the_fork(&cluster, lost);
+
+    let complaint = await_complaint(&cluster, witness, "node1 waits for the operator");
+    assert!(
+        complaint.contains("rejoin.loss_max") && complaint.contains("`pgfo rejoin node1 --rebuild`"),
+        "{complaint}"
+    );
+    assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "5000");
+
+    let (code, lines) = rejoin(witness, &["node1", "--rebuild"]);
+    let result = said(&lines, "result");
+    assert_eq!((code, &result["method"]), (0, &"base-backup".into()), "{lines:?}");
+    wait_followed(&cluster, primary, &["node1"], within(20));
+    assert_eq!(ask_kept(&cluster, result, "SELECT count(*) FROM orders"), "5000");
+    let report = fs::read(PathBuf::from(result["kept"].as_str().unwrap()).join("lost.json")).unwrap();
+    let report: Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!(report["truncated_tables"], json!([{ "database": "postgres", "name": "public.emptied" }]));
+    assert_eq!(report["dropped_tables"], json!([{ "database": "postgres", "name": "public.gone" }]));
+    assert!(report["first_commit"].as_str().unwrap().starts_with("20"), "{report:#}");
+
+    witness.kill_daemon().unwrap();
+    witness.start_daemon().unwrap();
+    cluster.wait_healthy(within(40)).unwrap();
+    let transactions = &report["transactions"];
+    for node in cluster.nodes() {
+        let status = await_status(&cluster, node, "the loss", |s| {
+            s["lost_commits"][0]["transactions"] == *transactions
+        });
+        assert_eq!(status["health"], "degraded");
+    }
+    let (_, page) = support::pgfo(primary, &["explain", &primary.event_log().to_string_lossy()]);
+    let headline = page.lines().find(|line| line.contains("took over from node1")).unwrap();
+    assert!(headline.ends_with(&format!("; {transactions} committed transactions lost")), "{page}");
+    assert!(!page.contains("not known, at least"), "{page}");
+
+    // A member that is away learns of the acknowledgement when it is back.
+    witness.kill_daemon().unwrap();
+    let config = primary.config_file();
+    let acknowledge = |more: &[&str]| {
+        support::pgfo(primary, &[&["acknowledge", "--config", &config.to_string_lossy()][..], more].concat())
+    };
+    assert!(acknowledge(&["--dry-run"]).1.contains("not acknowledged yet: commits are lost"));
+    let (code, text) = acknowledge(&[]);
+    assert!(code == 0 && text.starts_with("acknowledged: commits are lost"), "{code}: {text}");
+    witness.start_daemon().unwrap();
+    for node in cluster.nodes() {
+        await_status(&cluster, node, "that all is well", |status| status["health"] == "healthy");
+    }
+    finish(&cluster);
+}
+
+/// The operator starts the old primary without `standby.signal`, so that it writes on its old timeline.
+#[test]
+fn commits_without_an_election_are_only_rewound_after_a_copy() {
+    let builder = support::quick_cluster().data(2).witness(1);
+    let cluster = healthy(builder.toml("[rejoin]\nmode = \"rewind\"\n"));
+    let old = cluster.node("node1");
+    let mark = old.log_mark();
+    old.kill_node().unwrap();
+    let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    let data = old.data_directory().unwrap();
+    old.start_postgres().unwrap();
+    old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
+    old.stop_postgres(StopMode::Fast).unwrap();
+    fs::write(data.join("standby.signal"), "").unwrap();
+    old.start_postgres().unwrap();
+    old.start_daemon().unwrap();
+    await_complaint(&cluster, primary, "does not show that an elected primary wrote");
+    assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "3");
+    assert_eq!(kept_directories(old), [] as [PathBuf; 0]);
+
+    old.kill_daemon().unwrap();
+    let config = fs::read_to_string(old.config_file()).unwrap();
+    fs::write(old.config_file(), config.replace("[rejoin]\n", "[rejoin]\nkeep = \"copy\"\n")).unwrap();
+    old.start_daemon().unwrap();
+    support::await_said(&cluster, old, mark, "node1 rejoined, and streams");
+    assert!(kept_directories(old)[0].join("data/base").exists());
+    finish(&cluster);
+}
+
+/// However the operator repairs the member, the loss is on record.
+#[test]
+fn a_loss_is_counted_where_no_rejoin_runs() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
+    await_complaint(&cluster, primary, "lacks 1 committed transaction that node1 had");
+    finish(&cluster);
+}

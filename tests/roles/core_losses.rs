@@ -1,0 +1,183 @@
+//! R4: what an automatic rejoin may discard. R5: lost commits stay on record until the operator acknowledges them.
+
+use crate::core_view::decided;
+use crate::member_support;
+
+use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
+use pgfo::core::{Nanos, Urgency, urgency};
+use pgfo::events::loss::{Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection};
+use pgfo::events::rejoin::RunId;
+use pgfo::events::{
+    Announcement, Answer, Decision, Event, LogFound, Lsn, Message, Observation, OperatorRequest, Release,
+    SystemId, Term, Timeline, for_release,
+};
+use pgfo_replay::WallNanos;
+use std::sync::Arc;
+
+const SECOND: i64 = 1_000_000_000;
+const LIMIT: Limit = Limit { bytes: 1000, span: Nanos::from_millis(1_000) };
+
+/// A divergence of the first primary that is just within the limit.
+fn small(member: &Member) -> Divergence {
+    let now = WallNanos(i64::try_from(member.view.now.0).unwrap());
+    Divergence {
+        system_id: member.view.system_id().unwrap(),
+        timeline: Timeline(1),
+        timeline_begin: Lsn(0),
+        fork: Lsn(500),
+        committed_bytes: LIMIT.bytes,
+        transactions: 7,
+        commit_times: Some((WallNanos(now.0 - SECOND), now)),
+        complete: true,
+    }
+}
+
+fn measured(found: Divergence, limit: Option<Limit>) -> Observation {
+    Observation::DivergenceMeasured { run: RunId(7), found: Arc::new(found), limit }
+}
+
+fn protection(member: &mut Member, found: Divergence) -> Option<Protection> {
+    let decisions = member.see(measured(found, Some(LIMIT)));
+    let Some(judged @ Decision::DiscardJudged { run: RunId(7), verdict }) = decisions.first() else {
+        panic!("{decisions:?}");
+    };
+    assert_eq!(urgency(&Event::Decided(judged.clone())), Urgency::Durable);
+    match verdict {
+        DiscardVerdict::Allowed => None,
+        DiscardVerdict::Protected(why) => Some(*why),
+    }
+}
+
+fn open(member: &Member) -> Vec<Count> {
+    member.view.open_losses().map(|loss| loss.count).collect()
+}
+
+fn loss(fork: u64, count: Count, acknowledged: bool) -> LostCommits {
+    LostCommits { member: A, fork: Lsn(fork), term: Term(2), bytes: 9, count, acknowledged }
+}
+
+fn list(losses: &[LostCommits]) -> Message {
+    Message::Losses(Arc::new(losses.to_vec()))
+}
+
+fn standby() -> Member {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b
+}
+
+#[test]
+fn only_a_known_small_amount_that_an_elected_primary_wrote_may_be_discarded() {
+    let mut a = leads();
+    let small = small(&a);
+    let (first, last) = small.commit_times.unwrap();
+    let (longer, late) = (WallNanos(first.0 - 1), WallNanos(last.0 + 60 * SECOND));
+    for (found, expected) in [
+        (small, None),
+        (
+            Divergence { committed_bytes: 1001, ..small },
+            Some(Protection::TooLarge { bytes: 1001, max: 1000 }),
+        ),
+        (
+            Divergence { commit_times: Some((longer, last)), ..small },
+            Some(Protection::TooLong { span: Nanos(LIMIT.span.0 + 1), max: LIMIT.span }),
+        ),
+        (Divergence { complete: false, ..small }, Some(Protection::UnknownAmount)),
+        (Divergence { system_id: SystemId(4711), ..small }, Some(Protection::OtherSystem)),
+        (
+            Divergence { timeline: Timeline(2), commit_times: None, ..small },
+            Some(Protection::UnelectedTimeline(Timeline(2))),
+        ),
+        (Divergence { commit_times: Some((late, late)), ..small }, Some(Protection::UnelectedCommits)),
+    ] {
+        assert_eq!(protection(&mut a, found), expected, "{found:?}");
+    }
+}
+
+#[test]
+fn a_log_that_does_not_know_the_timeline_of_its_data_allows_nothing() {
+    let mut b = Member::new(B, false);
+    b.told_of_a();
+    let found = small(&b);
+    assert_eq!(protection(&mut b, found), Some(Protection::UnelectedTimeline(Timeline(1))));
+}
+
+#[test]
+fn a_standby_may_discard_what_it_streamed_and_nothing_that_was_written_later() {
+    let mut b = standby();
+    b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 1) });
+    b.flushed();
+    let streamed = small(&b);
+    assert_eq!(protection(&mut b, streamed), None);
+    let late = WallNanos(streamed.commit_times.unwrap().1.0 + 3 * SECOND);
+    let written = Divergence { commit_times: Some((late, late)), ..streamed };
+    assert_eq!(protection(&mut b, written), Some(Protection::UnelectedCommits));
+}
+
+/// PostgreSQL may have been started by hand between the reboot and the daemon's fence.
+#[test]
+fn a_release_after_a_reboot_does_not_cover_the_time_before_it() {
+    let mut a = leads();
+    let before = a.view.elected_until;
+    a.reboot();
+    let mut view = a.view.clone();
+    view.evolve(&decided(9_000, Decision::LeaseReleased { term: Term(1), last_number: 9 }));
+    assert_eq!(view.elected_until, before);
+}
+
+#[test]
+fn a_loss_is_shared_and_stays_open_across_a_restart_until_it_is_acknowledged() {
+    let (mut a, mut b) = (leads(), standby());
+    let decisions = a.see(measured(small(&a), None));
+    let [Decision::LossesShared { to: None, losses }] = &decisions[..] else { panic!("{decisions:?}") };
+    assert_eq!(b.hear(A, list(losses)), [], "a list is not passed on");
+    b.start(LogFound::Intact);
+    assert_eq!(open(&b), [Count::Exactly(7)]);
+    let greeted = b.see(Observation::PeerConnected { member: C, process: process(C) });
+    assert!(greeted.iter().any(|d| matches!(d, Decision::LossesShared { to: Some(C), .. })), "{greeted:?}");
+
+    let seen = vec![LostCommits { acknowledged: true, ..losses[0] }];
+    let decisions = b.see(Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(Arc::new(seen))));
+    let [Decision::LossesShared { to: None, losses: closed }] = &decisions[..] else {
+        panic!("{decisions:?}")
+    };
+    a.hear(B, list(closed));
+    b.hear(C, list(losses));
+    a.see(measured(small(&a), None));
+    assert_eq!((open(&a), open(&b)), (vec![], vec![]), "neither a stale list nor the same count reopens it");
+    a.see(measured(Divergence { transactions: 8, ..small(&a) }, None));
+    assert_eq!(open(&a), [Count::Exactly(8)]);
+}
+
+#[test]
+fn a_successor_that_lacks_reported_wal_is_a_loss_until_a_count_finds_no_commit() {
+    let mut b = standby();
+    let mut view = b.view.clone();
+    view.primary_lsn = Some((Term(1), Lsn(900)));
+    let winner =
+        Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
+    view.evolve(&decided(9_000, Decision::AnnouncementAdopted(winner)));
+    assert_eq!(view.losses, [LostCommits { bytes: 400, ..loss(500, Count::Uncounted, false) }]);
+    b.hear(C, list(&view.losses));
+    assert_eq!(open(&b), [Count::Uncounted]);
+    b.hear(A, list(&[loss(500, Count::Exactly(0), false)]));
+    b.hear(C, list(&view.losses));
+    assert_eq!(open(&b), []);
+}
+
+#[test]
+fn a_full_list_keeps_the_open_losses() {
+    let mut b = standby();
+    b.hear(A, list(&[loss(1, Count::Exactly(3), false)]));
+    let closed: Vec<_> = (2..200).map(|fork| loss(fork, Count::Exactly(1), true)).collect();
+    b.hear(A, list(&closed));
+    assert_eq!((b.view.losses.len(), open(&b)), (LOSSES_MAX, vec![Count::Exactly(3)]));
+}
+
+#[test]
+fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
+    let stored = r#"{"member":0,"fork":500,"term":2,"bytes":9,"count":{"AtLeast":3},"acknowledged":true}"#;
+    let loss = loss(500, Count::AtLeast(3), true);
+    assert_eq!(serde_json::from_str::<LostCommits>(stored).unwrap(), loss);
+    assert_eq!(for_release(list(&[loss]), Release::V0_2), None);
+}
