@@ -103,13 +103,14 @@ fn commits_without_an_election_are_only_rewound_after_a_copy() {
     let mark = old.log_mark();
     old.kill_node().unwrap();
     let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
-    let data = old.data_directory().unwrap();
     old.start_postgres().unwrap();
     old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
-    fs::write(data.join("standby.signal"), "").unwrap();
-    old.start_postgres().unwrap();
     old.start_daemon().unwrap();
+    await_status(&cluster, old, "its fence", |status| {
+        status["primary"] == primary.name() && status["members"][0]["state"] == "stopped, sealed"
+    });
+    old.start_postgres().unwrap();
     await_complaint(&cluster, primary, "does not show that an elected primary wrote");
     assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "3");
     assert_eq!(kept_directories(old), [] as [PathBuf; 0]);
