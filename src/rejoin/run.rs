@@ -221,7 +221,6 @@ impl Run<'_> {
 
     fn rewind(&mut self, found: &Found, diverged: &Diverged, protected: bool) -> Result<Done, RejoinError> {
         let job = self.job;
-        self.check(Method::Rewind, &job.data_dir, 0)?;
         // Without it the member's logs can't be protected.
         logs::directory(self.tools, &job.data_dir)?;
         self.step(Step::Checkpoint);
@@ -336,7 +335,6 @@ impl Run<'_> {
             allowed(Method::BaseBackup, &why, job, job.allowed)?;
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
         }
-        self.check(Method::Rewind, &work, 0)?;
         self.step(Step::Rewind);
         // Another primary may lead since the run that was interrupted.
         self.primary.checkpoint()?;
@@ -391,6 +389,10 @@ impl Run<'_> {
         copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
         let old = if state.is_some() { room.work() } else { job.data_dir.clone() };
         self.check(Method::BaseBackup, &old, 0)?;
+        if state.is_some() && !kept::is_openable(&kept) {
+            let note = "a rewind had begun to change the old data, so what is kept of it may be inconsistent";
+            (self.tell)(News::Note(note.to_owned()));
+        }
         if let Some(diverged) = diverged {
             self.tell_loss(diverged, &kept)?;
         }
@@ -510,7 +512,10 @@ impl Run<'_> {
                 // A base backup that was to replace a failed rewind may be incomplete.
                 copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
                 match saved::begin_anew(&room, &room.kept(&state.stamp).join("wal")) {
-                    Ok(()) => self.rewind_in_room(&room, &state),
+                    Ok(()) => {
+                        self.check(Method::Rewind, &room.work(), 0)?;
+                        self.rewind_in_room(&room, &state)
+                    }
                     Err(why) => self.rebuild_instead(None, &why, Some(&state)),
                 }
             }

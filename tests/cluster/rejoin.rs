@@ -290,7 +290,7 @@ fn lay_out(node: &Node) {
     }
 }
 
-/// Runs `pgfo rejoin`, and kills it with SIGKILL as soon as it tells `word`; returns how it ended, and all that it told.
+/// Runs `pgfo rejoin`, and kills it with SIGKILL as soon as it prints one of the alternatives in `word`; returns how it ended, and all that it told.
 pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>, String) {
     let config = node.config_file();
     let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
@@ -298,7 +298,7 @@ pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>,
     let mut told = String::new();
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         told += &(line.unwrap() + "\n");
-        if told.lines().last().is_some_and(|line| line.contains(word)) {
+        if told.lines().last().is_some_and(|line| word.split('|').any(|word| line.contains(word))) {
             child.kill().unwrap();
             break;
         }
@@ -335,7 +335,8 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     lay_out(old);
     let data = old.data_directory().unwrap();
     let steps = [
-        "settle",
+        // On a slow host, the daemon has let the data recover by then.
+        "settle|checkpoint",
         "checkpoint",
         "save",
         "tell-loss",
