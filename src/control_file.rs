@@ -13,7 +13,9 @@ const BYTES_MAX: u64 = 64 * 1024;
 const SYSTEM_ID_AT: usize = 0;
 const STATE_AT: usize = 16;
 const CHECKPOINT_AT: usize = 32;
-const BYTES_MIN: usize = CHECKPOINT_AT + 8;
+/// The first field of `checkPointCopy` (since 11).
+const REDO_AT: usize = 40;
+const BYTES_MIN: usize = REDO_AT + 8;
 /// `DB_SHUTDOWNED` and `DB_SHUTDOWNED_IN_RECOVERY`.
 const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
@@ -58,6 +60,11 @@ impl ControlFile {
     /// Returns where the record of its last checkpoint begins.
     pub fn checkpoint(&self) -> Lsn {
         Lsn(u64::from_ne_bytes(self.field(CHECKPOINT_AT)))
+    }
+
+    /// Returns where recovery from its last checkpoint begins.
+    pub fn redo(&self) -> Lsn {
+        Lsn(u64::from_ne_bytes(self.field(REDO_AT)))
     }
 
     fn state(&self) -> u32 {

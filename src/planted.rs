@@ -121,6 +121,7 @@ ruled! {
     AliveIsServing, "I4", "A primary that lives counts as one that serves.";
     DeadlineActsEarly, "H4", "A deadline that fires early, or twice, acts.";
     ArchiveUnasked, "E3", "A promotion does not ask the WAL archive which timelines exist.";
+    TimelineOfReceiverOnly, "E13", "A standby's timeline is read from its WAL receiver alone, so that one from the archive is not seen.";
     RejoinsWhoLeads, "R1", "A wish for a rejoin that comes late is heeded, though its member has won since.";
     CloneDisplaces, "I5", "The newest process that connects under a member's name replaces the previous one.";
     AnyBootHoldsLease, "I6", "Any boot of the primary's host can release its lease and confirm it down.";

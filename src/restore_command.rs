@@ -16,6 +16,8 @@ pub(crate) const MARK_RUNNING: &str = ": set by pgfo until it follows or leads; 
 const SHELL: &str = "/bin/sh -c ";
 /// While this is in the data directory, the archive is asked for timeline histories. Each that it has is kept there.
 const ASKING: &str = "pgfo.promoting";
+/// Ends a command that pgfo made of one in another file than `postgresql.auto.conf`, so that a reset brings the original back.
+const OF_OTHER_FILE: &str = " # from another file";
 /// `ALTER SYSTEM` takes no line feed, which another file's command can hold: this stands for one.
 const LINE_FEED: char = '\u{1}';
 
@@ -38,7 +40,7 @@ pub(crate) fn frozen(command: &str) -> String {
 /// to follow. `command` is the one of `postgresql.auto.conf`; that of another file comes back once this is taken away.
 pub(crate) fn sealed(command: Option<&str>) -> String {
     match command {
-        Some(command) if !command.is_empty() => frozen(command),
+        Some(command) if !command.is_empty() && !is_of_other_file(command) => frozen(command),
         _ => format!("{MARK}*) false;; esac"),
     }
 }
@@ -58,6 +60,21 @@ pub(crate) fn only_of(lines: &[Timeline], command: &str) -> String {
     let own = as_word(&original(command).unwrap_or_else(|| command.to_owned()));
     let lines: Vec<_> = lines.iter().map(|line| format!("{:08X}????????????????", line.0)).collect();
     format!("{MARK}{}) {SHELL}{own} || false;; *) false;; esac", lines.join("|"))
+}
+
+/// As [`only_of`], for a command that may stay in effect for long, and therefore records where the operator's command came from.
+pub(crate) fn limited_to(lines: &[Timeline], command: &str, of_other_file: bool) -> String {
+    only_of(lines, command) + if of_other_file { OF_OTHER_FILE } else { "" }
+}
+
+/// Returns whether this command restores the WAL of some timelines only.
+pub(crate) fn is_limited(value: &str) -> bool {
+    value.strip_prefix(MARK).is_some_and(|cases| !cases.starts_with('*'))
+}
+
+/// Returns whether the operator's command comes back when this one is reset.
+pub(crate) fn is_of_other_file(value: &str) -> bool {
+    hides_other(value) || is_pgfos(value) && value.ends_with(OF_OTHER_FILE)
 }
 
 /// Returns whether the process with this title runs the command of a frozen standby, or of a sealed one.

@@ -127,6 +127,7 @@ impl PostgresController {
                     poolers,
                     notes,
                     unseen_targets: Rc::new(Complaint::new(logger.clone())),
+                    archive_access: Rc::new(Complaint::new(logger.clone())),
                     left_slots: Rc::new(Complaint::new(logger.clone())),
                     held: postmaster.clone(),
                     logger,

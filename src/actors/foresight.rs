@@ -225,6 +225,7 @@ impl Ahead {
                 let unarchived = || postgres::unarchived(&operator.data_dir);
                 // Nobody recovers along a line that was never announced.
                 found.extend((look.archives_no_more && !view.diverged()).then(unarchived).flatten());
+                found.extend(postgres::ArchiveGap::finding(&operator.data_dir));
                 found.extend(no_room(&operator.data_dir).await);
                 found.extend(postgres::fixed_settings(&operator.data_dir));
                 found.extend(certificates(&self.config.targets, &operator.data_dir, &look.certificate));

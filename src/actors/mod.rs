@@ -3,6 +3,7 @@
 
 mod answer;
 mod appender;
+mod archive_access;
 mod attaching;
 mod attempt;
 mod clock;
@@ -52,6 +53,7 @@ mod wal_end;
 mod watchdog;
 mod whole_records;
 
+pub use archive_access::AdjustArchiveAccess;
 pub use attaching::Attach;
 pub use clock::{Clock, ClockHandle, beat};
 pub use controller::{GuardReached, Perform, PostgresController, Reconfigure, Shared};

@@ -52,6 +52,8 @@ pub(super) struct Tools {
     pub(super) notes: Notes,
     /// Why leftover recovery targets can't be looked for.
     pub(super) unseen_targets: Rc<Complaint>,
+    /// Why `restore_command` can't be checked or adjusted.
+    pub(super) archive_access: Rc<Complaint>,
     /// Which replication slots are left over that can't be dropped.
     pub(super) left_slots: Rc<Complaint>,
     /// What of PostgreSQL is known to live.

@@ -164,6 +164,7 @@ impl HeartbeatProber {
             let mut probe = prober.probe(fresh, deadline).await;
             if let (ProbeOutcome::Answered(a), Some(receivers)) = (&mut probe.outcome, &receivers) {
                 a.receive_lsn = receivers.records.of(a.replay_lsn, a.receive_lsn, deadline).await;
+                a.timeline = receivers.timeline_of(a, deadline).await;
             }
             let report = reported(&probe, &asked, &complaint);
             if is_evidence(&report) {

@@ -4,13 +4,16 @@
 use super::complaint::Complaint;
 use super::observer::Observer;
 use super::whole_records::WholeRecords;
-use crate::events::Observation;
-use crate::postgres::{DeathWatch, Postmaster, PostmasterError, Receiver};
+use crate::events::{Observation, Timeline};
+use crate::postgres::{
+    Answer, DeathWatch, Postmaster, PostmasterError, Receiver, WalReceiver, newer_timeline_in_wal,
+};
 use slog::Logger;
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use tokio::time::{Instant, timeout_at};
 
 /// Watches the WAL receiver that the prober found last.
 pub struct ReceiverWatch {
@@ -37,6 +40,27 @@ impl ReceiverWatch {
             records,
             watched: Cell::default(),
         })
+    }
+
+    /// Returns the timeline of the local data. Unless a WAL receiver streams, it is read from the control file and `pg_wal` (E13).
+    pub(super) async fn timeline_of(&self, answer: &Answer, deadline: Instant) -> Option<Timeline> {
+        if !answer.in_recovery || answer.receiver.as_ref().is_some_and(WalReceiver::streams) {
+            return answer.timeline;
+        }
+        let known = answer
+            .checkpoint_timeline
+            .max(answer.timeline.max(answer.recovery_end_timeline).unwrap_or_default());
+        let dir = self.data_dir.clone();
+        let read = tokio::task::spawn_blocking(move || newer_timeline_in_wal(&dir, known));
+        // A freeze reads it again, and does not count if that fails.
+        let why = match timeout_at(deadline, read).await {
+            Ok(Ok(Ok(newer))) => return newer.or(Some(known)),
+            Ok(Ok(Err(why))) => why.to_string(),
+            Ok(Err(why)) => why.to_string(),
+            Err(_) => "the disk did not answer in time".to_owned(),
+        };
+        self.complaint.say("the standby's timeline can't be read from pg_wal", &why);
+        answer.timeline
     }
 
     /// Notes that PostgreSQL displays the receiver `pid`, and tells when it ends.

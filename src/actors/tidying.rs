@@ -56,14 +56,13 @@ impl Tools {
         }
     }
 
-    /// Puts back the `restore_command` that a freeze or a seal took the place of, where whoever was to do so did not get to it, or
-    /// the standby followed by itself: only of a primary, or of one that streams the line of the newest winner.
+    /// Puts back the `restore_command` of a primary whose promotion did not get as far as that. `archive_access.rs` looks after a
+    /// standby's.
     async fn open_archive(&self, session: &mut Session) {
         let settings = session.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
         let Some(mut settings) = settings.filter(UpstreamSettings::archive_is_shut) else { return };
         let leads = matches!(session.ask(self.until(LOOK_TIMEOUT)).await, Ok(seen) if !seen.in_recovery);
-        let line = self.winner().map(|winner| winner.lineage.timeline);
-        if !leads && (line.is_none() || settings.received_timeline != line) {
+        if !leads {
             return;
         }
         settings.keep_where_untied(&self.upstream.borrow().clone().unwrap_or_default());

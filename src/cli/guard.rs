@@ -169,6 +169,14 @@ pub(super) fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> 
             "a rejoin was interrupted while {doing}, so the data can't be started: run `pgfo rejoin`, which goes on from there"
         ),
     }
+    // E13. A standby is read-only either way, so a failure does not keep it from starting.
+    if !dry_run
+        && !config.shadow
+        && data.join(seal::SEAL_FILE).exists()
+        && let Err(why) = rejoin::close_archive_for_start(&postgres.bin_directory, data)
+    {
+        anstream::eprintln!("pgfo: the standby may follow any timeline in the WAL archive: {why}");
+    }
     if config.fencing.mode == FencingMode::Off {
         return Ok("fencing is off: PostgreSQL starts as it is".to_owned());
     }

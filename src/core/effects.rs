@@ -141,6 +141,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::LogRecovered
         | Observation::SettingsChanged { .. }
         | Observation::ReceiverSeen { .. }
+        | Observation::HistoryChecked(_)
         | Observation::ServiceSeen { .. }
         | Observation::Foreseen(_)
         | Observation::PostgresIdentified { .. }

@@ -228,6 +228,9 @@ pub struct MemberView {
     pub just_frozen: bool,
     /// The local data was seen to be off the announced history, whatever its timeline's number (E3).
     pub strayed: bool,
+    /// Why the local data belongs to another history, as a comparison with the primary's WAL found (R3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_history: Option<String>,
     /// The last promotion that was ordered here.
     pub promotion_ordered: Option<Term>,
     /// When the last promotion failed here.
@@ -341,6 +344,7 @@ impl MemberView {
             streamed_until_frozen: None,
             just_frozen: false,
             strayed: false,
+            foreign_history: None,
             promotion_ordered: None,
             promotion_failed_at: None,
             tenure: None,

@@ -15,7 +15,7 @@ mod standing;
 mod switchovers;
 
 pub use fences::{FenceDate, FenceOutcome, FenceReason};
-pub use history::{Announcement, Lineage, Position};
+pub use history::{Announcement, HistoryCheck, Lineage, Position};
 pub use members::{ListedMember, ListedRoster, MemberList};
 pub use outcomes::{
     CommandRun, FollowOutcome, FreezeOutcome, Frozen, PromotionOutcome, RejoinEnd, StartOutcome,

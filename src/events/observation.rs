@@ -1,9 +1,9 @@
 //! What arrives from outside. Part of the log's format: variants are added at the end only.
 
 use super::facts::{
-    CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, MemberList, PauseWish, PoolerReport,
-    PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome, RejoinEnd, Service,
-    StartOutcome, SwitchoverFailure,
+    CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList, PauseWish,
+    PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome, RejoinEnd,
+    Service, StartOutcome, SwitchoverFailure,
 };
 use super::foresight::Foresight;
 use super::loss::{Divergence, Limit, LostCommits};
@@ -300,4 +300,6 @@ pub enum Observation {
         /// Set if the rejoin is automatic, and waits for a verdict.
         limit: Option<Limit>,
     },
+    /// The local data was compared with the primary's, or the mark of an earlier comparison was read (R3).
+    HistoryChecked(HistoryCheck),
 }

@@ -31,4 +31,4 @@ pub use client::{GuardClient, GuardEvent, GuardEvents};
 pub use error::GuardError;
 pub use serve::{LOCK_FILE, SOCKET_FILE, ServeOptions, serve};
 pub use spawn::spawn;
-pub(crate) use targets::{setting, unquoted};
+pub(crate) use targets::{setting, shut_archive, unquoted};

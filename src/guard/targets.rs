@@ -51,7 +51,7 @@ pub(super) fn comment_out(data_dir: &Path) -> io::Result<()> {
 /// Shuts a former primary off from the WAL archive until it follows: with its `restore_command` its next start would take the
 /// newest line there for its own, though a dead winner left it; or not start at all, where it is past that one's fork. Where it
 /// can't be written, as on a full disk, the seal holds without.
-pub(super) fn shut_archive(data_dir: &Path) -> io::Result<()> {
+pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join(AUTO_CONF);
     let Some(text) = read(&path)? else { return Ok(()) };
     let mut command = None;

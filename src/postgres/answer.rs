@@ -113,7 +113,8 @@ pub struct Answer {
     /// Whether it is in recovery, so no primary (D1).
     pub in_recovery: bool,
     /// On a primary the timeline that it writes (from the WAL file's name, because the control file
-    /// lags a promotion); in recovery that of the WAL receiver, if there is one.
+    /// lags a promotion); in recovery that of the WAL receiver, if there is one. The daemon reads that of its own standby from
+    /// `pg_wal` otherwise.
     pub timeline: Option<Timeline>,
     /// The timeline of the last checkpoint: a lower bound that lags.
     pub checkpoint_timeline: Timeline,

@@ -3,7 +3,7 @@
 use super::process;
 use crate::restore_command::MARK_RUNNING;
 pub(super) use crate::restore_command::{
-    end_asking, frozen, hides_other, is_pgfos, is_untied, only_of, original,
+    end_asking, frozen, hides_other, is_of_other_file, is_pgfos, is_untied, limited_to, only_of, original,
 };
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::io;

@@ -4,6 +4,7 @@
 use super::answer::StartupWait;
 use super::outcome::{OperationError, Outcome};
 use super::session::{LOOK_INTERVAL, Look, Session, alter_set, pause, since};
+use super::timelines::newer_timeline_in_wal;
 use super::{archive, process};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
@@ -11,7 +12,7 @@ use crate::restore_command::runs_frozen;
 use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// How long the startup process gets to stop the receiver by itself, before it is terminated from here. With
 /// replay paused it never does.
@@ -163,6 +164,21 @@ impl Session {
                 (Some(_), _) => None,
             };
             if let Some(proof) = proof {
+                // E13: a timeline from the archive shows in `pg_wal` alone.
+                if !look.restore_command.is_empty() {
+                    let unreadable =
+                        |e: io::Error| OperationError::Unknown(format!("pg_wal can't be read: {e}"));
+                    let (dir, known) = (self.data_dir().to_path_buf(), timeline);
+                    let read = tokio::task::spawn_blocking(move || newer_timeline_in_wal(&dir, known));
+                    let read = timeout_at(deadline, read)
+                        .await
+                        .map_err(|_| unreadable(io::ErrorKind::TimedOut.into()))?;
+                    timeline = read
+                        .map_err(io::Error::other)
+                        .and_then(|read| read)
+                        .map_err(unreadable)?
+                        .unwrap_or(timeline);
+                }
                 return Ok(Frozen {
                     receive: look.receive,
                     replay: look.replay,

@@ -3,6 +3,8 @@
 
 mod answer;
 mod archive;
+mod archive_commands;
+mod archive_gap;
 mod certificates;
 mod command;
 mod conflict;
@@ -39,6 +41,7 @@ mod start_options;
 mod storage;
 mod taking_over;
 mod targets;
+mod timelines;
 mod tls;
 mod transactions;
 mod version;
@@ -47,6 +50,8 @@ mod wal_end;
 pub use answer::{
     Answer, PostmasterStart, ProbeOutcome, ReceiverStatus, SqlState, StartupWait, Step, WalReceiver,
 };
+pub use archive_commands::archived_history;
+pub use archive_gap::{ArchiveCommands, ArchiveGap};
 pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
 pub use conflict::CONFLICT_GRACE;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode};
@@ -80,6 +85,9 @@ pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use storage::probe_storage;
 pub use taking_over::{Limits, Prospects, prospects};
+pub use timelines::{
+    history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
+};
 pub use transactions::OpenTransaction;
 pub use version::{MAJOR_MIN, program_major};
 pub use wal_end::{end_of_wal, last_whole_record};

@@ -208,7 +208,7 @@ pub(super) fn lines_to(data_dir: &Path, timeline: Timeline) -> Option<Vec<Timeli
     Some(lines)
 }
 
-fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
+pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
     let path = data_dir.join("pg_wal").join(format!("{:08X}.history", timeline.0));
     let small = std::fs::metadata(&path).is_ok_and(|m| m.len() <= HISTORY_BYTES_MAX);
     small.then(|| std::fs::read_to_string(&path).ok()).flatten()

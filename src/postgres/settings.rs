@@ -36,7 +36,7 @@ impl Setting {
     pub(super) fn restoring(&self, name: &str) -> String {
         // What was saved may be what a freeze had made of it, whose own copy was lost.
         let own = archive::original(&self.value);
-        if archive::hides_other(&self.value) {
+        if archive::is_of_other_file(&self.value) {
             return alter_reset(name);
         }
         let value = own.as_ref().unwrap_or(&self.value);
@@ -91,6 +91,11 @@ impl UpstreamSettings {
     /// Returns whether `restore_command` is one that pgfo set for a while.
     pub fn archive_is_shut(&self) -> bool {
         archive::is_pgfos(&self.restore_command.value)
+    }
+
+    /// Returns whether `wal_retrieve_retry_interval` is as a freeze leaves it.
+    pub fn has_retry_interval_of_a_freeze(&self) -> bool {
+        self.wal_retrieve_retry_interval.value == RETRY_INTERVAL
     }
 
     /// Takes from `saved` each setting that is as a freeze leaves it.
@@ -151,6 +156,40 @@ impl Session {
             other => other?,
         };
         Ok(rows.first().map(|row| row.try_get(0)).transpose()?)
+    }
+
+    /// Returns the operator's `restore_command`, also where `settings` has one of pgfo's in its place; `None` if there is none.
+    pub async fn own_restore_command(
+        &mut self,
+        settings: &UpstreamSettings,
+        deadline: Instant,
+    ) -> Outcome<Option<Setting>> {
+        let mut own = settings.restore_command.clone();
+        if archive::is_of_other_file(&own.value) {
+            self.open(deadline).await?;
+            let value = self.command_of_files(deadline).await?.unwrap_or_default();
+            own = Setting { value, set_by_alter_system: false };
+        } else if let Some(value) = archive::original(&own.value) {
+            own.value = value;
+        }
+        Ok(Some(own).filter(|own| !own.value.trim().is_empty()))
+    }
+
+    /// Lets `command` restore only the WAL of these timelines, and returns whether that changed the setting.
+    pub async fn limit_archive(
+        &mut self,
+        settings: &UpstreamSettings,
+        command: &Setting,
+        timelines: &[Timeline],
+        deadline: Instant,
+    ) -> Outcome<bool> {
+        let limited = archive::limited_to(timelines, &command.value, !command.set_by_alter_system);
+        self.open(deadline).await?;
+        if self.look(deadline).await?.restore_command == limited {
+            return Ok(false);
+        }
+        let [_, retry_interval] = restoring(settings);
+        self.alter(&[alter_set("restore_command", &limited), retry_interval], deadline).await.map(|()| true)
     }
 
     /// Puts `restore_command` and `wal_retrieve_retry_interval` back to what they were, and reloads: on a primary

@@ -26,6 +26,8 @@ pub(super) struct ControlData {
     pub(super) replayed: Lsn,
     pub(super) replayed_timeline: Timeline,
     pub(super) segment_bytes: u64,
+    /// Whether it is a backup that has not become consistent yet.
+    pub(super) restores_backup: bool,
     /// Whether a rewind can tell which blocks were changed.
     pub(super) tells_changes: bool,
     /// Settings and their values.
@@ -51,6 +53,7 @@ impl ControlData {
             replayed: fields.get("Minimum recovery ending location")?.parse().ok()?,
             replayed_timeline: timeline("Min recovery ending loc's timeline")?,
             segment_bytes: fields.get("Bytes per WAL segment")?.parse().ok().filter(|n| *n > 0)?,
+            restores_backup: fields.get("Backup start location")?.parse::<Lsn>().ok()? > Lsn(0),
             tells_changes: *fields.get("wal_log_hints setting")? == "on"
                 || *fields.get("Data page checksum version")? != "0",
             sizes: SIZES

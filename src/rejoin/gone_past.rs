@@ -6,15 +6,16 @@ use super::error::{RejoinError, at};
 use super::histories::{self, History, Stretch};
 use super::primary::Primary;
 use super::tools::Tools;
-use super::twin;
+use super::{divergence, twin};
 use crate::events::{Lsn, Timeline};
-use crate::postgres::{Link, end_of_wal};
+use crate::postgres::{Link, end_of_wal, newer_timeline_in_wal};
 use std::path::Path;
 
 const RUNNING: &str = "SELECT pg_is_in_recovery(), \
     greatest(c.timeline_id, m.min_recovery_end_timeline, w.received_tli), \
     greatest(pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn()), coalesce(w.status, '') = 'streaming', \
-    (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication) \
+    (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication), \
+    pg_last_wal_replay_lsn() \
     FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// What a member has.
@@ -24,6 +25,8 @@ pub(super) struct Own {
     pub(super) history: History,
     /// The end of what it replayed.
     pub(super) end: Lsn,
+    /// The position of replay, while it runs.
+    pub(super) replayed: Option<Lsn>,
     /// Whether it receives WAL.
     pub(super) streams: bool,
     /// Standbys that stream from it.
@@ -35,7 +38,7 @@ impl Own {
     pub(super) fn look(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
         let control = ControlData::read(tools, &job.data_dir)?;
         let (mut timeline, mut end) = (control.timeline.max(control.replayed_timeline), control.replayed);
-        let (mut streams, mut standbys) = (false, None);
+        let (mut streams, mut standbys, mut replayed) = (false, None, None);
         if let Some(link) = link {
             let rows = tools.rows(link, RUNNING);
             let rows =
@@ -50,6 +53,7 @@ impl Own {
             end = next().and_then(|text| text.parse().ok()).unwrap_or(end);
             streams = next().as_deref() == Some("t");
             standbys = next();
+            replayed = next().and_then(|text| text.parse().ok());
         } else if !control.was_standby() {
             // A primary replays all that its WAL has, also after a crash.
             let found = end_of_wal(&job.data_dir, control.checkpoint).map_err(at_wal(job))?;
@@ -57,7 +61,10 @@ impl Own {
         } else {
             end = end.max(control.checkpoint);
         }
-        Ok(Self { control, history: history_in(&job.data_dir, timeline)?, end, streams, standbys })
+        // E13: the control file does not show a timeline that was just taken from the archive.
+        let timeline =
+            newer_timeline_in_wal(&job.data_dir, timeline).map_err(at_wal(job))?.unwrap_or(timeline);
+        Ok(Self { control, history: history_in(&job.data_dir, timeline)?, end, replayed, streams, standbys })
     }
 }
 
@@ -90,6 +97,18 @@ pub(super) enum Stands {
 
 /// Compares it with the primary's history.
 pub(super) fn compare(
+    own: &Own,
+    primary: &Primary<'_>,
+    job: &Job,
+    theirs: &History,
+) -> Result<Stands, RejoinError> {
+    let stands = by_timelines(own, primary, job, theirs)?;
+    Ok(divergence::overrules(&stands, own, primary, job, theirs)?
+        .map_or(stands, |why| Stands::Unknown { why }))
+}
+
+/// Compares the timeline histories, and the beginning of the last timeline that both have.
+pub(super) fn by_timelines(
     own: &Own,
     primary: &Primary<'_>,
     job: &Job,

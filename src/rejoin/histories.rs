@@ -3,6 +3,7 @@
 
 use crate::events::{Lsn, Timeline};
 use crate::postgres::parse_history;
+pub(super) use crate::postgres::segment_name as file_name;
 use std::path::Path;
 
 /// A timeline, and where it left the one before.
@@ -97,12 +98,6 @@ pub(super) fn past(history: &[Line], index: usize, from: Lsn, end: Lsn) -> Vec<S
         }
     }
     stretches
-}
-
-/// Returns the name of the WAL file that holds a position.
-pub(super) fn file_name(timeline: Timeline, at: Lsn, segment_bytes: u64) -> String {
-    let (segment, per_id) = (at.0 / segment_bytes, 0x1_0000_0000 / segment_bytes);
-    format!("{:08X}{:08X}{:08X}", timeline.0, segment / per_id, segment % per_id)
 }
 
 /// Returns the timeline and the number of the segment that a WAL file holds; `None` for other files.

@@ -232,15 +232,7 @@ pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) ->
     same_system(job, primary, &own.control)?;
     let (timeline, now) = primary.position()?;
     let theirs = primary.history(timeline)?;
-    let stands = match compare(&own, primary, job, &theirs)? {
-        // R3: the WAL receiver of a twin that was pointed at the primary has written that one's WAL over its own.
-        Stands::Behind { at, .. } if own.history == theirs && at > now => Stands::Unknown {
-            why: format!(
-                "it has more of timeline {timeline} than the primary: another promotion chose the same timeline number"
-            ),
-        },
-        stands => stands,
-    };
+    let stands = compare(&own, primary, job, &theirs)?;
     let common = match &stands {
         Stands::Behind { at, .. } => Some(*at),
         Stands::Past { fork, twin: false, .. } => Some(*fork),

@@ -19,7 +19,7 @@ use super::{Job, backup, copy, kept, logs, rewind, saved, settings, settle};
 use crate::events::rejoin::{Loss, Method, News, Step};
 use crate::guard::seal;
 use crate::postgres::{ConnInfo, NO_SLOT, Sweep, confirm_gone};
-use crate::restore_command::only_of;
+use crate::restore_command::{is_of_other_file, limited_to};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -73,10 +73,14 @@ pub fn run(
     let names = looked.map(|looked| looked.names.clone()).unwrap_or_default();
     let unfinished = State::load(&job.state_dir).map_err(at("reading the state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, tell };
-    match unfinished {
+    let done = match unfinished {
         None => run.begin(),
         Some(state) => run.go_on(state),
+    }?;
+    if let Err(why) = super::timelines::adopt_those_of_primary(&tools, job, &run.primary) {
+        (run.tell)(News::Note(format!("the standby may follow any timeline in the WAL archive: {why}")));
     }
+    Ok(done)
 }
 
 impl Run<'_> {
@@ -570,7 +574,9 @@ impl Run<'_> {
             None => {}
         }
         let lines: Vec<_> = theirs.iter().map(|line| line.timeline).collect();
-        let command = archive.map(|archive| only_of(&lines, archive.command()));
+        let of_other_file =
+            settings::get(data, "restore_command")?.is_none_or(|value| is_of_other_file(&value));
+        let command = archive.map(|archive| limited_to(&lines, archive.command(), of_other_file));
         if let Some(command) = &command {
             changes.push(("restore_command", Some(command)));
         }

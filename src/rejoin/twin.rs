@@ -34,7 +34,9 @@ pub(super) fn is_same(
         own.iter().filter(|(_, timeline, _)| *timeline == line.timeline).map(|(.., number)| *number);
     for number in numbers.take(TRIES_MAX) {
         let begin = Lsn(line.begin.0.max(number * segment_bytes));
-        let bytes = COMPARED_BYTES.min(until.bytes_since(begin)).min((number + 1) * segment_bytes - begin.0);
+        let bytes = COMPARED_BYTES
+            .min(until.bytes_since(begin))
+            .min(Lsn((number + 1) * segment_bytes).bytes_since(begin));
         if bytes == 0 {
             continue;
         }

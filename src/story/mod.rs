@@ -156,6 +156,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::ProbeCompleted { .. }
         | Observation::ReceiverEnded
         | Observation::ReceiverSeen { .. }
+        | Observation::HistoryChecked(_)
         | Observation::FenceDated(_)
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared

@@ -4,7 +4,7 @@ use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
 use super::{Level, Scene, Told, members, messages, pauses, poolers, rejoins, switchovers, told};
 use crate::events::{
-    Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, LogFound, Observation,
+    Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
     OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, Service,
     StartOutcome, Term, preference_words,
 };
@@ -80,6 +80,20 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         }
         Observation::StartCompleted { outcome: StartOutcome::Failed { why } } => {
             told(Level::Warning, "start completed", format!("PostgreSQL of {me} could not be started: {why}"))
+        }
+        Observation::HistoryChecked(check) => {
+            let (level, finding) = match check {
+                HistoryCheck::Foreign { why } => {
+                    (Level::Warning, format!("belongs to another history: {why}"))
+                }
+                HistoryCheck::Replaced => {
+                    (Level::Info, "was replaced by a rewind or a base backup".to_owned())
+                }
+                HistoryCheck::Matches { term } => {
+                    (Level::Info, format!("matches the WAL of the primary of term {term}"))
+                }
+            };
+            told(level, "history checked", format!("the data of {me} {finding}"))
         }
         Observation::ReceiverSeen { from } => {
             let from = from.map_or("no member that is known by that address", |m| w.name(m));

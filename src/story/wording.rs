@@ -221,7 +221,7 @@ pub fn unelectable(why: &Unelectable) -> String {
         Unelectable::PostgresDown => "its PostgreSQL does not answer as a standby".to_owned(),
         Unelectable::OtherSystem => "its PostgreSQL belongs to another cluster".to_owned(),
         Unelectable::LineageUnknown => "its line of history is not known yet".to_owned(),
-        Unelectable::Diverged => "it ordered a promotion that is not the announced one".to_owned(),
+        Unelectable::Diverged => "its data has left the cluster's history".to_owned(),
         Unelectable::Unsettled => {
             "PostgreSQL was restarted, and has not replayed all of its WAL yet".to_owned()
         }

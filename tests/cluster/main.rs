@@ -14,6 +14,7 @@ mod failover;
 mod failover_choice;
 mod failover_frozen;
 mod foresight;
+mod histories;
 mod identity;
 mod log_lost;
 mod members;

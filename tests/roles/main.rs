@@ -11,6 +11,7 @@ mod core_fences;
 mod core_guard;
 mod core_guard_deadline;
 mod core_handovers;
+mod core_histories;
 mod core_identity;
 mod core_knowledge;
 mod core_late;

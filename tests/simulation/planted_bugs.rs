@@ -328,6 +328,7 @@ fn cases() -> Vec<Case> {
             let s = scenario(three(), vec![promotion(PromotionFault::ReportLost), dark(20_000)]);
             Scenario { timings, write_every_ms: 3_600_000, ..s }
         }),
+        case(Plant::TimelineOfReceiverOnly, 0, &["E13"], kept("280_stray_timeline_in_the_archive")),
         case(Plant::ArchiveUnasked, 0, &["E3"], archived_twice()),
         case(Plant::UnsettledCounts, 2, &["S6"], {
             let stop = (19_000, Fault::StopPostgres { member: B, for_ms: 100 });

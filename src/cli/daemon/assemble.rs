@@ -1,8 +1,10 @@
 //! Puts a member together: log, roles, I/O actors, supervision; and takes it apart again in order.
 
+use super::archive_gap::ArchiveGapWatch;
 use super::disk::watch_the_disk;
 use super::ending::ask_to_end;
 use super::guarding::keep_guard;
+use super::history::HistoryWatch;
 use super::listen::Listening;
 use super::members::Change;
 use super::obstacles::Obstacles;
@@ -285,6 +287,23 @@ pub(super) async fn serve(
         let observer = Observer::new(Actor::Daemon, sequencer.clone().recipient());
         let preferring = preferring::watch(configured.subscribe(), sequencer.clone(), observer);
         spawn_vital("preferred location", &logger, preferring);
+    }
+    if let Some((controller, postgres)) =
+        operator.clone().zip(config.postgres.as_ref()).filter(|_| !config.shadow)
+    {
+        let (data_dir, logger) = (postgres.data_directory.clone(), logger.clone());
+        let history = HistoryWatch {
+            config: configured.subscribe(),
+            data_dir: data_dir.clone(),
+            sequencer: sequencer.clone(),
+            controller,
+            observer: Observer::new(Actor::PostgresController, sequencer.clone().recipient()),
+            logger: logger.clone(),
+        };
+        spawn_vital("check of the standby's history", &logger, history.run());
+        let (config, sequencer, recheck) = (configured.subscribe(), sequencer.clone(), look_now.clone());
+        let gap = ArchiveGapWatch { config, data_dir, sequencer, recheck, logger: logger.clone() };
+        spawn_vital("check of the WAL archive", &logger, gap.run());
     }
     if let Some(operator) = operator.clone().filter(|_| !config.shadow) {
         let attaching = attaching::watch(configured.subscribe(), sequencer.clone(), operator);

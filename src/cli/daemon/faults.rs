@@ -7,7 +7,7 @@ use super::beside::Beside;
 use super::exposure::old_primary_awaited;
 use super::foreseen;
 use super::renumbered::removed_primary;
-use super::seen::{is_unshown, past_fork_of};
+use super::seen::{has_diverged, is_unshown, past_fork_of};
 use super::serving::unserved;
 use crate::cli::status::report::{Fault, Member, Role, State};
 use crate::core::MemberView;
@@ -186,6 +186,11 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         ),
         // Its own fault explains it, and the usual advice to rejoin would discard the newer data.
         (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
+        // R3: a WAL receiver proves nothing about the data that it is applied to.
+        (State::Streaming | State::NotStreaming, _) if other_history(view, id, m.state).is_some() => {
+            other_history(view, id, m.state)
+                .map(|why| Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside)))
+        }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
             Some(why) => Some(Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
             // Without a primary there is nobody to stream from: that was said.
@@ -270,6 +275,20 @@ fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
     })?;
     let name = view.settings.name(member);
     (!view.settings.votes(member)).then(|| format!("{name} can't be promoted: {}", unelectable(&why)))
+}
+
+/// Says that a standby's data belongs to another history, where [`cannot_follow`] does not, or does not say why.
+fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<String> {
+    let why = match view.foreign_history.as_ref().filter(|_| member == view.me()) {
+        Some(why) => format!(" ({why})"),
+        None if state == State::Streaming && has_diverged(view, member) => String::new(),
+        None => return None,
+    };
+    let name = view.settings.name(member);
+    Some(format!(
+        "{name} can't follow the primary as it is: its data has diverged from the cluster's history{why}; it needs a rewind or a \
+         new base backup: run `pgfo rejoin {name}`"
+    ))
 }
 
 /// Says why a standby does not follow the primary, if its data is what is in the way.

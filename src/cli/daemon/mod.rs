@@ -3,6 +3,7 @@
 mod ahead;
 mod answers;
 mod apart;
+mod archive_gap;
 mod as_owner;
 mod assemble;
 mod attaching;
@@ -16,6 +17,7 @@ mod exposure;
 mod faults;
 mod foreseen;
 mod guarding;
+mod history;
 mod hooks;
 mod listen;
 mod losses;

@@ -33,6 +33,14 @@ pub(super) fn is_unshown(view: &MemberView, member: MemberId) -> bool {
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
 }
 
+/// Returns whether a member says that its data has left the cluster's history (E3, R3).
+pub(super) fn has_diverged(view: &MemberView, member: MemberId) -> bool {
+    if member == view.me() {
+        return view.electable() == Err(Unelectable::Diverged);
+    }
+    view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::Diverged))
+}
+
 /// Returns how far a member's data went past the point where the primary's history left its timeline, by what that member
 /// says of itself; `None`: it is on the primary's timeline, or on one that is not among that one's.
 pub(super) fn past_fork_of(view: &MemberView, member: MemberId) -> Option<u64> {

@@ -7,7 +7,7 @@ use super::faults::faults;
 use super::foreseen;
 use super::pausing;
 use super::promotable::unpromotable;
-use super::seen::{is_primary, is_unshown, past_fork_of, takes_writes};
+use super::seen::{has_diverged, is_primary, is_unshown, past_fork_of, takes_writes};
 use super::sites::{sites, words};
 use super::switching;
 use crate::actors::postgres_of;
@@ -161,8 +161,8 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let replayed = postgres.and_then(|p| p.replayed);
     let lsn = received.max(replayed);
     // Past the fork it is on another line: it has more than the primary, and still lacks what that one wrote.
-    let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0);
     let ahead_bytes = beside.ahead.get(&member).copied();
+    let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0) || has_diverged(view, member);
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
     let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
     let lease_left = if me {

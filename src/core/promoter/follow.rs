@@ -5,7 +5,8 @@ use super::candidate::Phase;
 use super::{Promoter, decided};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
 use crate::events::{
-    Announcement, Deadline, Decision, Event, FollowOutcome, Observation, ProbeReport, Term, Verdict,
+    Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Observation, ProbeReport, Term,
+    Verdict,
 };
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -117,6 +118,14 @@ impl Promoter {
                 self.confirm_frozen_line(*term, out);
                 self.follow(out);
             }
+            // R3: the WAL itself shows the line, where no WAL receiver does: it may have come from the archive.
+            Observation::HistoryChecked(HistoryCheck::Matches { term }) => {
+                let view = &self.view;
+                let winner = view.announced().filter(|w| w.term == *term && view.lineage != Some(w.lineage));
+                if let Some(winner) = winner.filter(|_| !view.left_history() && view.tenure.is_none()) {
+                    out.push(decided(Decision::LineageConfirmed(winner.lineage)));
+                }
+            }
             // E3: it must not go on streaming from there either.
             Observation::FollowCompleted { term, outcome: FollowOutcome::Diverged { .. }, .. }
                 if self.view.announced().is_some_and(|w| w.term == *term) =>
@@ -167,7 +176,7 @@ impl Promoter {
         }
         // Already there: told so by a process before this one, or set up, or rebuilt, by the operator.
         let strange = l.lineage.is_none() && !l.diverged() || self.cannot_have_made(winner.lineage.timeline);
-        let there = strange && l.streams_line_of(winner);
+        let there = strange && l.foreign_history.is_none() && l.streams_line_of(winner);
         if there {
             // What its data is does not depend on whether an election goes on.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));

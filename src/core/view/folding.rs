@@ -189,8 +189,9 @@ impl MemberView {
             }
             // R3: the rejoin has compared the histories themselves. Which line it is, is told as with a new log.
             Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
-                (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
+                self.forget_line();
             }
+            Observation::HistoryChecked(check) => self.see_history(check),
             Observation::MembersKept(list) => self.keep_listed(list),
             Observation::RefusedAsDuplicate { .. } => self.duplicate = true,
             Observation::LogStalled { .. } => self.log_stalled = true,
@@ -480,6 +481,7 @@ impl MemberView {
             Decision::PrimaryAnnounced(a) => {
                 self.lineage = Some(a.lineage);
                 self.strayed = false;
+                self.foreign_history = None;
                 self.freeze = None;
                 self.learn(a);
             }

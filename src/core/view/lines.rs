@@ -3,7 +3,9 @@
 
 use super::{HISTORY_MAX, MemberView};
 use crate::core::{BootNanos, Plant, planted};
-use crate::events::{Announcement, Answer, Frozen, Lineage, MemberId, Position, Term, Timeline};
+use crate::events::{
+    Announcement, Answer, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline,
+};
 
 impl MemberView {
     /// Returns the local PostgreSQL's answer, if it is up.
@@ -194,7 +196,7 @@ impl MemberView {
         self.lineage_on(seen).is_none()
     }
 
-    /// Returns whether a promotion was ordered here that did not become the announced one (E3).
+    /// Returns whether the data has left the announced history, or is on a timeline that no winner announced (E3, E13).
     pub fn diverged(&self) -> bool {
         if planted(Plant::DivergedFollows) {
             return false;
@@ -214,13 +216,28 @@ impl MemberView {
         left && direct && self.tenure.is_none() && !planted(Plant::RejoinForgotten)
     }
 
-    fn left_history(&self) -> bool {
+    pub(super) fn see_history(&mut self, check: &HistoryCheck) {
+        match check {
+            HistoryCheck::Foreign { why } => self.foreign_history = Some(why.clone()),
+            HistoryCheck::Replaced if self.foreign_history.is_some() => self.forget_line(),
+            HistoryCheck::Replaced | HistoryCheck::Matches { .. } => {}
+        }
+    }
+
+    /// R3: the data was replaced, so its line is learned again as with a new log.
+    pub(super) fn forget_line(&mut self) {
+        (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
+        self.foreign_history = None;
+    }
+
+    /// Returns whether the data is known to be off the announced history, whatever its timeline's number.
+    pub fn left_history(&self) -> bool {
         // The line that it opened tells as well that it was announced: that winner may be forgotten since (E9).
         let opened = |term| self.lineage.is_some_and(|line| line.opened == term);
         let announced =
             |term| opened(term) || self.history.iter().any(|a| a.term == term && a.primary == self.me());
         let ordered = self.promotion_ordered.filter(|term| self.tenure != Some(*term));
-        self.strayed || ordered.is_some_and(|term| !announced(term))
+        self.strayed || self.foreign_history.is_some() || ordered.is_some_and(|term| !announced(term))
     }
 
     /// Returns the bytes the last heard primary position is ahead of this member.

@@ -20,7 +20,7 @@ impl Hash for MemberView {
         (self.promised_boot, self.duplicate).hash(state);
         (&self.promise, self.released, self.promise_longest, self.silent_until).hash(state);
         (&self.paused, &self.pause_confirmed, &self.resumed).hash(state);
-        (&self.lineage, self.attached, self.strayed).hash(state);
+        (&self.lineage, self.attached, self.strayed || self.foreign_history.is_some()).hash(state);
         (&self.promotion_ordered, &self.promotion_failed_at).hash(state);
         (&self.tenure, &self.lease).hash(state);
         (&self.local, &self.last_answer, self.streamed_until_frozen.is_some()).hash(state);
@@ -82,7 +82,7 @@ impl MemberView {
         s.put("paused", (&self.paused, &self.pause_confirmed, &self.resumed));
         s.put("planned_pause", self.planned_pause.as_ref().map(|p| (p.pause, p.until > p.since)));
         s.put("giving_over", self.giving_over.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)));
-        s.put("lineage", (&self.lineage, self.attached, self.strayed));
+        s.put("lineage", (&self.lineage, self.attached, self.strayed || self.foreign_history.is_some()));
         s.put("promotion_ordered", self.promotion_ordered);
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
         s.maybe("promotion_failed_at", self.promotion_failed_at.map(|at| at.plus_nanos(pause)));

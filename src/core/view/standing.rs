@@ -156,7 +156,7 @@ impl MemberView {
         if self.system_id().is_some_and(|id| id != answer.system_id) {
             return Err(Unelectable::OtherSystem);
         }
-        if self.lineage.is_none() {
+        if self.lineage.is_none() && self.foreign_history.is_none() {
             return Err(Unelectable::LineageUnknown);
         }
         if self.diverged() {

@@ -36,3 +36,14 @@ pub struct Announcement {
     pub forked: Option<(Lineage, Lsn)>,
     pub system_id: SystemId,
 }
+
+/// What a comparison of the local data with the primary's found (R3).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HistoryCheck {
+    /// The data belongs to another history.
+    Foreign { why: String },
+    /// A rewind or a base backup has replaced the data that belonged to another history.
+    Replaced,
+    /// The data is on the timeline of this term's winner, and the WAL that both have is the same.
+    Matches { term: Term },
+}

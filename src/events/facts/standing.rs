@@ -20,7 +20,7 @@ pub enum Unelectable {
     OtherSystem,
     /// Its line of history is not known.
     LineageUnknown,
-    /// It ordered a promotion that is not the announced one (E3).
+    /// Its data has left the announced history, for example by a promotion that was not announced (E3, R3).
     Diverged,
     /// Its position is not settled since its restart (E4).
     Unsettled,

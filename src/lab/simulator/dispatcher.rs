@@ -190,6 +190,9 @@ impl World {
         }
         let observed = Observation::ProbeCompleted { target, kind, report, took, stalled };
         self.observe_event(id, Actor::HeartbeatProber, LogEvent::Observed(observed));
+        if id == target && matches!(report, ProbeReport::Answered(_)) && self.histories.has_stray() {
+            self.check_history(id);
+        }
         if id == target && kind == ProbeKind::Heartbeat && !matches!(report, ProbeReport::Failed(_)) {
             self.look_at_service(id);
         }
@@ -293,7 +296,7 @@ impl World {
                 received: p.received,
                 settled: p.received || p.replayed,
                 system_id: p.system_id(),
-                timeline: self.histories.get(p.branch).timeline,
+                timeline: self.histories.timeline_read(p.branch),
             }),
         };
         match looked {

@@ -298,6 +298,8 @@ faults! {
     CloneHost { member: MemberId, memory: bool, same_address: bool, for_ms: u64 } = FeltByOthers,
     /// A snapshot is taken of the paused primary's host. It is restored after `for_ms`, with data and log, if the pause is still in force.
     RestoreSnapshot { for_ms: u64 },
+    /// A standby replays so many bytes of a timeline that a trial restore left in the WAL archive.
+    StrayTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
 }
 
 /// A fault and its moment.

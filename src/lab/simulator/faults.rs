@@ -137,6 +137,7 @@ impl World {
                 let postmaster_started = self.node(member).postgres.as_ref().map_or(0, |p| p.started);
                 self.asked(at, OperatorRequest::Restart { member, postmaster_started });
             }
+            Fault::StrayTimeline { member, bytes } => self.follow_stray_timeline(member, bytes),
             Fault::Rejoin { at, member } => self.ask_for_rejoin(at, member),
             Fault::Resume { at } => self.asked(at, OperatorRequest::Resume { vouched: false }),
             Fault::ResumeVouched { at } => {

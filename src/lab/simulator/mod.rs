@@ -45,6 +45,7 @@ mod sight;
 mod slab;
 mod snapshots;
 mod starting_again;
+mod stray_timeline;
 mod swarm;
 mod swarm_copies;
 mod swarm_rare;

@@ -18,6 +18,8 @@ pub struct BranchId(pub usize);
 pub struct Branch {
     pub timeline: Timeline,
     pub parent: Option<(BranchId, Lsn)>,
+    /// Whether a server outside the cluster left it in the WAL archive (E13).
+    pub stray: bool,
 }
 
 /// All lines of history there are.
@@ -37,7 +39,7 @@ pub enum Fit {
 
 impl Default for Histories {
     fn default() -> Self {
-        Self(vec![Branch { timeline: Timeline(1), parent: None }])
+        Self(vec![Branch { timeline: Timeline(1), parent: None, stray: false }])
     }
 }
 
@@ -62,8 +64,32 @@ impl Histories {
         self.begin(timeline, from, at)
     }
 
+    /// As [`Histories::fork_archived`], by a server outside the cluster.
+    pub fn fork_stray(&mut self, from: BranchId, at: Lsn) -> BranchId {
+        let branch = self.fork_archived(from, at);
+        self.0[branch.0].stray = true;
+        branch
+    }
+
+    /// Returns whether the archive has a stray timeline.
+    pub fn has_stray(&self) -> bool {
+        self.0.iter().any(|branch| branch.stray)
+    }
+
+    /// Returns the timeline that the daemon reads for data on a line.
+    pub fn timeline_read(&self, branch: BranchId) -> Timeline {
+        match self.get(branch) {
+            Branch { stray: true, parent: Some((parent, _)), .. }
+                if planted(Plant::TimelineOfReceiverOnly) =>
+            {
+                self.get(parent).timeline
+            }
+            line => line.timeline,
+        }
+    }
+
     fn begin(&mut self, timeline: Timeline, from: BranchId, at: Lsn) -> BranchId {
-        self.0.push(Branch { timeline, parent: Some((from, at)) });
+        self.0.push(Branch { timeline, parent: Some((from, at)), stray: false });
         BranchId(self.0.len() - 1)
     }
 
@@ -233,7 +259,7 @@ impl Postgres {
 
     /// Returns what it says of itself.
     pub fn answer(&self, histories: &Histories) -> Answer {
-        let timeline = Some(histories.get(self.branch).timeline);
+        let timeline = Some(histories.timeline_read(self.branch));
         let streaming = self.receiver.is_some();
         // While replay climbs, only part of the local WAL is seen (E4).
         let seen = if self.replayed { self.lsn } else { Lsn(self.lsn.0.saturating_sub(0x10_0000)) };

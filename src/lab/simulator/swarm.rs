@@ -109,6 +109,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(untold(stage));
     faults.extend(torn_records(stage));
     faults.extend(stale_standbys(stage, primary));
+    faults.extend(super::swarm_rare::stray_timeline(stage));
     faults.extend(guards_die(stage, timings.lease_ms));
     faults.extend(switchovers(stage));
     faults.extend(pauses(stage));

@@ -43,6 +43,19 @@ pub(super) fn has_archive(seed: u64) -> bool {
     Dice::new(seed ^ 0x0A2C_41FE, Domain::Swarm).one_in(5)
 }
 
+/// Where there is an archive: a standby replays a stray timeline from it, and often the primary dies soon afterwards.
+pub(super) fn stray_timeline(stage: &Stage) -> Vec<TimedFault> {
+    let dice = &mut Dice::new(stage.seed ^ 0x057A_A7E1, Domain::Fault);
+    if !has_archive(stage.seed) || !dice.one_in(3) {
+        return Vec::new();
+    }
+    let (member, at_ms, bytes) =
+        (dice.pick(&stage.data), stage.at_ms(dice), dice.pick(&[100, 100_000, 50_000_000]));
+    let stray = TimedFault { at_ms, fault: Fault::StrayTimeline { member, bytes } };
+    let killed = TimedFault { at_ms: at_ms + dice.next().below(3_000), fault: Fault::KillPrimary };
+    std::iter::once(stray).chain(dice.one_in(2).then_some(killed)).collect()
+}
+
 /// Whether the operator makes members whole by `pgfo rejoin`.
 pub(super) fn rejoins(seed: u64) -> bool {
     Dice::new(seed ^ 0x02E7_0135, Domain::Swarm).one_in(5)

@@ -1,6 +1,7 @@
 //! What a failover will need of PostgreSQL, looked at while all is well. It must change nothing, and write nothing into
 //! PostgreSQL's log where all is as it should be: it asks for rights instead of using them.
 
+mod archive;
 mod certificates;
 mod disk;
 mod kept;
@@ -63,7 +64,8 @@ impl Check {
 }
 
 /// All that is looked at, a file a kind.
-const TABLE: [&[Check]; 4] = [&rights::CHECKS, &settings::CHECKS, &room::CHECKS, &kept::CHECKS];
+const TABLE: [&[Check]; 5] =
+    [&archive::CHECKS, &rights::CHECKS, &settings::CHECKS, &room::CHECKS, &kept::CHECKS];
 
 /// What the local PostgreSQL would need if this member became the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 
 mod e11_fresh_grants;
 mod e12_started;
+mod e13_stray;
 mod e14_stale;
 mod e1_sees;
 mod e2_frozen;
@@ -150,6 +151,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         s3_terms::invariant(),
         s4_one_vote::invariant(),
         s5_durable::invariant(),
+        e13_stray::invariant(),
         s6_position::invariant(),
         s7_quorum::invariant(),
         s8_forgetful::invariant(),

@@ -1,0 +1,52 @@
+//! A simulated standby replays a timeline that somebody else left in the WAL archive, and its daemon compares it with the primary
+//! (E13, R3).
+
+use super::postgres::{Postgres, Process};
+use super::queue::Event;
+use super::world::World;
+use crate::core::{Nanos, Plant, planted};
+use crate::events::{Actor, HistoryCheck, Lsn, MemberId, Observation};
+
+impl World {
+    /// The standby loses its stream, and finds a timeline in the archive that forks off where it stands. A frozen standby does not
+    /// read the archive.
+    pub(super) fn follow_stray_timeline(&mut self, id: MemberId, bytes: u64) {
+        let streams = |p: &&Postgres| p.process == Process::Up && p.in_recovery && !p.held && !p.freezes;
+        let Some(p) = self.node(id).postgres.as_ref().filter(streams).filter(|_| self.is_whole(id)) else {
+            return;
+        };
+        if self.is_upstream(id) {
+            return;
+        }
+        let (from, at, run) = (p.branch, p.lsn, p.run);
+        let stray = self.histories.fork_stray(from, at);
+        self.at_postgres(id, |p| (p.branch, p.lsn, p.torn, p.receiver) = (stray, Lsn(at.0 + bytes), 0, None));
+        self.tell(|_| format!("m{} replays a stray timeline from the archive", id.0));
+        self.told(id, Observation::ReceiverEnded);
+        self.queue.after(Nanos::from_millis(5_000), Event::ReceiverStarts(id, run));
+        self.plan_rebuild(id);
+    }
+
+    /// Reports to the roles what the comparison with the primary finds, once the standby has answered a probe.
+    pub(super) fn check_history(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some((view, p)) = node.view().zip(node.postgres.as_ref()).filter(|(_, p)| p.in_recovery) else {
+            return;
+        };
+        let stray = self.histories.get(p.branch).stray && !planted(Plant::TimelineOfReceiverOnly);
+        let primary = view.primary().filter(|primary| self.writers().contains(primary));
+        let primary = primary.filter(|primary| self.network.both_ways(id, *primary));
+        let theirs = primary.and_then(|primary| self.node(primary).postgres.as_ref());
+        let differs =
+            stray && theirs.is_some_and(|theirs| self.histories.shared(p.branch, theirs.branch).is_none());
+        let check = match view.foreign_history {
+            None if differs => HistoryCheck::Foreign { why: "it has replayed a stray timeline".to_owned() },
+            Some(_) if !stray => HistoryCheck::Replaced,
+            None | Some(_) => return,
+        };
+        if differs {
+            self.plan_rebuild(id);
+        }
+        self.observe(id, Actor::PostgresController, Observation::HistoryChecked(check));
+    }
+}

@@ -1,0 +1,234 @@
+//! The WAL segments that a failover may leave out of the archive (A1). A standby marks each segment that it streams as archived, so
+//! after its promotion PostgreSQL never archives what the former primary had not archived yet.
+//!
+//! pgfo runs `archive_command` for these segments itself. Marking them `.ready` instead would block PostgreSQL's archiver for good
+//! if the command refuses one that the archive has after all.
+
+use super::archive_commands::{archive_file, archive_has};
+use super::promote::{parse_history, read_history};
+use super::timelines::{is_segment_name, segment_name, segment_start};
+use crate::events::{Foreseen, Lsn, Timeline};
+use crate::os::{if_there, write_whole};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Holds copies of the segments until they are archived: the checkpoint after the promotion may recycle the originals.
+const COPIES: &str = "pg_wal/pgfo_unarchived";
+/// At most this many segments are copied, or attempted in vain, in one round.
+const ROUND_MAX: usize = 64;
+/// A copy is made only while the file system keeps room for this many more segments.
+const ROOM_SEGMENTS: u64 = 16;
+/// Bounds the list of segments.
+const MISSING_MAX: usize = 100_000;
+
+/// What this member knows about the archive. It is stored in the data directory, where other members read it through SQL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ArchiveGap {
+    /// On a standby: the primary had archived all WAL before this position.
+    pub archived_before: Option<Lsn>,
+    /// The segments that the archive may lack, oldest first.
+    pub missing: Vec<String>,
+    /// The segments of the last gap that are in the archive now.
+    pub archived: Vec<String>,
+    /// Why the last attempt left segments missing.
+    pub failure: Option<String>,
+}
+
+/// The commands of the local PostgreSQL; an empty one is not set.
+pub struct ArchiveCommands {
+    pub archive: String,
+    pub restore: String,
+}
+
+impl ArchiveGap {
+    /// The file's name in the data directory.
+    pub const FILE: &str = "pgfo.archive.json";
+
+    /// Reads the stored state; without a file nothing is known.
+    pub fn load(data_dir: &Path) -> io::Result<Self> {
+        let Some(text) = if_there(fs::read(data_dir.join(Self::FILE)))? else { return Ok(Self::default()) };
+        Ok(serde_json::from_slice(&text)?)
+    }
+
+    /// Stores the state, and removes the copies that are no longer needed.
+    pub fn save(&self, data_dir: &Path) -> io::Result<()> {
+        write_whole(&data_dir.join(Self::FILE), &serde_json::to_vec_pretty(self)?, 0o600)?;
+        self.remove_copies(data_dir)
+    }
+
+    /// Removes the copies of segments that are not missing.
+    pub fn remove_copies(&self, data_dir: &Path) -> io::Result<()> {
+        let copies = data_dir.join(COPIES);
+        if self.missing.is_empty() {
+            return if_there(fs::remove_dir_all(copies)).map(drop);
+        }
+        for entry in if_there(fs::read_dir(copies))?.into_iter().flatten() {
+            let entry = entry?;
+            if !self.missing.iter().any(|name| entry.file_name() == name.as_str()) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes how far the primary has archived, given its position and the oldest segment that waits there.
+    pub fn note_primary(&mut self, written: Lsn, oldest_ready: Option<&str>, segment_bytes: u64) {
+        let ready = oldest_ready.and_then(|name| segment_start(name, segment_bytes));
+        self.archived_before = Some(ready.unwrap_or(Lsn(written.0 - written.0 % segment_bytes)));
+    }
+
+    /// After the promotion to `timeline`, lists the complete segments before the fork that were not known to be archived.
+    pub fn open(&mut self, data_dir: &Path, timeline: Timeline, segment_bytes: u64) {
+        let Some(from) = self.archived_before.take() else { return };
+        let ends = parse_history(&read_history(data_dir, timeline).unwrap_or_default());
+        let Some((_, fork)) = ends.last() else { return };
+        let name = |number: u64| {
+            // A segment in which a timeline ends is archived under the next timeline.
+            let (line, _) = ends.iter().find(|(_, end)| end.0 >= (number + 1) * segment_bytes)?;
+            Some(segment_name(*line, Lsn(number * segment_bytes), segment_bytes))
+        };
+        let names = (from.0 / segment_bytes..fork.0 / segment_bytes).take(MISSING_MAX).filter_map(name);
+        // PostgreSQL archives those that it has marked itself.
+        self.missing.extend(names.filter(|name| !status_file(data_dir, name, "ready").exists()));
+        self.missing.sort_unstable();
+        self.missing.dedup();
+        self.archived.clear();
+    }
+
+    /// Notes that the archive has `last` and every segment before it: PostgreSQL archives in order.
+    pub fn note_archived_through(&mut self, last: &str) {
+        let count = self.missing.partition_point(|name| is_segment_name(last) && name.as_str() <= last);
+        self.archived.extend(self.missing.drain(..count));
+    }
+
+    /// Copies the oldest missing segments out of the reach of checkpoints.
+    pub fn keep_copies(&self, data_dir: &Path) -> io::Result<()> {
+        let mut kept = 0;
+        for name in &self.missing {
+            kept += usize::from(keep_copy(data_dir, name)?);
+            if kept == ROUND_MAX {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Tries once to archive the missing segments.
+    pub async fn fill(&mut self, data_dir: &Path, commands: &ArchiveCommands) {
+        let (mut failed, mut refused, mut accepted) = (0, Vec::<String>::new(), false);
+        self.failure = None;
+        for name in self.missing.clone() {
+            match attempt(data_dir, commands, &name).await {
+                Ok(()) => {
+                    self.note_archived(&name);
+                    if !std::mem::replace(&mut accepted, true) && commands.restore.is_empty() {
+                        // The archive works. A segment before this one that it refuses again is one that it has.
+                        for older in refused.drain(..) {
+                            let _refused = attempt(data_dir, commands, &older).await;
+                            self.note_archived(&older);
+                        }
+                    }
+                }
+                Err(Failed { why, by_command }) => {
+                    self.failure = Some(why);
+                    refused.extend(by_command.then_some(name));
+                    failed += 1;
+                    if failed == ROUND_MAX {
+                        break;
+                    }
+                }
+            }
+        }
+        if self.missing.is_empty() {
+            self.failure = None;
+        }
+    }
+
+    fn note_archived(&mut self, name: &str) {
+        self.missing.retain(|missing| missing != name);
+        self.archived.push(name.to_owned());
+    }
+
+    /// On a former primary, marks the segments as done that its successor has archived, and returns whether others still wait.
+    /// After another promotion its archiver would offer them again, and a command that refuses existing files would block it.
+    pub fn mark_archived(&self, data_dir: &Path) -> io::Result<bool> {
+        for name in self.archived.iter().filter(|name| is_segment_name(name)) {
+            if_there(fs::rename(status_file(data_dir, name, "ready"), status_file(data_dir, name, "done")))?;
+        }
+        Ok(super::foresight::unarchived(data_dir).is_some())
+    }
+
+    /// Returns the line for `pgfo status`, if segments are still missing after an attempt.
+    pub fn finding(data_dir: &Path) -> Option<Foreseen> {
+        let gap = Self::load(data_dir).ok()?;
+        let (first, last, why) = (gap.missing.first()?, gap.missing.last()?, gap.failure.as_ref()?);
+        Some(Foreseen {
+            hint: true,
+            check: "archive-gap".to_owned(),
+            what: format!(
+                "the WAL archive may lack {} segments from before the failover, {first} to {last}, so that point-in-time \
+                 recovery would end there ({why})",
+                gap.missing.len()
+            ),
+            remedy: format!(
+                "pgfo keeps trying; if the archive has them, or once you have a new base backup, delete {}",
+                data_dir.join(Self::FILE).display()
+            ),
+        })
+    }
+}
+
+/// Why a segment is still missing.
+struct Failed {
+    why: String,
+    /// Whether `archive_command` ran and failed.
+    by_command: bool,
+}
+
+/// Succeeds if the archive has the segment afterwards.
+async fn attempt(data_dir: &Path, commands: &ArchiveCommands, name: &str) -> Result<(), Failed> {
+    let failed = |why: String| Failed { why, by_command: false };
+    if !commands.restore.is_empty() && archive_has(data_dir, &commands.restore, name).await == Ok(true) {
+        return Ok(());
+    }
+    let (dir, file): (PathBuf, String) = (data_dir.into(), name.into());
+    let kept = tokio::task::spawn_blocking(move || keep_copy(&dir, &file)).await.map_err(io::Error::other);
+    match kept.and_then(|kept| kept) {
+        Ok(true) => {}
+        Ok(false) => return Err(failed(format!("{name} is no longer in pg_wal"))),
+        Err(why) => return Err(failed(format!("{name} could not be copied: {why}"))),
+    }
+    if commands.archive.is_empty() {
+        return Err(failed(format!("there is no archive_command; the segments are in {COPIES}")));
+    }
+    let archived = archive_file(data_dir, &commands.archive, name, &format!("{COPIES}/{name}")).await;
+    archived.map_err(|why| Failed { why, by_command: true })
+}
+
+/// Makes sure that there is a copy of a segment; returns false if PostgreSQL has already recycled it.
+fn keep_copy(data_dir: &Path, name: &str) -> io::Result<bool> {
+    let (source, copies) = (data_dir.join("pg_wal").join(name), data_dir.join(COPIES));
+    let (copy, partial) = (copies.join(name), copies.join("partial"));
+    if copy.try_exists()? {
+        return Ok(true);
+    }
+    let Some(segment) = if_there(fs::metadata(&source))? else { return Ok(false) };
+    let disk = rustix::fs::statvfs(data_dir.join("pg_wal"))?;
+    if disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_SEGMENTS * segment.len() {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(&copies)?;
+    // PostgreSQL renames a segment before it overwrites it, so the copy is intact if the name still exists afterwards.
+    if if_there(fs::copy(&source, &partial))?.is_none() || !source.try_exists()? {
+        return Ok(false);
+    }
+    fs::File::open(&partial)?.sync_all()?;
+    fs::rename(partial, copy).map(|()| true)
+}
+
+fn status_file(data_dir: &Path, name: &str, status: &str) -> PathBuf {
+    data_dir.join(format!("pg_wal/archive_status/{name}.{status}"))
+}

@@ -1,0 +1,15 @@
+//! Readiness checks of the WAL archive.
+
+use super::Check;
+
+pub(super) const CHECKS: [Check; 1] = [Check::new(
+    "archive-timeline",
+    "SELECT 'the WAL archive has a timeline that the cluster never had, for example from a trial restore; pgfo limits this \
+      standby''s restore_command to the cluster''s timelines', \
+     'set archive_mode = off in trial restores, and delete that timeline''s files from the archive' \
+     FROM pg_stat_wal_receiver WHERE status = 'streaming' \
+      AND current_setting('restore_command') LIKE ': set by pgfo%????????????????) %'",
+)
+.allowed("pg_has_role('pg_read_all_settings', 'USAGE')")
+.hint()
+.lasting()];
