@@ -194,7 +194,7 @@ pub(super) fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> 
     }
     seal::seal(data).with_context(|| format!("sealing {}", data.display()))?;
     Ok(format!(
-        "sealed, PostgreSQL starts read-only: {why}. It becomes primary by winning an election; `pgfo adopt {}` asks for one",
+        "sealed, PostgreSQL starts read-only: {why}. It becomes primary by winning an election; if no member has newer data, `pgfo adopt {}` asks for one",
         config.node.name
     ))
 }

@@ -54,12 +54,12 @@ fn storing(town: &Town, file: &Path) -> LinkConfig {
 
 async fn is_still_connected(a: &mut Node, b: &Node) {
     b.handle.send(A, &text("from the original"));
-    a.wait(|event| match event {
-        PeerEvent::Received { message, .. } => Some(assert_eq!(message, text("from the original"))),
+    let received = a.wait(|event| match event {
+        PeerEvent::Received { message, .. } => Some(message),
         PeerEvent::Refused { .. } => None,
         other => panic!("the original was disturbed: {other:?}"),
-    })
-    .await;
+    });
+    assert_eq!(received.await, text("from the original"));
 }
 
 #[tokio::test]
