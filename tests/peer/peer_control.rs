@@ -49,6 +49,8 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
             | Request::Pause { .. }
             | Request::Resume { .. }
             | Request::Restart { .. }
+            | Request::CheckStart { .. }
+            | Request::WithdrawChange
             | Request::Rejoin { .. }
             | Request::RejoinReport { .. }
             | Request::Divergence { .. }
