@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// The list has to fit into one frame between members.
 pub const LOSSES_MAX: usize = 64;
 
+/// Stands for the fork of data that can't be compared with the primary's.
+pub const UNKNOWN_FORK: Lsn = Lsn(0);
+
 /// How much an automatic rejoin may discard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limit {
@@ -27,7 +30,7 @@ pub struct Divergence {
     pub timeline: Timeline,
     /// Where that timeline began.
     pub timeline_begin: Lsn,
-    /// Where the data left the primary's history.
+    /// Where the data left the primary's history; [`UNKNOWN_FORK`] if the WAL does not show that.
     pub fork: Lsn,
     /// The size of the WAL records from the fork through the last commit or `PREPARE TRANSACTION`.
     pub committed_bytes: u64,
@@ -101,7 +104,7 @@ impl Divergence {
     }
 }
 
-/// Commits that one member had past one fork. Member and fork identify the loss.
+/// Commits that one member had past one fork. Member and fork identify the loss, and the term does if the fork is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LostCommits {
     pub member: MemberId,
@@ -115,6 +118,12 @@ pub struct LostCommits {
 }
 
 impl LostCommits {
+    /// Returns whether both entries are about one loss.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.member, self.fork) == (other.member, other.fork)
+            && (self.fork != UNKNOWN_FORK || self.term == other.term)
+    }
+
     /// Returns whether `pgfo status` shows it.
     pub fn is_open(&self) -> bool {
         !self.acknowledged && self.count != Count::Exactly(0)

@@ -10,7 +10,7 @@ use super::primary::Primary;
 use super::tools::Tools;
 use crate::control::{Client, Request};
 use crate::events::Lsn;
-use crate::events::loss::{DiscardVerdict, Divergence, Limit};
+use crate::events::loss::{DiscardVerdict, Divergence, Limit, UNKNOWN_FORK};
 use crate::events::rejoin::Method;
 use crate::postgres::end_of_wal;
 use crate::story::{lost_transactions, protection};
@@ -75,6 +75,15 @@ pub(super) fn needs_copy(job: &Job, method: Method, found: &Divergence) -> Resul
     if job.allowed.copy_protected { Ok(true) } else { Err(waits(job, found, &why)) }
 }
 
+/// Records that data can't be compared with the primary's, if that is so. The core decides whether it counts as a loss.
+pub(super) fn record_if_unknown(job: &Job, own: &Own, stands: &Stands) -> Result<(), RejoinError> {
+    if !matches!(stands, Stands::Unknown { .. }) {
+        return Ok(());
+    }
+    let found = Divergence { system_id: own.control.system_id, fork: UNKNOWN_FORK, ..Divergence::default() };
+    record(job, &found, None).map(drop)
+}
+
 /// Returns the refusal of an automatic rejoin, with the operator's two ways out.
 pub(super) fn waits(job: &Job, found: &Divergence, why: &str) -> RejoinError {
     let (member, lost) = (&job.member, lost_transactions(found.count()));
@@ -114,6 +123,6 @@ pub fn count_loss(job: &Job) -> Result<(), RejoinError> {
     let stands = compare(&own, &primary, job, &theirs)?;
     match measure(&tools, job, &own, &stands)? {
         Some(diverged) => record(job, &diverged.found, None).map(drop),
-        None => Ok(()),
+        None => record_if_unknown(job, &own, &stands),
     }
 }

@@ -106,6 +106,7 @@ impl Run<'_> {
             }
             examined => examined?,
         };
+        discard::record_if_unknown(job, &found.own, &found.stands)?;
         let diverged = diverged.as_ref();
         let protected = diverged.map_or(Ok(false), |d| discard::needs_copy(job, found.method, &d.found))?;
         match (found.method, diverged) {

@@ -1,7 +1,7 @@
 //! Describes lost commits, and the verdict on discarding them.
 
 use super::{Level, Scene, Told, grouped, told};
-use crate::events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection};
+use crate::events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection, UNKNOWN_FORK};
 
 /// Returns a phrase such as `at least 200 committed transactions`.
 pub fn lost_transactions(count: Count) -> String {
@@ -20,6 +20,9 @@ pub fn lost_transactions(count: Count) -> String {
 pub fn lost_commits(name: &str, loss: &LostCommits) -> String {
     let LostCommits { fork, term, .. } = loss;
     match loss.count {
+        _ if *fork == UNKNOWN_FORK => format!(
+            "commits may be lost: {name} had data of another history than the primary of term {term}, and they can't be counted"
+        ),
         Count::Uncounted => format!(
             "commits may be lost: the primary of term {term} lacks at least {} bytes of WAL that {name} wrote after {fork}",
             grouped(loss.bytes)
@@ -57,6 +60,11 @@ pub fn protection(why: Protection) -> String {
 }
 
 pub(super) fn measured(scene: &Scene<'_>, found: &Divergence) -> Told {
+    if found.fork == UNKNOWN_FORK {
+        let text =
+            format!("the WAL of {} does not show whether it has commits that the primary lacks", scene.me());
+        return told(Level::Info, "divergence measured", text);
+    }
     let level = if found.count() == Count::Exactly(0) { Level::Info } else { Level::Warning };
     let (me, lost) = (scene.me(), lost_transactions(found.count()));
     told(level, "divergence measured", format!("the primary lacks {lost} that {me} has after {}", found.fork))

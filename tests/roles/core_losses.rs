@@ -5,11 +5,13 @@ use crate::member_support;
 
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
 use pgfo::core::{Nanos, Urgency, urgency};
-use pgfo::events::loss::{Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection};
+use pgfo::events::loss::{
+    Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
+};
 use pgfo::events::rejoin::RunId;
 use pgfo::events::{
-    Announcement, Answer, Decision, Event, LogFound, Lsn, Message, Observation, OperatorRequest, Release,
-    SystemId, Term, Timeline, for_release,
+    Announcement, Answer, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation, OperatorRequest,
+    Release, SystemId, Term, Timeline, for_release,
 };
 use pgfo_replay::WallNanos;
 use std::sync::Arc;
@@ -163,6 +165,17 @@ fn a_successor_that_lacks_reported_wal_is_a_loss_until_a_count_finds_no_commit()
     b.hear(A, list(&[loss(500, Count::Exactly(0), false)]));
     b.hear(C, list(&view.losses));
     assert_eq!(open(&b), []);
+}
+
+#[test]
+fn data_without_a_known_fork_is_a_loss_only_if_it_left_the_history() {
+    let mut b = standby();
+    let unknown = Divergence { fork: UNKNOWN_FORK, ..Divergence::default() };
+    b.see(measured(unknown, None));
+    assert_eq!(open(&b), []);
+    b.decides_again(Decision::FenceOrdered { term: Term(0), why: FenceReason::NoLease });
+    b.see(measured(unknown, None));
+    assert_eq!(open(&b), [Count::AtLeast(0)]);
 }
 
 #[test]

@@ -4,7 +4,9 @@
 
 use super::MemberView;
 use crate::core::{Plant, planted};
-use crate::events::loss::{Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection};
+use crate::events::loss::{
+    Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
+};
 use crate::events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
 use pgfo_replay::{Nanos, WallNanos};
 
@@ -68,6 +70,9 @@ impl MemberView {
             Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
                 self.estimate_loss(winner);
             }
+            // A standby that was merely away for long has no WAL in common with the primary either.
+            Event::Observed(Observation::DivergenceMeasured { found, .. })
+                if found.fork == UNKNOWN_FORK && !self.diverged() => {}
             Event::Observed(Observation::DivergenceMeasured { found, .. }) => self.merge_loss(LostCommits {
                 member: self.me(),
                 fork: found.fork,
@@ -122,7 +127,7 @@ impl MemberView {
         if usize::from(new.member.0) >= self.settings.members.len() {
             return;
         }
-        match self.losses.iter_mut().find(|known| (known.member, known.fork) == (new.member, new.fork)) {
+        match self.losses.iter_mut().find(|known| known.is_same(&new)) {
             Some(known) if new.count.quality() > known.count.quality() => *known = new,
             Some(known) if new.count == known.count => {
                 known.acknowledged |= new.acknowledged;
