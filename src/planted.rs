@@ -131,6 +131,9 @@ ruled! {
     LoggedLeaseCounts, "L12", "A restarted daemon fences for the lease in its log before its guard has reported a later one.";
     StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to stand down waits for the disk.";
     DiscardsBeyondLimit, "R4", "An automatic rejoin discards diverged WAL of any size.";
+    SurvivorBesideQuorum, "O1", "A member continues alone although it reaches a quorum.";
+    FormerDataCounts, "O2", "Data from before the history was replaced counts as the cluster's.";
+    ChangedDataLeads, "O3", "A primary whose data changed during a pause keeps leading after the pause.";
 }
 
 /// Whether this build knows planted bugs.

@@ -38,12 +38,14 @@ headings! {
     Paused = "paused", "The cluster is paused";
     NeverAdopted = "never-adopted", "No primary was ever adopted";
     LogsLost = "logs-lost", "The logs of most members are lost";
+    MajorityLost = "majority-lost", "Most members are lost permanently";
     OutOfTouch = "out-of-touch", "A member hears too few others";
     NotHeard = "not-heard", "A member is not heard";
     PostgresDown = "postgres-down", "PostgreSQL does not answer on a member";
     StaleLock = "stale-lock", "postmaster.pid names another process";
     CannotFollow = "cannot-follow", "A standby can't follow the primary";
     CommitsLost = "commits-lost", "Commits were lost";
+    OtherHistory = "other-history", "A member has restored, upgraded or outdated data";
     NotStreaming = "not-streaming", "A standby does not stream";
     StandbysBehind = "standbys-behind", "All standbys are far behind";
     PrimaryOutOfReach = "primary-out-of-reach", "One member alone can't reach the primary";

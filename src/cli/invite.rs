@@ -73,8 +73,7 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
     let address = PeerAddress::parse(&address).map_err(|why| format!("the address {address:?} {why}"))?;
     if !args.authority.join("ca.key").exists() {
         let why = format!("{} has no authority that could make a certificate", args.authority.display());
-        let remedy =
-            "run this where `pgfo init` ran, or bring a copy of that directory, and name it by --authority";
+        let remedy = "run this where `pgfo init` ran, or bring a copy of that directory, and name it by --authority; if there is none, see \"Replace a lost authority\" in /usr/share/doc/pgfo/maintenance.md";
         return Err(Refusal::refused(format!("{why}: {remedy}")));
     }
     let password = host::password().ok_or_else(|| {

@@ -8,7 +8,7 @@ mod server;
 mod socket;
 
 pub use client::{Client, ClientError, StreamPart};
-pub use protocol::{ControlError, REQUEST_BYTES_MAX, Request};
+pub use protocol::{Adoption, ControlError, REQUEST_BYTES_MAX, Request};
 pub use replier::{ClientGone, Replier};
 pub use server::{CLIENTS_MAX, ControlServer, ControlTiming, Incoming};
 pub use socket::SocketError;

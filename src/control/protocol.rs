@@ -34,6 +34,8 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         vouched: bool,
     },
+    /// A forced adoption (O1, O2), or the dry run of any adoption.
+    Adoption(Adoption),
     /// Has the primary give over (G1); with `dry_run` it is only looked whether it could.
     Switchover { to: Option<String>, drain_ms: u64, dry_run: bool },
     /// Has the cluster paused for planned work (M5).
@@ -76,6 +78,18 @@ pub enum Request {
     },
     /// Version of the daemon's software.
     Version,
+}
+
+/// The options of `pgfo adopt`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Adoption {
+    pub name: String,
+    /// The operator has made sure that nothing is left of the paused primary (M3).
+    pub vouched: bool,
+    pub others_gone: bool,
+    pub replace_history: bool,
+    pub dry_run: bool,
 }
 
 /// A request was not fulfilled. The code is stable, for machines.

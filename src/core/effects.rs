@@ -210,6 +210,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::DiscardJudged { .. }
         | Decision::LossesShared { to: None, .. }
         | Decision::PauseVouchedOver(_)
+        | Decision::OthersDeclaredGone { .. }
         | Decision::RoleFailed { .. } => Urgency::Durable,
         Decision::SuspicionRaised { .. }
         | Decision::MassageOrdered { .. }
@@ -234,6 +235,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::RosterShared { .. }
         | Decision::HistoryShared { .. }
         | Decision::AdoptionRefused { .. }
+        | Decision::ForcedAdoptionRefused { .. }
         | Decision::ResumeRepeated { .. }
         | Decision::CandidacyClosed { .. }
         | Decision::VouchForwarded { .. }
@@ -476,6 +478,8 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         | Decision::CandidacyWithheld { .. }
         | Decision::LineageConfirmed(_)
         | Decision::AdoptionRefused { .. }
+        | Decision::ForcedAdoptionRefused { .. }
+        | Decision::OthersDeclaredGone { .. }
         | Decision::RoleFailed { .. }
         | Decision::PausePlanned(_)
         | Decision::PauseNotAgreed { .. }
@@ -485,7 +489,8 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
                 CandidacyKind::Incumbent
                 | CandidacyKind::FirstAdoption
                 | CandidacyKind::OperatorAdoption
-                | CandidacyKind::OperatorVouched,
+                | CandidacyKind::OperatorVouched
+                | CandidacyKind::NewHistory,
             ..
         }
         | Decision::SwitchoverRefused { to: None, .. } => {}

@@ -31,8 +31,8 @@ pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::{
-    Freeze, Lease, Local, MemberView, Peer, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX, Unserved,
-    Vote,
+    Adoption, Freeze, Lease, Local, MemberView, Peer, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX,
+    Unserved, Vote,
 };
 pub use voter::Voter;
 pub use watch::Watch;

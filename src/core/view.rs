@@ -4,6 +4,7 @@
 //! Volatile parts (connections, heartbeats, the local PostgreSQL) are emptied by each process start;
 //! binding parts (votes, promises, rosters, announcements) are not.
 
+mod adoption;
 mod copies;
 mod earlier_position;
 mod folding;
@@ -24,6 +25,7 @@ use crate::events::{
     Lineage, ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState,
     ProbeReport, ProcessIdentity, Refusal, Roster, Settings, Term, Verdict,
 };
+pub use adoption::Adoption;
 use earlier_position::PrimarySamples;
 use former_primary::Outage;
 pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
@@ -295,6 +297,9 @@ pub struct MemberView {
     /// The commits that the cluster lost, as far as this member knows (R5).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<LostCommits>,
+    /// The state of a forced adoption, and whether the local data was replaced (O1 to O3).
+    #[serde(default, skip_serializing_if = "Adoption::is_default")]
+    pub adoption: Adoption,
 }
 
 impl MemberView {
@@ -369,6 +374,7 @@ impl MemberView {
             planned_at: BootNanos(0),
             elected_until: None,
             losses: Vec::new(),
+            adoption: Adoption::default(),
         }
     }
 
@@ -389,7 +395,8 @@ impl MemberView {
         if member == self.me() {
             return self.foreseen.as_deref();
         }
-        self.peers.get(usize::from(member.0))?.foreseen.as_deref()
+        // A removed member may still run, and takes no part in a failover.
+        self.peers.get(usize::from(member.0))?.foreseen.as_deref().filter(|_| !self.has_left(member))
     }
 
     /// Returns the newest winner known.

@@ -1,8 +1,9 @@
 //! What the roles conclude. Part of the log's format: variants are added at the end only.
 
 use super::facts::{
-    Announcement, FenceReason, LeaseAsk, Lineage, ListedRoster, MemberList, NoSwitchover, PauseId, PauseWish,
-    PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
+    Announcement, FenceReason, LeaseAsk, Lineage, ListedRoster, MemberList, NoAdoption, NoSwitchover,
+    PauseId, PauseWish, PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable,
+    Verdict, WentOn,
 };
 use super::foresight::Foresight;
 use super::loss::{DiscardVerdict, LostCommits};
@@ -475,6 +476,17 @@ pub enum Decision {
         /// `None`: to all members.
         to: Option<MemberId>,
         losses: Arc<Vec<LostCommits>>,
+    },
+    /// This member continues alone (O1). The list of members follows in the same batch.
+    OthersDeclaredGone {
+        removed: Vec<MemberId>,
+        /// It runs for election above this term.
+        above: Term,
+        /// How far it is behind the last known position of the primary.
+        missing_bytes: Option<u64>,
+    },
+    ForcedAdoptionRefused {
+        why: NoAdoption,
     },
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Every enum and struct here is part of the log's format: variants are added at the end only.
 
+mod adoptions;
 mod fences;
 mod history;
 mod members;
@@ -14,6 +15,7 @@ mod sights;
 mod standing;
 mod switchovers;
 
+pub use adoptions::{DataChange, NoAdoption};
 pub use fences::{FenceDate, FenceOutcome, FenceReason};
 pub use history::{Announcement, HistoryCheck, Lineage, Position};
 pub use members::{ListedMember, ListedRoster, MemberList};

@@ -95,12 +95,14 @@ pub enum CandidacyKind {
     OperatorAdoption,
     /// The operator named a primary, and vouches that nothing is left of the paused one (M3).
     OperatorVouched,
+    /// The operator declared the candidate's data to be the cluster's (O1, O2).
+    NewHistory,
 }
 
 impl CandidacyKind {
     /// Returns whether the operator named the candidate.
     pub const fn is_by_name(self) -> bool {
-        matches!(self, Self::OperatorAdoption | Self::OperatorVouched)
+        matches!(self, Self::OperatorAdoption | Self::OperatorVouched | Self::NewHistory)
     }
 }
 

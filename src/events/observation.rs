@@ -106,6 +106,15 @@ pub enum OperatorRequest {
     Rejoin { member: MemberId, wish: rejoin::Wish },
     /// Stop showing these losses in the status (R5).
     AcknowledgeLosses(Arc<Vec<LostCommits>>),
+    /// Remove all other members without a quorum, and make this one the primary (O1).
+    OthersAreGone {
+        /// The members in force, with the addresses that only the configuration may know.
+        list: Arc<MemberList>,
+        /// The operator also accepts data of another system identifier or history.
+        replace_history: bool,
+    },
+    /// Make this member the primary, and its data the cluster's (O2).
+    ReplaceHistory,
 }
 
 /// What the guard said (L6).

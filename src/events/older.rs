@@ -135,6 +135,7 @@ const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
         | CandidacyKind::FirstAdoption
         | CandidacyKind::OperatorAdoption
         | CandidacyKind::OperatorVouched) => Some(known),
+        CandidacyKind::NewHistory => None,
     }
 }
 
@@ -147,6 +148,8 @@ fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
         Unelectable::Restarting { .. } => Unelectable::PostgresDown,
         Unelectable::BeingRemoved => Unelectable::PromotionFailed,
         Unelectable::PrimaryNotServing => Unelectable::Primary,
+        Unelectable::DataChanged | Unelectable::FormerData => Unelectable::Diverged,
+        Unelectable::AdoptionUnderWay => Unelectable::Paused,
         known @ (Unelectable::Witness
         | Unelectable::PriorityZero
         | Unelectable::Manual

@@ -5,6 +5,7 @@ mod answer;
 mod archive;
 mod archive_commands;
 mod archive_gap;
+mod before_adoption;
 mod certificates;
 mod command;
 mod conflict;
@@ -52,6 +53,7 @@ pub use answer::{
 };
 pub use archive_commands::archived_history;
 pub use archive_gap::{ArchiveCommands, ArchiveGap};
+pub use before_adoption::{BeforeAdoption, before_adoption};
 pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
 pub use conflict::CONFLICT_GRACE;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode};

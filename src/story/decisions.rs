@@ -331,6 +331,10 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             "restart ordered",
             format!("{me} stops its PostgreSQL in order, and starts it again, as the operator asked"),
         ),
+        Decision::OthersDeclaredGone { removed, above, missing_bytes } => {
+            super::adoptions::others_gone(scene, removed, *above, *missing_bytes)
+        }
+        Decision::ForcedAdoptionRefused { why } => super::adoptions::refused(scene, *why),
         Decision::RejoinForwarded { to, .. } => rejoins::forwarded(scene, *to),
         Decision::RejoinOrdered(wish) => rejoins::ordered(scene, wish),
         Decision::RejoinTold(_) => rejoins::passed_on(scene),

@@ -49,6 +49,9 @@ pub(super) fn voted(
     let down = match kind {
         Some(CandidacyKind::FirstAdoption) => "all members agree on the first primary".to_owned(),
         Some(CandidacyKind::OperatorAdoption) => format!("the operator named {name}"),
+        Some(CandidacyKind::NewHistory) => {
+            format!("the operator declared the data of {name} to be the cluster's")
+        }
         Some(CandidacyKind::OperatorVouched) => {
             format!("the operator named {name}, and vouches that nothing is left of the paused primary")
         }
@@ -231,7 +234,8 @@ pub(super) fn won(
             CandidacyKind::Incumbent
             | CandidacyKind::FirstAdoption
             | CandidacyKind::OperatorAdoption
-            | CandidacyKind::OperatorVouched,
+            | CandidacyKind::OperatorVouched
+            | CandidacyKind::NewHistory,
             _,
         ) => String::new(),
     };

@@ -242,6 +242,7 @@ pub(super) const fn candidacy(kind: CandidacyKind) -> &'static str {
         CandidacyKind::Incumbent => "it holds the lease, and is re-elected above a later term",
         CandidacyKind::FirstAdoption => "all members agree on the first primary",
         CandidacyKind::OperatorAdoption => "the operator named it",
+        CandidacyKind::NewHistory => "the operator declared its data to be the cluster's",
         CandidacyKind::OperatorVouched => {
             "the operator named it, and vouches that nothing is left of the paused primary"
         }

@@ -1,6 +1,7 @@
 //! Owns the projection of events to text for people: the only place where text is made from events,
 //! so that the text log and `pgfo replay` say the same. It must never decide or change anything.
 
+mod adoptions;
 mod decisions;
 mod dedup;
 mod elections;
@@ -17,6 +18,7 @@ mod settings;
 mod switchovers;
 mod wording;
 
+pub use adoptions::no_adoption;
 pub use losses::{lost_commits, lost_transactions, protection};
 pub use memory::{Folded, StoryMemory};
 pub use pauses::{moment, planned};
@@ -312,6 +314,8 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::CandidacyWithheld { .. }
         | Decision::AdoptionForwarded { .. }
         | Decision::VouchForwarded { .. }
+        | Decision::OthersDeclaredGone { .. }
+        | Decision::ForcedAdoptionRefused { .. }
         | Decision::HistoryRequested
         | Decision::ForesightTold { .. }
         | Decision::RosterShared { .. }

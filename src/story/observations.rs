@@ -149,6 +149,12 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             let text = format!("the operator asked {me} to make {} the primary", w.name(*member));
             told(Level::Info, "operator request", text)
         }
+        Observation::OperatorRequested(OperatorRequest::OthersAreGone { replace_history, .. }) => {
+            super::adoptions::requested(scene, true, *replace_history)
+        }
+        Observation::OperatorRequested(OperatorRequest::ReplaceHistory) => {
+            super::adoptions::requested(scene, false, true)
+        }
         Observation::OperatorRequested(OperatorRequest::AdoptVouched { member }) => {
             let text = format!(
                 "the operator asked {me} to make {} the primary, and vouches that nothing is left of the paused \

@@ -155,9 +155,14 @@ impl<'a> Words<'a> {
         }
     }
 
+    pub(super) fn no_adoption(&self, why: crate::events::NoAdoption) -> String {
+        super::no_adoption(self.settings, why)
+    }
+
     /// `node2 won term 4 and writes timeline 2, forked off timeline 1 at 1/30001A8`.
     pub(super) fn winner(&self, winner: &Announcement) -> String {
         let fork = match &winner.forked {
+            Some(_) if winner.replaces_history() => ", which replaces the cluster's history".to_owned(),
             Some((parent, at)) => format!(", forked off timeline {} at {at}", parent.timeline),
             None => String::new(),
         };
@@ -242,6 +247,9 @@ pub fn unelectable(why: &Unelectable) -> String {
         Unelectable::Unguarded => "its guard is missing".to_owned(),
         Unelectable::BeingRemoved => "a pending membership change removes it".to_owned(),
         Unelectable::PrimaryNotServing => "it is the primary itself, and does not serve".to_owned(),
+        Unelectable::DataChanged => "its data was restored or upgraded during a pause".to_owned(),
+        Unelectable::FormerData => "its data is from before the history was replaced".to_owned(),
+        Unelectable::AdoptionUnderWay => "a forced adoption is under way".to_owned(),
     }
 }
 
@@ -329,6 +337,7 @@ fn probe_failure(failure: &ProbeFailure) -> String {
 /// Returns why a node is fenced, as a clause.
 pub fn fence_reason(why: &FenceReason) -> String {
     match why {
+        FenceReason::DataNotElected => "its data is not the data that the cluster elected".to_owned(),
         FenceReason::LeaseExpired => "its lease ran out".to_owned(),
         FenceReason::PostmasterGone => "the postmaster process ended; what is left of it is swept".to_owned(),
         FenceReason::HungAndQuorumAgrees => "it does not answer, and a quorum reports it as down".to_owned(),

@@ -13,6 +13,7 @@ mod explain_causes;
 mod failover;
 mod failover_choice;
 mod failover_frozen;
+mod forced_adoption;
 mod foresight;
 mod histories;
 mod identity;

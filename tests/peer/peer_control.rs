@@ -51,6 +51,7 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
             | Request::Restart { .. }
             | Request::CheckStart { .. }
             | Request::WithdrawChange
+            | Request::Adoption(_)
             | Request::Rejoin { .. }
             | Request::RejoinReport { .. }
             | Request::Divergence { .. }

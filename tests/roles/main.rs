@@ -8,6 +8,7 @@ mod core_departures;
 mod core_disturbed;
 mod core_elections;
 mod core_fences;
+mod core_forced_adoption;
 mod core_guard;
 mod core_guard_deadline;
 mod core_handovers;

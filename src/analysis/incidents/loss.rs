@@ -118,7 +118,7 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     };
     let announced = events().find_map(|event| match event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
-            a.forked.map(|(line, at)| Fork { at, opened: Some(line.opened) })
+            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened) })
         }
         _ => None,
     });

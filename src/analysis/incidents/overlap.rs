@@ -98,7 +98,7 @@ fn both(
     // The cluster goes on with the newest winner.
     let (stray, leads) = if term(earlier) > term(later) { (later, earlier) } else { (earlier, later) };
     let (stray_name, leads_name) = (settings.name(stray.who), settings.name(leads.who));
-    let fork = announced(logs, leads.who).and_then(|a| a.forked).map(|(_, lsn)| lsn);
+    let fork = announced(logs, leads.who).and_then(|a| a.fork()).map(|(_, lsn)| lsn);
     let end = logs.iter().filter_map(Gathered::end).max().unwrap_or(until);
     let goes_on = end - until <= heartbeats(settings, UNSEEN_HEARTBEATS);
     let since_text = time(WallNanos(since));

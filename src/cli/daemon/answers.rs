@@ -4,6 +4,7 @@ use super::ahead;
 use super::beside::Beside;
 use super::certificate::{self, Peers};
 use super::changing_members::{change, members, withdraw};
+use super::forcing::force;
 use super::listen::Listening;
 use super::losses;
 use super::naming::adopt;
@@ -128,10 +129,30 @@ pub(super) async fn answer(
             }
             Request::Adopt { name, vouched } => {
                 let answer = match view(&sequencer).await {
-                    Ok(view) => adopt(&name, vouched, &view, &around.config(), &around.peers, &daemon).await,
+                    Ok(view) => {
+                        adopt(&name, vouched, &view, &around.config(), &around.peers, Some(&daemon)).await
+                    }
                     Err(why) => Err(why),
                 };
                 end(reply, answer);
+            }
+            Request::Adoption(asked) => {
+                let (around, daemon) = (around.clone(), daemon.clone());
+                // Every member's PostgreSQL is queried, and a lost host does not answer.
+                actix::spawn(async move {
+                    let (config, peers) = (&around.config(), &around.peers);
+                    let answer = match view(&sequencer).await {
+                        Ok(view) if asked.others_gone || asked.replace_history => {
+                            force(&asked, &view, config, peers, &daemon).await
+                        }
+                        Ok(view) => {
+                            let daemon = Some(&daemon).filter(|_| !asked.dry_run);
+                            adopt(&asked.name, asked.vouched, &view, config, peers, daemon).await
+                        }
+                        Err(why) => Err(why),
+                    };
+                    end(reply, answer);
+                });
             }
             Request::Switchover { to, drain_ms, dry_run } => {
                 let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
@@ -151,11 +172,11 @@ pub(super) async fn answer(
                 end(reply, answer);
             }
             Request::Resume { vouched } => {
-                let answer = match view(&sequencer).await {
-                    Ok(view) => pausing::resume(vouched, &view, &daemon).await,
-                    Err(why) => Err(why),
-                };
-                end(reply, answer);
+                let daemon = daemon.clone();
+                // It may wait for the first answer of a PostgreSQL that has just started.
+                actix::spawn(async move {
+                    end(reply, pausing::resume(vouched, async || view(&sequencer).await, &daemon).await);
+                });
             }
             Request::Restart { name, dry_run } => {
                 let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());

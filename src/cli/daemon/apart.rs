@@ -35,9 +35,13 @@ pub(super) fn last_known(view: &MemberView) -> String {
         Some(a) => format!("then {} was the primary of term {}", name(a.primary), a.term),
         None => "it knew of no primary".to_owned(),
     };
+    let if_lost = match view.has_left(view.me()) {
+        true => "",
+        false => "; if they are lost permanently, run `pgfo adopt NAME --others-are-gone` on the survivor",
+    };
     format!(
         "{me} hears too few members to know who leads now ({}): {knew}, and another may have taken over since; ask the \
-         others, by `pgfo status` there; if their daemons are down, start them",
+         others, by `pgfo status` there; if their daemons are down, start them{if_lost}",
         silent.join(", ")
     )
 }

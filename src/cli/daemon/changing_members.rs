@@ -83,7 +83,7 @@ pub(super) async fn withdraw(
 }
 
 /// Returns the members by number: the log is ahead of the configuration that this process began with.
-fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
+pub(super) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
     let configured = || config.membership.members().iter().map(Member::listed).collect();
     view.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
 }

@@ -72,7 +72,8 @@ pub(super) fn faults(
         let what = format!(
             "{me} was removed from the cluster, and rests; `pgfo member add` on another member brings it back"
         );
-        found.insert(0, Fault::new(Heading::MembersChanged, what));
+        let heading = if view.has_former_data() { Heading::MajorityLost } else { Heading::MembersChanged };
+        found.insert(0, Fault::new(heading, what));
     }
     found
         .extend(beside.pending_change.as_ref().map(|what| Fault::new(Heading::ChangePending, what.as_str())));
@@ -171,8 +172,10 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     let own_trouble = view.start_trouble.as_ref().filter(|_| id == view.me());
     let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
     let rejoin = rejoin(view, id, m, beside);
+    let other_data = super::forcing::fault(view, id);
     let of_its_state = match (m.state, start_trouble) {
         _ if rejoin.is_some() => rejoin.map(|why| Fault::new(Heading::CannotFollow, why)),
+        _ if other_data.is_some() => other_data,
         (State::NotHeard, _) => {
             let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
             let since = silent_for(view, id).map_or_else(String::new, |length| format!(" for {length}"));

@@ -15,6 +15,7 @@ mod duplicates;
 mod ending;
 mod exposure;
 mod faults;
+mod forcing;
 mod foreseen;
 mod guarding;
 mod history;

@@ -2,14 +2,17 @@
 //! election.
 
 use super::certificate::Peers;
+use super::forcing::{has_other_data, other_data_refusal};
 use super::members::known;
 use super::seen::is_primary;
-use crate::actors::Observer;
+use crate::actors::{Observer, postgres_of};
+use crate::cli::adopt::Plan;
 use crate::config::{Config, members_file};
 use crate::control::ControlError;
 use crate::core::MemberView;
 use crate::events::{MemberId, Observation, OperatorRequest, Refusal, Unelectable, Verdict};
 use crate::runbook::Heading;
+use crate::story::grouped;
 use crate::text::closest;
 use serde_json::json;
 
@@ -23,16 +26,19 @@ pub(super) fn unknown(name: &str, config: &Config) -> ControlError {
     ControlError::new("unknown-member", format!("there is no member {name}"), remedy)
 }
 
-/// Asks the named member to stand for the next term, unless it leads already: `{"primary":true}`.
+/// Asks the named member to stand for the next term, unless it leads already: `{"primary":true}`. A dry run has no `daemon`.
 pub(super) async fn adopt(
     name: &str,
     vouched: bool,
     view: &MemberView,
     config: &Config,
     peers: &Peers,
-    daemon: &Observer,
+    daemon: Option<&Observer>,
 ) -> Result<serde_json::Value, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
+    if has_other_data(view, member) {
+        return Err(other_data_refusal(view, member));
+    }
     if let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) {
         let term = view.announced_term();
         if primary == member {
@@ -83,8 +89,38 @@ pub(super) async fn adopt(
     }
     let asked =
         if vouched { OperatorRequest::AdoptVouched { member } } else { OperatorRequest::Adopt { member } };
-    daemon.tell(Observation::OperatorRequested(asked)).await;
-    Ok(json!({ "asked": name, "primary": false }))
+    if let Some(daemon) = daemon {
+        daemon.tell(Observation::OperatorRequested(asked)).await;
+    }
+    let (missing_bytes, warning) = missing_wal(view, member).unzip();
+    let plan = Plan { missing_bytes, warnings: warning.into_iter().collect(), ..Plan::default() };
+    // Until the member's position is known, the command keeps asking for the plan.
+    let known = postgres_of(view, member).is_some_and(|p| p.in_recovery.is_some());
+    Ok(json!({ "asked": name, "primary": false, "plan": known.then_some(plan) }))
+}
+
+/// Returns how many bytes of WAL a member lacks of the furthest position known, and a sentence that says so.
+pub(super) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, String)> {
+    let own = postgres_of(view, member).filter(|p| p.system_id == view.system_id())?;
+    let lsn = own.received.max(own.replayed)?;
+    let last_reported = |m: MemberId| match m == view.me() {
+        true => view.postgres_state(),
+        false => view.peer(m)?.heartbeat.as_ref()?.postgres,
+    };
+    let of_members = view.settings.ids().filter(|m| *m != member).filter_map(|m| {
+        let other = last_reported(m).filter(|p| p.system_id == own.system_id)?;
+        Some((other.received.max(other.replayed)?, m))
+    });
+    let of_primary = view.primary_lsn.zip(view.announced()).filter(|((term, _), a)| *term == a.term);
+    let (furthest, holder) = of_members.chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
+    let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
+    let (name, holder) = (view.settings.name(member), view.settings.name(holder));
+    let text = format!(
+        "{name} is {} bytes of WAL behind: its WAL ends at {lsn}, and {holder} had reached {furthest}. The transactions in \
+         between will be lost.",
+        grouped(bytes)
+    );
+    Some((bytes, text))
 }
 
 /// I2: whether a member says so of itself.

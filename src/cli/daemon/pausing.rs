@@ -1,7 +1,8 @@
 //! `pgfo pause` and `pgfo resume`: looks whether the primary can be told, and passes the operator's word on. It decides nothing.
 
+use super::forcing::{has_other_data, other_data_refusal};
 use super::seen::is_primary;
-use crate::actors::Observer;
+use crate::actors::{Observer, postgres_of};
 use crate::cli::status::report::PauseSeen;
 use crate::control::ControlError;
 use crate::core::MemberView;
@@ -9,6 +10,13 @@ use crate::events::{MemberId, Observation, OperatorRequest, PauseWish};
 use crate::story::moment;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A PostgreSQL that was started is probed, and reported to the other members, within this many heartbeats.
+const START_HEARTBEATS: u64 = 3;
+const START_WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) async fn pause(
     wish: PauseWish,
@@ -43,9 +51,10 @@ pub(super) async fn pause(
 
 pub(super) async fn resume(
     vouched: bool,
-    view: &MemberView,
+    known: impl AsyncFn() -> Result<MemberView, ControlError>,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
+    let view = &with_primarys_answer(known).await?;
     let Some(pause) = view.pause_known() else {
         return Ok(json!({ "paused": false }));
     };
@@ -61,9 +70,30 @@ pub(super) async fn resume(
             ),
         ));
     }
+    if has_other_data(view, pause.primary) {
+        return Err(other_data_refusal(view, pause.primary));
+    }
     let asked = OperatorRequest::Resume { vouched: !heard };
     daemon.tell(Observation::OperatorRequested(asked)).await;
     Ok(json!({ "paused": true }))
+}
+
+/// O3: returns the view once it has an answer of the paused primary's PostgreSQL, or once that PostgreSQL is evidently down. The
+/// operator may have started it with other data just before he resumes.
+async fn with_primarys_answer(
+    known: impl AsyncFn() -> Result<MemberView, ControlError>,
+) -> Result<MemberView, ControlError> {
+    let begun = Instant::now();
+    loop {
+        let view = known().await?;
+        let unanswered = |primary| postgres_of(&view, primary).is_none_or(|p| p.in_recovery.is_none());
+        let waits = view.pause_known().is_some_and(|p| view.reaches(p.primary) && unanswered(p.primary));
+        let patience = Duration::from_nanos(START_HEARTBEATS * view.settings.heartbeat_interval.0);
+        if !waits || begun.elapsed() >= patience.min(START_WAIT_MAX) {
+            return Ok(view);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns the operator's pause, planned or begun.

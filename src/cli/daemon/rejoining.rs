@@ -124,6 +124,10 @@ impl Rejoining {
             return None;
         }
         let primary = view.primary().filter(|p| *p != view.me())?;
+        // O1, O2: the operator decides when data of a former history is given up.
+        if view.keeps_its_data() {
+            return None;
+        }
         // In manual mode the operator does everything himself.
         let rests = !view.settings.automatic || view.paused.is_some() || view.tenure.is_some();
         let is_busy = self.rejoins.is_busy(Instant::now());

@@ -175,7 +175,9 @@ impl Promoter {
             return;
         }
         // Already there: told so by a process before this one, or set up, or rebuilt, by the operator.
-        let strange = l.lineage.is_none() && !l.diverged() || self.cannot_have_made(winner.lineage.timeline);
+        let strange = l.lineage.is_none() && !l.diverged()
+            || self.cannot_have_made(winner.lineage.timeline)
+            || l.former_data_cannot_stream(winner);
         let there = strange && l.foreign_history.is_none() && l.streams_line_of(winner);
         if there {
             // What its data is does not depend on whether an election goes on.

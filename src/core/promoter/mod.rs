@@ -9,6 +9,7 @@ mod candidate;
 mod election;
 mod fencing;
 mod follow;
+mod forced_adoption;
 mod lease;
 mod leaving;
 mod planned_pause;
@@ -231,7 +232,7 @@ impl Machine for Promoter {
             {
                 out.push(Event::Decided(Decision::StopAllowed));
             }
-            return;
+            return self.decide_forced_adoption(&record.event, out);
         }
         match &record.event {
             Event::Observed(o) => {
@@ -253,6 +254,7 @@ impl Machine for Promoter {
                 self.answer_planned_pause(d, record.wall, out);
             }
         }
+        self.decide_forced_adoption(&record.event, out);
     }
 
     fn deadlines(&self, out: &mut Vec<(Deadline, BootNanos)>) {

@@ -110,6 +110,8 @@ impl Promoter {
         let l = &self.view;
         let planned = l.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
         match planned {
+            // O3: the end of the pause would fence it.
+            Some(_) if l.adoption.changed.is_some() && l.answer().is_some() => {}
             Some(_) if self.is_settled() => out.push(decided(Decision::PauseOver(pause))),
             Some(planned) if l.planned_pause_over_for(now).is_none() => {
                 out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause {

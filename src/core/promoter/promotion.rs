@@ -94,6 +94,10 @@ impl Promoter {
         if !l.lease_stands() && !paused {
             return;
         }
+        // O1, O3: only the operator's own election announces such a primary.
+        if l.adoption.sole_survivor || l.adoption.changed.is_some() {
+            return;
+        }
         if planted(Plant::NoIncumbent) {
             return;
         }
@@ -167,13 +171,13 @@ impl Promoter {
             Some(a) if a.lineage.timeline == timeline => a.lineage,
             _ => Lineage { opened: term, timeline },
         };
-        out.push(decided(Decision::PrimaryAnnounced(Announcement {
+        out.push(self.announcement(Announcement {
             term,
             primary: self.view.me(),
             lineage,
             forked: None,
             system_id: answer.system_id,
-        })));
+        }));
     }
 
     /// The order may be carried out late: a daemon that was stopped finds PostgreSQL fenced meanwhile and started
@@ -198,13 +202,13 @@ impl Promoter {
                 (Lineage { opened: term, timeline: *timeline }, Some((parent, *switched_at)))
             }
         };
-        out.push(decided(Decision::PrimaryAnnounced(Announcement {
+        out.push(self.announcement(Announcement {
             term,
             primary: self.view.me(),
             lineage,
             forked,
             system_id: *system_id,
-        })));
+        }));
     }
 
     /// The line that was promoted.
@@ -252,6 +256,10 @@ pub(super) fn naming_forbidden(l: &MemberView, vouched: bool) -> Option<Refusal>
     }
     if l.is_unshown() {
         return Some(Refusal::PostgresNotShown { member: l.me() });
+    }
+    // O2, O3: only `--replace-history` adopts such data.
+    if let Some(newest) = l.announced().filter(|_| l.has_former_data() || l.adoption.changed.is_some()) {
+        return Some(Refusal::LineageOlder { known: newest.lineage });
     }
     if let Err(why) = l.no_unled_writer_but(l.me()) {
         return Some(why);

@@ -44,6 +44,7 @@ impl MemberView {
     }
 
     fn observe(&mut self, observation: &Observation) {
+        self.observe_adoption(observation);
         self.identify(observation);
         self.see_switchover(observation);
         match observation {
@@ -296,7 +297,9 @@ impl MemberView {
             }
             if !answer.in_recovery {
                 self.local.sealed = false;
-                if let (Some(term), Some(lsn)) = (self.tenure, answer.lsn()) {
+                if let (Some(term), Some(lsn)) = (self.tenure, answer.lsn())
+                    && self.adoption.changed.is_none()
+                {
                     self.primary_lsn = Some((term, lsn));
                 }
             }
@@ -365,6 +368,7 @@ impl MemberView {
     }
 
     fn conclude(&mut self, decision: &Decision) {
+        self.conclude_adoption(decision);
         self.conclude_switchover(decision);
         match decision {
             Decision::SuspicionRaised { evidence, .. } => {

@@ -183,7 +183,8 @@ impl MemberView {
     /// Returns whether its line can't be told from what is known, though more may be heard: winners are missing, or one
     /// was not announced yet whose WAL came first (E3).
     pub fn in_doubt(&self) -> bool {
-        !self.left_history() && (self.misses_winners() || self.on_unknown_timeline())
+        !self.left_history()
+            && (self.misses_winners() || self.on_unknown_timeline() || self.has_former_data())
     }
 
     /// E3: the standby was seen on a timeline that nobody announced.
@@ -201,7 +202,7 @@ impl MemberView {
         if planted(Plant::DivergedFollows) {
             return false;
         }
-        self.left_history() || self.on_unknown_timeline()
+        self.left_history() || self.on_unknown_timeline() || self.has_other_data()
     }
 
     /// R3: whether nothing but a rejoin can tell that the data is on the announced history again.
@@ -210,7 +211,9 @@ impl MemberView {
         let beside = |(mine, newest): (Lineage, &Announcement)| {
             mine != newest.lineage && mine.timeline >= newest.lineage.timeline
         };
-        let left = self.left_history() || self.lineage.zip(self.announced()).is_some_and(beside);
+        let left = self.left_history()
+            || self.has_other_data()
+            || self.lineage.zip(self.announced()).is_some_and(beside);
         // Only the winner's own stream tells the line afterwards.
         let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
         left && direct && self.tenure.is_none() && !planted(Plant::RejoinForgotten)

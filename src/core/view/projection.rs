@@ -29,6 +29,7 @@ impl Hash for MemberView {
         self.peers.hash(state);
         (&self.stranger, &self.giving_over, &self.not_given_over, &self.planned_pause).hash(state);
         (&self.listed, &self.listed_agreed, self.kept_edition).hash(state);
+        self.adoption.hash(state);
     }
 }
 
@@ -60,6 +61,7 @@ impl MemberView {
         s.put("roster", (&self.roster, &self.roster_agreed, self.silence_owed));
         s.put("listed", (&self.listed, &self.listed_agreed, self.kept_edition));
         s.put("history", &self.history);
+        s.put("adoption", self.adoption);
         s.put("verdict", self.verdict);
         s.put("voted", self.voted.map(|v| (v.candidate, request(&v.ask))));
         s.put("term_frozen", self.term_frozen);

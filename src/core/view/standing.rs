@@ -146,6 +146,9 @@ impl MemberView {
         if self.is_unshown() {
             return Err(Unelectable::PostgresNotShown);
         }
+        if let Some(why) = self.adoption_obstacle() {
+            return Err(why);
+        }
         if self.tenure.is_some() {
             return Err(Unelectable::Primary);
         }

@@ -57,7 +57,7 @@ impl Voter {
         if unsafe_adoption || !l.peer_registered(from, &ask.ask.process) {
             return Ballot::Refuse(Refusal::NotRegistered);
         }
-        if l.system_id().is_some_and(|id| id != ask.system_id) {
+        if l.system_id().is_some_and(|id| id != ask.system_id) && ask.kind != CandidacyKind::NewHistory {
             return Ballot::Refuse(Refusal::OtherSystem);
         }
         let waived = |why: &Refusal| match why {
@@ -72,7 +72,7 @@ impl Voter {
         match ask.kind {
             // It is asked for under no roster: who has one, or knows a winner, has refused it above.
             CandidacyKind::FirstAdoption => Ballot::Grant { own: None, loss_bytes: 0 },
-            CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched => {
+            CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched | CandidacyKind::NewHistory => {
                 self.ballot_for_named(from, ask)
             }
             CandidacyKind::Incumbent => self.ballot_for_incumbent(from, ask),
@@ -85,8 +85,8 @@ impl Voter {
     /// opened meanwhile (E9): it is whom the pause protects.
     fn ends_pause(&self, candidate: MemberId, kind: CandidacyKind) -> bool {
         let alone = planted(Plant::NamedWhilePaused);
-        let itself =
-            kind == CandidacyKind::Incumbent && self.view.paused.is_some_and(|p| p.primary == candidate);
+        let itself = matches!(kind, CandidacyKind::Incumbent | CandidacyKind::NewHistory)
+            && self.view.paused.is_some_and(|p| p.primary == candidate);
         kind == CandidacyKind::OperatorVouched || alone && kind.is_by_name() || itself
     }
 

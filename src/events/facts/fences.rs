@@ -30,6 +30,8 @@ pub enum FenceReason {
     NotServing,
     /// It was stopped for a switchover; what is left of it is swept (G3).
     SwitchedOver,
+    /// It accepts writes with data that the cluster did not elect, or has replaced (O1, O3).
+    DataNotElected,
 }
 
 /// How a fence ended.

@@ -47,3 +47,18 @@ pub enum HistoryCheck {
     /// The data is on the timeline of this term's winner, and the WAL that both have is the same.
     Matches { term: Term },
 }
+
+impl Announcement {
+    /// The value of `forked` for a primary that the operator forced: its line descends from no earlier one (O2).
+    pub const NO_PARENT: (Lineage, Lsn) = (Lineage::UNKNOWN, Lsn(0));
+
+    /// Returns whether this primary's data replaced the cluster's history.
+    pub fn replaces_history(&self) -> bool {
+        self.forked == Some(Self::NO_PARENT)
+    }
+
+    /// Returns the earlier line that it forked off, and where, if there is one.
+    pub fn fork(&self) -> Option<(Lineage, Lsn)> {
+        self.forked.filter(|_| !self.replaces_history())
+    }
+}

@@ -50,6 +50,12 @@ pub enum Unelectable {
     BeingRemoved,
     /// It is the primary itself, and its PostgreSQL does not serve (I4). Only heartbeats carry this reason.
     PrimaryNotServing,
+    /// Its data was restored or upgraded while it was the paused primary (O3).
+    DataChanged,
+    /// Its data is from before the operator replaced the cluster's history (O2).
+    FormerData,
+    /// A member that the operator forced is about to become the primary (O1, O2).
+    AdoptionUnderWay,
 }
 
 /// Why a vote, a freeze or a grant was refused (E6, L3).

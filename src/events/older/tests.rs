@@ -7,11 +7,14 @@ use pgfo_replay::{BootNanos, Seq};
 use serde::Serialize;
 
 /// Every variant since release 0.1.0, and the last one that it knows.
-const UNELECTABLE: [Unelectable; 4] = [
+const UNELECTABLE: [Unelectable; 7] = [
     Unelectable::PostgresNotShown,
     Unelectable::Unguarded,
     Unelectable::BeingRemoved,
     Unelectable::PrimaryNotServing,
+    Unelectable::DataChanged,
+    Unelectable::FormerData,
+    Unelectable::AdoptionUnderWay,
 ];
 const LAST_UNELECTABLE: Unelectable = Unelectable::PromotionFailed;
 const REFUSALS: [Refusal; 2] =

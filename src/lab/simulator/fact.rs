@@ -139,6 +139,7 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
             | Decision::SwitchoverOrdered { .. }
             | Decision::SwitchoverGivenUp { .. }
             | Decision::RejoinOrdered(_)
+            | Decision::OthersDeclaredGone { .. }
             | Decision::PauseConfirmed { .. }
             | Decision::PauseBegun(_)
             | Decision::PauseOver(_)

@@ -300,6 +300,10 @@ faults! {
     RestoreSnapshot { for_ms: u64 },
     /// A standby replays so many bytes of a timeline that a trial restore left in the WAL archive.
     StrayTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
+    /// The operator runs `pgfo adopt --others-are-gone` on the member, unless another primary is left or a host is frozen.
+    OthersAreGone { member: MemberId } = OfPostgres FeltByOthers,
+    /// The operator runs `pgfo adopt --replace-history` on the member.
+    ReplaceHistory { member: MemberId } = OfPostgres FeltByOthers,
 }
 
 /// A fault and its moment.

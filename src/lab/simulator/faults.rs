@@ -171,6 +171,13 @@ impl World {
                 let foresight = Foresight { found: vec![found], ..Foresight::default() };
                 self.told(member, Observation::Foreseen(Arc::new(foresight)));
             }
+            Fault::OthersAreGone { member } => {
+                if let Some(view) = self.node(member).view().filter(|_| !self.is_primary_left(Some(member))) {
+                    let list = Arc::new(wish_for_member(view, member, false));
+                    self.asked(member, OperatorRequest::OthersAreGone { list, replace_history: false });
+                }
+            }
+            Fault::ReplaceHistory { member } => self.asked(member, OperatorRequest::ReplaceHistory),
             Fault::AdoptVouched { at, member } => {
                 if !self.is_primary_left(Some(member)) && !self.would_spoil(member) {
                     self.asked(at, OperatorRequest::AdoptVouched { member });

@@ -25,7 +25,10 @@ impl BetterAwaited {
     fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::FaultBegan(timed) => {
-                if let Fault::Adopt { member, .. } | Fault::AdoptVouched { member, .. } = &timed.fault {
+                if let Fault::Adopt { member, .. }
+                | Fault::AdoptVouched { member, .. }
+                | Fault::ReplaceHistory { member } = &timed.fault
+                {
                     self.named.insert(*member);
                 }
             }

@@ -27,6 +27,9 @@ mod m7_restored;
 mod m8_pause_deadline;
 mod m9_removed;
 mod memory;
+mod o1_survivor;
+mod o2_former_data;
+mod o3_changed_data;
 mod r1_rejoin;
 mod r4_discard;
 mod s10_recovery;
@@ -86,8 +89,16 @@ const AT_END: &[Hearing] = &[Hearing::Ended];
 
 /// Whether an operator names a primary in this scenario: his word outweighs what is known (E10).
 fn is_named(world: &World) -> bool {
-    let by_name =
-        |f: &Fault| matches!(f, Fault::Adopt { .. } | Fault::AdoptVouched { .. } | Fault::SwitchOver { .. });
+    let by_name = |f: &Fault| {
+        matches!(
+            f,
+            Fault::Adopt { .. }
+                | Fault::AdoptVouched { .. }
+                | Fault::SwitchOver { .. }
+                | Fault::OthersAreGone { .. }
+                | Fault::ReplaceHistory { .. }
+        )
+    };
     world.scenario.faults.iter().any(|f| by_name(&f.fault))
 }
 
@@ -176,6 +187,9 @@ pub(super) fn registry() -> Vec<Invariant> {
         g4_successor::invariant(),
         r1_rejoin::invariant(),
         r4_discard::invariant(),
+        o1_survivor::invariant(),
+        o2_former_data::invariant(),
+        o3_changed_data::invariant(),
         h1_false_failover::invariant(),
         h2_one_per_cause::invariant(),
         h3_ping_pong::invariant(),

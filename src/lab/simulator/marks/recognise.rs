@@ -212,9 +212,9 @@ impl Noted {
                 self.add(Mark::WitnessDecided.when(witness && voters.len() == needed));
                 match kind {
                     CandidacyKind::Incumbent => Some(Mark::IncumbentReelected),
-                    CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched => {
-                        Some(Mark::NamedByOperator)
-                    }
+                    CandidacyKind::OperatorAdoption
+                    | CandidacyKind::OperatorVouched
+                    | CandidacyKind::NewHistory => Some(Mark::NamedByOperator),
                     CandidacyKind::Failover | CandidacyKind::FirstAdoption => None,
                 }
             }

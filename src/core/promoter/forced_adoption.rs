@@ -1,0 +1,148 @@
+//! Forced adoptions: the operator makes this member the only one (O1), or declares its data to be the cluster's (O2). Both end in
+//! an election of the kind [`CandidacyKind::NewHistory`]. Data that changed without one is fenced (O3).
+
+use super::candidate::Phase;
+use super::roster::commit;
+use super::{Promoter, decided, heard};
+use crate::events::{
+    Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
+    Observation, OperatorRequest, Roster, Term,
+};
+
+/// A survivor continues at the next multiple of this number, in terms and in rosters. The lost members may have elected primaries
+/// and changed their list without it, and must find the survivor's numbers higher when they return.
+const SURVIVOR_STEP: u32 = 1_000_000;
+
+impl Promoter {
+    /// Also decides for a removed member, which otherwise does nothing.
+    pub(super) fn decide_forced_adoption(&self, event: &Event, out: &mut Vec<Event>) {
+        match event {
+            Event::Observed(Observation::OperatorRequested(request)) => match request {
+                OperatorRequest::OthersAreGone { list, replace_history } => {
+                    self.continue_alone(list, *replace_history, out);
+                }
+                OperatorRequest::ReplaceHistory => self.replace_history(out),
+                _ => {}
+            },
+            Event::Observed(Observation::ProbeCompleted { target, .. }) if *target == self.view.me() => {
+                self.fence_other_data(out);
+                self.stand_as_survivor(out);
+            }
+            Event::Observed(observation) => {
+                if let Some((_, Message::VoteRequested(ask))) = heard(observation)
+                    && ask.kind == CandidacyKind::NewHistory
+                {
+                    self.give_way_to_new_history(ask.ask.term, out);
+                }
+            }
+            Event::Decided(Decision::VerdictChanged { .. }) => self.stand_as_survivor(out),
+            Event::Decided(Decision::PauseOver(_)) => self.fence_other_data(out),
+            Event::Decided(_) => {}
+        }
+    }
+
+    /// O1: removes all other members without their agreement. `list` names the members in force.
+    fn continue_alone(&self, list: &MemberList, replace_history: bool, out: &mut Vec<Event>) {
+        let view = &self.view;
+        if view.adoption.sole_survivor {
+            return;
+        }
+        if let Err(why) = view.may_continue_alone(replace_history) {
+            return out.push(decided(Decision::ForcedAdoptionRefused { why }));
+        }
+        let me = view.me();
+        let step = u64::from(SURVIVOR_STEP);
+        let number = (self.highest_roster() / SURVIVOR_STEP + 1).saturating_mul(SURVIVOR_STEP);
+        // A lost log does not know the terms of an earlier survivor, but the file of members has its roster number.
+        let above = Term((self.next_term().0 / step + 1).saturating_mul(step).max(u64::from(number)));
+        let mut list = MemberList { edition: number, voters_before: Vec::new(), ..list.clone() };
+        for (id, member) in (0..=u8::MAX).map(MemberId).zip(&mut list.members) {
+            (member.removed, member.votes) = (id != me, id == me);
+            member.upstream = None;
+        }
+        let mut roster = Roster { number, ..view.roster.clone() };
+        roster.incarnations.resize(list.members.len(), None);
+        roster.vote_floor.resize(list.members.len(), Term(0));
+        if let Some(own) = roster.incarnations.get_mut(usize::from(me.0)) {
+            *own = Some(view.process.incarnation);
+        }
+        let removed = view.settings.others().filter(|m| !view.has_left(*m)).collect();
+        let missing_bytes = view.behind_bytes();
+        out.push(decided(Decision::OthersDeclaredGone { removed, above, missing_bytes }));
+        commit(roster, Some(list), out);
+    }
+
+    /// O2: runs for election with whatever data this member has.
+    fn replace_history(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        if let Err(why) = view.may_replace_history() {
+            return out.push(decided(Decision::ForcedAdoptionRefused { why }));
+        }
+        if view.logs_need_registering() {
+            // Every member is reachable and none runs a primary. Each new log waits out the promises that it may have lost (M1).
+            let vote_floor = vec![view.term_heard(); view.settings.members.len()];
+            let number = self.highest_roster().saturating_add(1);
+            let list = view.listed.as_ref().map(|listed| listed.list.clone());
+            commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
+        }
+        // New logs refuse this first request, but it keeps their members from running for election themselves.
+        self.stand_for_new_history(out);
+    }
+
+    /// Returns the highest roster number that this member knows of, and at least that of the first roster.
+    fn highest_roster(&self) -> u32 {
+        let view = &self.view;
+        let of_peers = view.peers.iter().filter_map(|peer| Some(peer.heartbeat.as_ref()?.roster_number));
+        let agreed = view.roster_agreed.as_ref().map(|roster| roster.number);
+        of_peers.chain(agreed).fold(view.next_edition(), u32::max)
+    }
+
+    /// The survivor continues by itself: its daemon restarts for the new list of members, and the command may have been interrupted.
+    fn stand_as_survivor(&self, out: &mut Vec<Event>) {
+        if self.view.survivor_may_stand() {
+            self.stand_for_new_history(out);
+        }
+    }
+
+    fn stand_for_new_history(&self, out: &mut Vec<Event>) {
+        let fences = self.orders.fencing || out.iter().any(is_fence);
+        if self.candidate.phase == Phase::Idle && !fences && !self.gives_over() {
+            self.open_candidacy(self.next_term(), CandidacyKind::NewHistory, out);
+        }
+    }
+
+    /// O2, M3: only a paused primary can end its pause. It does so for another member's data once it cannot write any more.
+    fn give_way_to_new_history(&self, term: Term, out: &mut Vec<Event>) {
+        let paused = self.view.pause_protects() && self.is_vain();
+        if let Some(tenure) = self.view.tenure.filter(|tenure| paused && *tenure < term) {
+            self.release_or_fence(tenure, FenceReason::Superseded { term }, out);
+        }
+    }
+
+    /// O1, O3: stops a writable PostgreSQL on a former member, and changed data once the operator's pause no longer covers it.
+    fn fence_other_data(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        if !view.is_writable() || !view.leases() || view.is_unshown() || out.iter().any(is_fence) {
+            return;
+        }
+        let replaced = view.history.iter().any(Announcement::replaces_history);
+        let former_member = self.rests() && replaced && (view.has_former_data() || view.lineage.is_none());
+        let leads = view.tenure == Some(view.announced_term()) && !view.adoption.sole_survivor;
+        if former_member || leads && view.adoption.changed.is_some() && !view.hands_off() {
+            self.fence(view.tenure.unwrap_or_default(), FenceReason::DataNotElected, out);
+        }
+    }
+
+    /// Returns the decision to announce this member. A new history descends from no earlier line, whatever its timeline is.
+    pub(super) fn announcement(&self, mut winner: Announcement) -> Event {
+        if self.view.adoption.won == Some(winner.term) {
+            winner.lineage = Lineage { opened: winner.term, ..winner.lineage };
+            winner.forked = Some(Announcement::NO_PARENT);
+        }
+        decided(Decision::PrimaryAnnounced(winner))
+    }
+}
+
+fn is_fence(event: &Event) -> bool {
+    matches!(event, Event::Decided(Decision::FenceOrdered { .. }))
+}

@@ -1,0 +1,260 @@
+//! Forced adoptions as the view records them (O1 to O3): when the operator may force one, whether a paused primary's data was
+//! replaced, and which data belongs to a history that the operator gave up.
+
+use super::MemberView;
+use crate::core::{BootNanos, Nanos, Plant, planted};
+use crate::events::{
+    Announcement, Answer, CandidacyKind, DataChange, Decision, MemberId, Message, NoAdoption, Observation,
+    ProbeReport, Term, Unelectable, Verdict,
+};
+use serde::{Deserialize, Serialize};
+
+/// After a request to replace the history, no member runs for an ordinary election for this many leases.
+const HOLD_LEASES: u64 = 2;
+
+/// The state of a forced adoption.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Adoption {
+    /// The operator declared the other members gone, and this member is not announced yet (O1).
+    pub sole_survivor: bool,
+    /// The term that this member won to begin a new history, until it is announced.
+    pub won: Option<Term>,
+    /// When a member last asked for votes to begin a new history (O2).
+    pub requested_at: Option<BootNanos>,
+    /// How the local data changed while this member was the paused primary (O3).
+    pub changed: Option<DataChange>,
+}
+
+impl Adoption {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl MemberView {
+    // ---- folding: called before the rest of the view folds the same record ----------------
+
+    pub(super) fn observe_adoption(&mut self, observation: &Observation) {
+        match observation {
+            Observation::ProcessStarted(_) => self.adoption.requested_at = None,
+            Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
+                if *target == self.me() && self.revision >= 6 && self.stranger.is_none() =>
+            {
+                self.adoption.changed = self.compare_data(answer);
+            }
+            Observation::MessageReceived { message: Message::VoteRequested(ask), .. }
+                if ask.kind == CandidacyKind::NewHistory && ask.ask.term > self.announced_term() =>
+            {
+                self.adoption.requested_at = Some(self.now);
+            }
+            Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
+                // The rest of the view must still find that the data needed the rejoin.
+                self.strayed |= self.adoption.changed.take().is_some();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn conclude_adoption(&mut self, decision: &Decision) {
+        match decision {
+            Decision::OthersDeclaredGone { above, .. } => {
+                self.adoption.sole_survivor = true;
+                self.term_frozen = self.term_frozen.max(*above);
+                // L4: every promise to another member has expired, and no such member is left.
+                (self.promise_longest, self.silence_owed) = (Nanos(0), Nanos(0));
+                // The survivor's own pause protects its PostgreSQL until it has won.
+                if !self.pause_protects() {
+                    self.resumed = self.resumed.max(self.paused.take());
+                    self.planned_pause = None;
+                }
+                self.forgetful = false;
+            }
+            Decision::VoteRequested(ask) if ask.kind == CandidacyKind::NewHistory => {
+                self.adoption.requested_at = Some(self.now);
+            }
+            Decision::ElectionWon { term, kind: CandidacyKind::NewHistory, .. } => {
+                self.adoption.won = Some(*term);
+                // The promotion needs a lease that is renewed, which an operator's pause would prevent.
+                self.planned_pause = None;
+            }
+            Decision::PrimaryAnnounced(_) => self.adoption = Adoption::default(),
+            Decision::AnnouncementAdopted(winner) if winner.term > self.announced_term() => {
+                self.adoption.requested_at = None;
+                if winner.replaces_history() {
+                    self.planned_pause = None;
+                }
+            }
+            Decision::LineageConfirmed(_) => self.adoption.changed = None,
+            _ => {}
+        }
+    }
+
+    /// O3: returns how the data that gave this answer differs from the data that was elected.
+    fn compare_data(&self, answer: &Answer) -> Option<DataChange> {
+        let elected = self.announced()?;
+        let same_system = answer.system_id == elected.system_id;
+        let known = self.adoption.changed.filter(|change| *change != DataChange::SystemId || !same_system);
+        // A pause for a stopped daemon may end before the first answer of a PostgreSQL that was started meanwhile.
+        let could_change = self.pause_protects() || !self.is_writable();
+        if self.tenure != Some(elected.term) || !could_change || planted(Plant::ChangedDataLeads) {
+            return known;
+        }
+        if !same_system {
+            return Some(DataChange::SystemId);
+        }
+        // Restored data on the same timeline grows past the old position sooner or later.
+        if answer.in_recovery || known == Some(DataChange::Position) {
+            return known;
+        }
+        if answer.timeline.is_some_and(|timeline| timeline != elected.lineage.timeline) {
+            return Some(DataChange::Timeline);
+        }
+        let restarted = answer.postmaster_started > self.local.last_started;
+        (restarted && self.ends_before_tenure(answer)).then_some(DataChange::Position)
+    }
+
+    /// Returns whether the WAL of this answer ends before the position that this member reached as the primary.
+    fn ends_before_tenure(&self, answer: &Answer) -> bool {
+        // A crash of the host may lose WAL that was written and not flushed, so the pause must have begun in this boot.
+        let same_boot = self.hands_off() && self.planned_at != BootNanos(0);
+        let reached = self.primary_lsn.filter(|(term, _)| same_boot && self.tenure == Some(*term));
+        reached.zip(answer.lsn()).is_some_and(|((_, reached), lsn)| lsn < reached)
+    }
+
+    // ---- which data is the cluster's ------------------------------------------------------
+
+    /// O2: returns whether the local data was last confirmed on a history that the operator has replaced since.
+    pub fn has_former_data(&self) -> bool {
+        let replaced = |opened| self.history.iter().any(|a| a.replaces_history() && a.term > opened);
+        self.lineage.is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
+    }
+
+    /// O2, O3: returns whether the local data is known not to be on the cluster's history.
+    pub(super) fn has_other_data(&self) -> bool {
+        self.has_former_data() || self.adoption.changed.is_some()
+    }
+
+    /// Returns whether only the operator may have the local data rewound or rebuilt. A new log cannot tell on which side of a
+    /// replacement its data lies.
+    pub fn keeps_its_data(&self) -> bool {
+        let unknown = self.lineage.is_none() && self.history.iter().any(Announcement::replaces_history);
+        self.has_left(self.me()) || self.has_other_data() || unknown
+    }
+
+    /// O2: returns whether the former data cannot be what streams from this winner, so that streaming proves a new base backup.
+    /// A former timeline of the same number would stream without an error (E3).
+    pub fn former_data_cannot_stream(&self, winner: &Announcement) -> bool {
+        let Some(line) = self.lineage.filter(|_| self.has_former_data()) else { return false };
+        let other_system = self.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
+        let own_promotion = u32::from(self.strayed || self.promotion_ordered > Some(line.opened));
+        other_system || line.timeline.0.saturating_add(own_promotion) < winner.lineage.timeline.0
+    }
+
+    /// Returns why this member cannot be elected, if a forced adoption or replaced data is the reason.
+    pub(super) fn adoption_obstacle(&self) -> Option<Unelectable> {
+        // A restore that is still in recovery has not chosen its timeline yet.
+        let restores = |a: &Answer| a.in_recovery && self.ends_before_tenure(a);
+        if self.answer().is_some_and(|a| self.adoption.changed.is_some() || restores(a)) {
+            return Some(Unelectable::DataChanged);
+        }
+        let hold = HOLD_LEASES * self.settings.lease_duration.0;
+        let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold);
+        match self.tenure {
+            Some(_) => None,
+            None if self.has_former_data() => Some(Unelectable::FormerData),
+            None => (requested || self.adoption.sole_survivor).then_some(Unelectable::AdoptionUnderWay),
+        }
+    }
+
+    // ---- when the operator may force an adoption ------------------------------------------
+
+    /// O1: returns whether this member may become a cluster of its own.
+    pub fn may_continue_alone(&self, replace_history: bool) -> Result<(), NoAdoption> {
+        // A member whose removal was under way may be all that is left.
+        self.may_force(self.settings.has_postgres() || self.has_left(self.me()))?;
+        if self.hears_registered_quorum() && !planted(Plant::SurvivorBesideQuorum) {
+            return Err(NoAdoption::QuorumReachable);
+        }
+        let lease = self.settings.lease_duration.0;
+        let just_lost = |m| {
+            let last = self.peer(m).map_or(self.started_at, |peer| peer.heard_at.max(self.started_at));
+            !self.reaches(m) && self.now.nanos_since(last) < lease
+        };
+        let promised = self.standing_promise().is_some_and(|p| p.holder != self.me());
+        if promised || self.silence_left() > Nanos(0) || self.settings.others().any(just_lost) {
+            return Err(NoAdoption::TooEarly);
+        }
+        let answer = self.ready_to_lead()?;
+        let other_system = self.system_id().is_some_and(|id| id != answer.system_id);
+        match (other_system || self.has_other_data() || self.foreign_history.is_some()) && !replace_history {
+            true => Err(NoAdoption::DataChanged),
+            false => Ok(()),
+        }
+    }
+
+    /// O2: returns whether this member may ask the others to accept its data as the cluster's.
+    pub fn may_replace_history(&self) -> Result<(), NoAdoption> {
+        self.may_force(self.settings.has_postgres())?;
+        if !self.hears_quorum() {
+            return Err(NoAdoption::NoQuorum);
+        }
+        let unreachable = self.settings.others().find(|m| !self.has_left(*m) && self.heartbeat(*m).is_none());
+        if let Some(unreachable) =
+            unreachable.filter(|_| self.before_rosters() || self.logs_need_registering())
+        {
+            return Err(NoAdoption::LogsUnregistered { unreachable });
+        }
+        self.ready_to_lead().map(drop)
+    }
+
+    /// Returns whether this member cannot be elected because its log, or the logs of too many voters, are not registered (M1).
+    pub fn logs_need_registering(&self) -> bool {
+        !self.registered() || !self.hears_registered_quorum()
+    }
+
+    /// Returns whether the survivor can win its own vote now (O1).
+    pub(in crate::core) fn survivor_may_stand(&self) -> bool {
+        let waits = self.silence_left() > Nanos(0) || self.promotion_failed_lately() || self.is_unguarded();
+        self.adoption.sole_survivor && !waits && self.may_replace_history().is_ok()
+    }
+
+    fn hears_registered_quorum(&self) -> bool {
+        let registered = |m: MemberId| match m == self.me() {
+            true => self.registered(),
+            false => self.before_rosters() || self.has_joined(m),
+        };
+        self.is_quorum(|m| self.reaches(m) && registered(m))
+    }
+
+    fn may_force(&self, has_postgres: bool) -> Result<(), NoAdoption> {
+        if !has_postgres {
+            return Err(NoAdoption::NoPostgres);
+        }
+        if self.duplicate {
+            return Err(NoAdoption::Duplicate);
+        }
+        if self.log_stalled || self.quarantined {
+            return Err(NoAdoption::DaemonImpaired);
+        }
+        if self.is_unshown() {
+            return Err(NoAdoption::Unidentified);
+        }
+        let writes = |m: &MemberId| {
+            self.heartbeat(*m).and_then(|h| h.postgres).is_some_and(|p| p.in_recovery == Some(false))
+        };
+        let seen = self.primary().filter(|p| *p != self.me() && self.verdict == Verdict::Reachable);
+        match self.settings.others().find(writes).or(seen) {
+            Some(member) => Err(NoAdoption::PrimaryLives { member }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the answer of a PostgreSQL that could be announced, once the previous primary is known to be down.
+    fn ready_to_lead(&self) -> Result<&Answer, NoAdoption> {
+        if self.primary().is_some_and(|p| p != self.me()) && !self.verdict.is_down() {
+            return Err(NoAdoption::TooEarly);
+        }
+        self.answer().filter(|a| !a.in_recovery || self.settled()).ok_or(NoAdoption::PostgresNotReady)
+    }
+}

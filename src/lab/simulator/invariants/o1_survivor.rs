@@ -1,0 +1,24 @@
+//! O1: a member continues alone only while it cannot reach a quorum.
+
+use super::{Fact, Invariant, REST, loses_log};
+use crate::core::Quorum;
+use crate::events::Decision;
+
+pub(super) fn invariant() -> Invariant {
+    Invariant::new("O1", REST, "no member continues alone while it reaches a quorum", |world, fact| {
+        let Fact::Decided { member, decision: Decision::OthersDeclaredGone { .. } } = fact else {
+            return Ok(());
+        };
+        let settings = &world.node(*member).settings;
+        let reached = world.nodes.iter().filter(|n| {
+            let connected = n.id == *member || world.network.both_ways(n.id, *member);
+            settings.votes(n.id) && n.daemon.is_some() && connected
+        });
+        let reached = reached.count();
+        // Members with new logs are no quorum (M1).
+        if reached >= Quorum::of(settings).needed() && !loses_log(world) {
+            return Err(format!("m{} continues alone, and reaches {reached} voters", member.0));
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,32 @@
+//! What the operator must know of a PostgreSQL before a forced adoption. It changes nothing.
+
+use super::link::Connector;
+use super::outcome::Outcome;
+use super::session::Session;
+use std::path::Path;
+use tokio::time::Instant;
+
+const FACTS: &str = "\
+SELECT pg_is_in_recovery(), date_trunc('second', pg_last_xact_replay_timestamp())::text, \
+ current_setting('synchronous_standby_names')";
+
+/// The state of a PostgreSQL that may become the primary, or may still be one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BeforeAdoption {
+    pub in_recovery: bool,
+    /// When the last replayed transaction committed on its primary.
+    pub last_commit: Option<String>,
+    pub synchronous_standby_names: String,
+}
+
+/// Queries the PostgreSQL at the end of `connector` over a new connection.
+pub async fn before_adoption(connector: Connector, deadline: Instant) -> Outcome<BeforeAdoption> {
+    let mut session = Session::new(connector, Path::new(""));
+    session.open(deadline).await?;
+    let row = session.row(FACTS, &[], deadline).await?;
+    Ok(BeforeAdoption {
+        in_recovery: row.try_get(0)?,
+        last_commit: row.try_get(1)?,
+        synchronous_standby_names: row.try_get(2)?,
+    })
+}
