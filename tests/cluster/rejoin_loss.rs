@@ -106,6 +106,8 @@ fn commits_without_an_election_are_only_rewound_after_a_copy() {
     old.start_postgres().unwrap();
     old.query("CREATE TABLE orders AS SELECT generate_series(1, 3)").unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
+    // As `pgfo guard` would. The daemon does not seal it if it learns of the new primary before it finds PostgreSQL stopped.
+    fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
     old.start_daemon().unwrap();
     await_status(&cluster, old, "its fence", |status| {
         status["primary"] == primary.name() && status["members"][0]["state"] == "stopped, sealed"
