@@ -1,8 +1,8 @@
 //! A standby that lacks more than 16 MB waits for a reachable old primary, within bounds (E14).
 
 use crate::member_support::{A, B, C, Member, SECOND, answer, fence_is_over, leads, vote_ask};
-use pgfo::core::TAKEOVER_GAP_MAX;
-use pgfo::events::{Decision, Lsn, NoElection, Observation, Refusal, Unelectable};
+use pgfo::core::{Nanos, TAKEOVER_GAP_MAX};
+use pgfo::events::{Decision, Lsn, NoElection, Observation, OperatorRequest, Refusal, Unelectable};
 
 /// The standbys of these tests are at this position.
 const STANDBYS: u64 = 0x200;
@@ -112,4 +112,41 @@ fn a_candidate_that_lacks_more_than_16_mb_asks_for_no_votes() {
     let why = NoElection::OldPrimaryRestarts { member: A, lacking_bytes: TAKEOVER_GAP_MAX + 1 };
     assert!(said.contains(&Decision::ElectionAbandoned { term: Some(term), why }), "{said:?}");
     assert_eq!(b.view.behind_bytes(), Some(TAKEOVER_GAP_MAX + 1), "failover.lag_max goes by the true end");
+}
+
+#[test]
+fn a_cleanly_stopped_primary_is_awaited_until_a_start_has_failed() {
+    let mut a = ended(true, FAR);
+    a.now = a.now.plus_nanos(600 * SECOND);
+    let unheard = a.flushed();
+    assert!(announces(&unheard, FAR) && !starts(&unheard), "no standby is heard: {unheard:?}");
+    assert!(starts(&after(&mut a, 1)));
+    assert!(announces(&after(&mut a, 59), FAR));
+    assert!(!announces(&after(&mut a, 2), FAR));
+}
+
+#[test]
+fn a_voter_refuses_a_stale_candidate_beside_an_old_primary_that_runs_again() {
+    let mut b = hears_of_restart(FAR);
+    b.a_confirms_down();
+    let announced = b.view.announced().copied();
+    b.hear_heartbeat(A, announced, 1);
+    b.now = b.now.plus_nanos(10 * SECOND);
+    b.hear_of_postgres(A, |p| (p.in_recovery, p.replayed) = (Some(true), Some(FAR)));
+    let why = Refusal::MoreWalElsewhere { member: A, lsn: FAR };
+    let said = b.hear(C, vote_ask(C, 2));
+    assert!(
+        said.iter().any(|d| matches!(d, Decision::VoteRefused { why: given, .. } if *given == why)),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn lag_max_does_not_refuse_a_switchover_to_a_standby_that_streams() {
+    let mut a = leads();
+    a.electable = Err(Unelectable::Lagging { behind_bytes: 1 << 30 });
+    after(&mut a, 0);
+    let asked = OperatorRequest::SwitchOver { to: Some(B), drain: Nanos(1) };
+    let said = a.see(Observation::OperatorRequested(asked));
+    assert!(said.iter().any(|d| matches!(d, Decision::SwitchoverOrdered { .. })), "{said:?}");
 }

@@ -71,8 +71,14 @@ impl Promoter {
             }
         }
         // E14: so much WAL is not given up automatically, however often fetching it has failed.
-        if let Some((from, until)) = self.view.standby_far_ahead(own.lsn) {
+        let lagging = self.view.electable().err().filter(|why| matches!(why, Unelectable::Lagging { .. }));
+        let lagging = lagging.filter(|_| !self.candidate.tries.named);
+        let source = || lagging.and(self.view.source_within_lag_max());
+        if let Some((from, until)) = self.view.standby_far_ahead(own.lsn).or_else(source) {
             return out.push(decided(Decision::CatchUpOrdered { term: *term, from, until }));
+        }
+        if let Some(why) = lagging {
+            return self.abandon(Some(*term), NoElection::NotElectable(why), out);
         }
         self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
     }

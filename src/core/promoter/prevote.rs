@@ -61,7 +61,9 @@ impl Promoter {
     pub(super) fn ability_to_stand(&self) -> Result<(), Unelectable> {
         match self.view.electable() {
             Err(Unelectable::Manual | Unelectable::PriorityZero) if self.is_named() => Ok(()),
-            Err(Unelectable::Lagging { .. }) if self.candidate.tries.named => Ok(()),
+            Err(Unelectable::Lagging { .. }) if self.candidate.tries.named || self.is_successor() => Ok(()),
+            // E7: it runs for election only to fetch what it lacks.
+            Err(Unelectable::Lagging { .. }) if self.view.source_within_lag_max().is_some() => Ok(()),
             other => other,
         }
     }

@@ -3,7 +3,9 @@
 
 use super::MemberView;
 use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Unelectable};
+use crate::events::{
+    Decision, Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Timeline, Unelectable,
+};
 use serde::{Deserialize, Serialize};
 
 /// A standby may lack this much of a reachable old primary's WAL and still take over: one segment of the default size.
@@ -23,6 +25,8 @@ pub struct Outage {
     stopped_at: Option<BootNanos>,
     /// Whether a postmaster was started during the outage.
     restarted: bool,
+    /// Whether this daemon has ordered a start during the outage.
+    start_ordered: bool,
 }
 
 /// What the data directory says about the end of the WAL.
@@ -55,7 +59,16 @@ impl MemberView {
         if self.paused.is_some() {
             outage.since = self.now;
         }
-        let Event::Observed(observation) = event else { return };
+        let observation = match event {
+            Event::Observed(observation) => observation,
+            Event::Decided(Decision::StartOrdered { .. }) if !outage.start_ordered => {
+                // After a clean stop, the time for the restart begins with the first attempt.
+                outage.since = outage.stopped_at.map_or(outage.since, |_| self.now);
+                outage.start_ordered = true;
+                return;
+            }
+            Event::Decided(_) => return,
+        };
         match observation {
             Observation::ProcessStarted(_) => *outage = begun,
             Observation::WalEndRead { end } => outage.wal = end.map_or(Wal::Gone, Wal::EndsAt),
@@ -74,10 +87,10 @@ impl MemberView {
         let (outage, winner) = self.outage.zip(self.announced())?;
         let waited = self.now.nanos_since(outage.since);
         let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
-        // systemd does not start a unit that the operator stopped. The data is intact, so the operator decides.
-        let awaits_operator = outage.stopped_at.is_some() && self.unit.is_some();
+        // Cleanly stopped data is intact until a start fails. systemd does not start a unit that the operator stopped.
+        let stopped = outage.stopped_at.is_some() && (self.unit.is_some() || !outage.start_ordered);
         let intact = self.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unshown();
-        let expected = waited < RESTART_WAIT.0 || recovers || awaits_operator;
+        let expected = waited < RESTART_WAIT.0 || recovers || stopped;
         if !expected || !intact || !self.registered() || self.is_writable() {
             return None;
         }
@@ -128,11 +141,27 @@ impl MemberView {
     /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.
     pub fn stopped_though_needed(&self) -> Option<BootNanos> {
         let stopped_at = self.outage?.stopped_at.filter(|_| self.settings.automatic)?;
-        let (end, timeline) = (self.returning_wal_end()?, self.lineage?.timeline);
+        let end = self.returning_wal_end()?;
+        // A standby that has not streamed since the last promotion is still on an earlier timeline.
+        let gap = |h: &Heartbeat| Some(is_far_ahead(end, standby_lsn(h, h.postgres?.timeline?)?));
         let standbys = self.settings.others().filter_map(|m| self.heartbeat(m));
-        let mut gaps = standbys.filter_map(|h| Some((h, is_far_ahead(end, standby_lsn(h, timeline)?))));
+        let mut gaps = standbys.filter_map(|h| Some((h, gap(h)?)));
         let any_stale = gaps.clone().any(|(_, stale)| stale);
         (any_stale && gaps.all(|(h, stale)| stale || h.electable.is_err())).then_some(stopped_at)
+    }
+
+    /// E7: returns a standby that is not elected automatically, and whose WAL would bring this member within `failover.lag_max`.
+    pub fn source_within_lag_max(&self) -> Option<(MemberId, Lsn)> {
+        let may_run = self.settings.automatic && self.settings.priority > 0;
+        let (limit, (_, primary)) = self.settings.lag_bytes_max.zip(self.primary_lsn).filter(|_| may_run)?;
+        let timeline =
+            self.lineage.filter(|own| self.announced().is_some_and(|a| a.lineage == *own))?.timeline;
+        self.settings.others().find_map(|member| {
+            let passive =
+                |h: &&Heartbeat| matches!(h.electable, Err(Unelectable::PriorityZero | Unelectable::Manual));
+            let lsn = standby_lsn(self.heartbeat(member).filter(passive)?, timeline)?;
+            (primary.bytes_since(lsn) <= limit).then_some((member, lsn))
+        })
     }
 
     /// E12: returns a member that has reconnected within the last lease, can be promoted, and has more WAL than the candidate.
@@ -161,7 +190,7 @@ fn is_far_ahead(end: Lsn, of: Lsn) -> bool {
 }
 
 /// Returns how much WAL a member has, if its PostgreSQL is a standby on that timeline.
-fn standby_lsn(heartbeat: &Heartbeat, timeline: crate::events::Timeline) -> Option<Lsn> {
+fn standby_lsn(heartbeat: &Heartbeat, timeline: Timeline) -> Option<Lsn> {
     let postgres =
         heartbeat.postgres.filter(|p| p.in_recovery == Some(true) && p.timeline == Some(timeline))?;
     postgres.received.max(postgres.replayed)

@@ -177,6 +177,8 @@ impl MemberView {
         };
         match electable {
             Err(Unelectable::Manual | Unelectable::PriorityZero) if named => {}
+            // G3: the primary sends all of its WAL before it stops, so `failover.lag_max` has nothing to protect.
+            Err(Unelectable::Lagging { .. }) if streams && (named || self.priority_of(member) > 0) => {}
             Err(why) => return Err(NoSwitchover::NotElectable { member, why }),
             Ok(()) => {}
         }

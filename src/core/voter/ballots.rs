@@ -161,7 +161,8 @@ impl Voter {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
         // E12, E14: the candidate may not hear that member.
-        let far_ahead = l.restarting_far_ahead(position.lsn).filter(|(member, _)| *member != from);
+        let far_ahead = l.restarting_far_ahead(position.lsn).or_else(|| l.standby_far_ahead(position.lsn));
+        let far_ahead = far_ahead.filter(|(member, _)| *member != from);
         if let Some((member, lsn)) = far_ahead.or_else(|| l.returned_ahead(from, position)) {
             return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
         }
