@@ -148,7 +148,9 @@ impl Known {
         let same_host = origin.boot == claim.boot && self.is_usual_source(claim);
         match found {
             AtAddress::Unreachable if same_host || self.is_address(claim.source) => Admission::Admit,
-            AtAddress::Closed if same_host => Admission::Refuse(Objection::NotListening),
+            AtAddress::Closed if same_host || self.is_address(claim.source) => {
+                Admission::Refuse(Objection::NotListening)
+            }
             _ => Admission::Refuse(Objection::NotAtAddress),
         }
     }

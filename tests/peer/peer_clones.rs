@@ -163,6 +163,15 @@ fn the_address_decides_between_a_restart_and_a_clone() {
             Refuse(Objection::NotAtAddress),
         ),
         ("a suspended original", away, new, 1, gateway, AtAddress::Silent, Refuse(Objection::NotAtAddress)),
+        (
+            "a reboot behind a rejecting firewall",
+            away,
+            new,
+            2,
+            ORIGINAL_IP,
+            AtAddress::Closed,
+            Refuse(Objection::NotListening),
+        ),
         ("another port", away, new, 1, gateway, AtAddress::Closed, Refuse(Objection::NotListening)),
         (
             "a memory clone first",

@@ -113,3 +113,27 @@ fn a_primary_that_is_writable_when_its_rollback_is_detected_has_diverged() {
         assert_eq!((a.view.is_copy(), a.view.diverged()), (true, writable));
     }
 }
+
+#[test]
+fn a_rollback_is_detected_after_the_isolated_daemon_was_restarted() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b.start_alone(LogFound::Intact);
+    let positions = [(); 5].map(|()| {
+        b.flushed();
+        b.view.flushed
+    });
+    b.start_alone(LogFound::Intact);
+    b.heard = positions[1];
+    let said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
+    assert!(said.iter().any(|d| matches!(d, Decision::RollbackDetected { .. })), "{said:?}");
+}
+
+#[test]
+fn a_grant_ends_the_suspicion_of_being_a_clone() {
+    let mut a = crate::member_support::leads();
+    a.see(Observation::RefusedAsDuplicate { original: "db1:7654".to_owned() });
+    assert!(a.view.is_copy());
+    a.renew();
+    assert!(!a.view.is_copy());
+}

@@ -327,6 +327,10 @@ impl MemberView {
                 peer.heard_at = self.now;
                 peer.verdict = Some((t.about, t.verdict));
             }
+            // I5: a voter has accepted this very process as the member, so an earlier refusal is out of date.
+            Message::LeaseGranted(echo) | Message::VoteGranted(echo) if echo.process == self.process => {
+                self.duplicate = false;
+            }
             Message::Foreseen(foresight) => peer.foreseen = Some(Arc::clone(foresight)),
             Message::LeaseReleased { term, last_number } => self.hear_release(from, *term, *last_number),
             Message::CandidacyEnded { term, nonce } => self.close_candidacy(from, *term, *nonce),

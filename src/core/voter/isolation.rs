@@ -17,6 +17,9 @@ pub(super) struct Isolation {
     until: Seq,
     last: Seq,
     is_over: bool,
+    /// `from` and `until` of the period in which an earlier process ended. A crash may have lost the record of its end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier: Option<(Seq, Seq)>,
 }
 
 impl Isolation {
@@ -26,9 +29,20 @@ impl Isolation {
         if view.revision < 6 || view.role_failures.is_some() {
             return None;
         }
-        let begun = Self { from: view.flushed, until: view.flushed, last: view.flushed, is_over: false };
+        let begun = Self {
+            from: view.flushed,
+            until: view.flushed,
+            last: view.flushed,
+            is_over: false,
+            earlier: None,
+        };
         match &record.event {
-            Event::Observed(Observation::ProcessStarted(_)) => Some(begun),
+            Event::Observed(Observation::ProcessStarted(_)) => {
+                let unchecked = before.filter(|period| !period.is_over);
+                let earlier =
+                    unchecked.and_then(|p| p.earlier.or((p.from < p.until).then_some((p.from, p.until))));
+                Some(Self { earlier, ..begun })
+            }
             Event::Observed(Observation::PeerConnected { .. } | Observation::MessageReceived { .. }) => {
                 before.map(|period| Self { is_over: true, ..period })
             }
@@ -46,6 +60,7 @@ impl Isolation {
 
     /// Returns whether the log passed `position` during this period.
     pub(super) fn contains(self, position: Seq) -> bool {
-        self.from < position && position < self.until
+        let within = |(from, until): (Seq, Seq)| from < position && position < until;
+        within((self.from, self.until)) || self.earlier.is_some_and(within)
     }
 }
