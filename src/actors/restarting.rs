@@ -4,7 +4,7 @@
 use super::operations::{LOOK_INTERVAL, Tools};
 use super::stopping::{Pace, Stopping};
 use crate::events::{Observation, RestartNotice, StartCheck};
-use crate::postgres::{Postmaster, ServerLog, check_start, is_checkpoint_syncing, signal_children};
+use crate::postgres::{Postmaster, ServerLog, check_start, is_shutdown_busy, signal_children};
 use rustix::process::Signal;
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const HANGS_AFTER: Duration = Duration::from_secs(2);
 /// Only the archiver is left, and it continues after the next start.
 const ARCHIVER_MAX: Duration = Duration::from_millis(500);
-/// A checkpointer that waits for the disk shows no progress. An immediate shutdown would only add crash recovery to that wait.
+/// A process that computes or waits for the disk shows no progress. An immediate shutdown would only add crash recovery to that wait.
 const SYNC_MAX: Duration = Duration::from_secs(60);
 /// How long processes may take to exit after SIGQUIT or SIGKILL.
 const EXIT_MAX: Duration = Duration::from_secs(1);
@@ -86,7 +86,7 @@ impl Tools {
         while !exits_within(postmaster, PROGRESS_INTERVAL).await? {
             let hangs = match timeout(SYNC_MAX, Stopping::look(&self.config.data_dir)).await {
                 Ok(Ok(seen)) => {
-                    if is_checkpoint_syncing(postmaster)? && seen_at.elapsed() < SYNC_MAX {
+                    if is_shutdown_busy(postmaster)? && seen_at.elapsed() < SYNC_MAX {
                         pace = Pace::begin(Instant::now(), WORK_LEAST);
                         continue;
                     }

@@ -65,6 +65,8 @@ pub(super) struct ServiceWatch {
     next: Cell<Option<Instant>>,
     proven: Cell<Proven>,
     told: Cell<Option<Service>>,
+    /// When the current failure was first reported.
+    failing_since: Cell<Option<Instant>>,
     /// Since when it is known to be shut down, or to send no more WAL; and how much its WAL senders had done then.
     shut_down: Cell<Option<Pace>>,
     /// What recovery had done when it was last seen to get on.
@@ -93,6 +95,7 @@ impl ServiceWatch {
             next: Cell::default(),
             proven: Cell::default(),
             told: Cell::default(),
+            failing_since: Cell::default(),
             shut_down: Cell::default(),
             recovery: Cell::default(),
             storage: StorageWatch::default(),
@@ -244,10 +247,16 @@ impl ServiceWatch {
     }
 
     async fn tell(&self, service: Service) {
-        let is_hung = self.storage.hung_for().is_some();
-        if is_hung && service == Service::Given {
+        let hung_for = self.storage.hung_for();
+        let is_hung = hung_for.is_some();
+        // A commit does not refute a probe that has hung since before the report. A later probe means that the storage is only slow.
+        let since = self.failing_since.get();
+        if service == Service::Given
+            && hung_for.is_some_and(|hung| since.is_none_or(|at| hung >= at.elapsed()))
+        {
             return;
         }
+        self.failing_since.set((service != Service::Given).then(|| since.unwrap_or_else(Instant::now)));
         let before = self.told.replace(Some(service));
         // Of a watch that just began, what the one before told may still stand.
         if service == Service::Given && before == Some(Service::Given) {

@@ -166,6 +166,11 @@ impl Stat {
     pub(crate) const fn is_uninterruptible(&self) -> bool {
         self.state == b'D'
     }
+
+    /// Returns whether it is runnable or in uninterruptible sleep.
+    pub(crate) const fn is_busy(&self) -> bool {
+        matches!(self.state, b'R' | b'D')
+    }
 }
 
 /// Parses `/proc/PID/stat`; the command's name may hold spaces and brackets, so fields are counted

@@ -79,7 +79,7 @@ pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
 pub use replay_delay::replay_delay;
 pub use restarts::{Run, current_run};
-pub use service::{Proven, is_checkpoint_syncing, recovery_work, sending_work, signal_children};
+pub use service::{Proven, is_shutdown_busy, recovery_work, sending_work, signal_children};
 pub use session::Session;
 pub use settings::{Setting, UpstreamSettings};
 pub use start_check::{START_CHECK_MAX, check_start};

@@ -85,11 +85,17 @@ pub fn recovery_work(data_dir: &Path) -> Result<u64, ScanError> {
     Ok(at_it.map(|p| p.pid).map(|pid| done_by(pid).unwrap_or(0)).sum())
 }
 
-/// Returns whether the checkpointer is waiting for the disk.
-pub fn is_checkpoint_syncing(postmaster: &Postmaster) -> io::Result<bool> {
-    let checkpointer = children(postmaster.pid())?.into_iter().find(|pid| is_titled(*pid, &["checkpointer"]));
-    let Some(pid) = checkpointer else { return Ok(false) };
-    Ok(live_stat(ProcessId(pid))?.is_some_and(|stat| stat.is_uninterruptible()))
+/// Returns whether a process that a fast shutdown waits for is computing or waiting for the disk: the checkpointer, or a backend
+/// that removes its temporary files. WAL senders and the archiver are judged by their progress instead.
+pub fn is_shutdown_busy(postmaster: &Postmaster) -> io::Result<bool> {
+    for pid in children(postmaster.pid())? {
+        if !is_titled(pid, &["walsender", "archiver"])
+            && live_stat(ProcessId(pid))?.is_some_and(|stat| stat.is_busy())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Signals the children of a postmaster whose title contains `title`, and returns how many there were.

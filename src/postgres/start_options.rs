@@ -124,9 +124,11 @@ impl StartOptions {
             true => Vec::new(),
             false => settings.iter().flat_map(|(n, v)| ["-c".into(), format!("{n}={v}").into()]).collect(),
         };
+        // With `-D` naming a directory of configuration files, `hba_file` and `ident_file` default to that directory.
+        let by_directory = all && !last.contains("config_file") && !last.contains("config-file");
         arguments.extend([
             "-D".into(),
-            data_dir.into(),
+            file.parent().filter(|_| by_directory).unwrap_or(data_dir).into(),
             "-c".into(),
             format!("config_file={}", file.display()).into(),
         ]);
