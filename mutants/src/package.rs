@@ -159,6 +159,7 @@ fn source(
     ] {
         files(root, dir, &mut list)?;
     }
+    list.push("src/peer/admission.rs".to_owned());
     let mut places = Vec::new();
     let mut tests = Vec::new();
     let mut top = Vec::new();
@@ -199,7 +200,8 @@ fn source(
     }
     let mut lib = String::from(
         "#![allow(warnings, clippy::all)]\nextern crate self as pgfo;\npub mod core;\npub mod events;\n\
-         pub mod guard;\npub mod lab { pub mod simulator; }\npub mod planted;\npub mod story;\npub mod mutation;\n#[cfg(test)] mod plays;\n",
+         pub mod guard;\npub mod lab { pub mod simulator; }\npub mod peer { pub mod admission; }\n\
+         pub mod planted;\npub mod story;\npub mod mutation;\n#[cfg(test)] mod plays;\n",
     );
     for (module, path) in &tests {
         lib += &format!("#[cfg(test)] #[path = \"../tests/{path}\"] mod {module};\n");

@@ -5,10 +5,13 @@
 //! This file does no I/O; the simulator uses it, too.
 
 use crate::events::BootId;
-use crate::peer::handshake::ProcessNonce;
 use crate::planted::{Plant, planted};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
+
+/// A random number drawn when a process starts: tells two runs of one member apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ProcessNonce(pub u64);
 
 /// A process that has connected and claims to be a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

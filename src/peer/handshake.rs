@@ -5,6 +5,7 @@
 //! It must never let a message through before both sides have said yes.
 
 use crate::events::{BootId, Incarnation, MemberId};
+pub use crate::peer::admission::ProcessNonce;
 use crate::peer::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::peer::known_members::KnownMembers;
 use serde::{Deserialize, Serialize};
@@ -20,10 +21,6 @@ pub const MAGIC: [u8; 4] = *b"pgfo";
 
 /// Longest name in a hello, in bytes: a label of a DNS name, which certificates carry.
 pub const NAME_BYTES_MAX: usize = 63;
-
-/// A random number drawn when a process starts: tells two runs of one member apart.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ProcessNonce(pub u64);
 
 /// What a member says of itself when a connection begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

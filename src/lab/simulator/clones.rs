@@ -10,8 +10,7 @@ use crate::core::{CORE_REVISION, Effect, Nanos, effects};
 use crate::events::{
     Actor, BootId, Event as LogEvent, LogFound, MemberId, Observation, ProcessIdentity, ProcessStart,
 };
-use crate::peer::ProcessNonce;
-use crate::peer::admission::{Admission, AtAddress, Claim, Known, Origin};
+use crate::peer::admission::{Admission, AtAddress, Claim, Known, Origin, ProcessNonce};
 use pgfo_replay::{Answers, Batch, Seq, WallNanos, step};
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
