@@ -188,7 +188,8 @@ fn contradiction(
         let whole = last_whole_record(&job.data_dir, Lsn(0), replayed)
             .map_err(at("reading the WAL of", &job.data_dir))?;
         let ends_there = |end: Lsn| {
-            end == replayed || end.0 % PAGE_BYTES == 0 && replayed.bytes_since(end) <= PAGE_HEADER_MAX
+            end == replayed
+                || end.0.is_multiple_of(PAGE_BYTES) && replayed.bytes_since(end) <= PAGE_HEADER_MAX
         };
         if whole.is_some_and(|end| !ends_there(end)) {
             return found(format!("it has replayed up to {replayed}, where no record of the primary ends"));
