@@ -54,7 +54,7 @@ pub enum DiscardVerdict {
 pub enum Protection {
     /// The data has another system identifier than the cluster.
     OtherSystem,
-    /// The member was removed from the cluster, or the cluster continued without its voters.
+    /// The member was removed from the cluster, or the operator replaced the history that its data is on.
     FormerMember,
     /// The event log does not show that an elected primary wrote this timeline.
     UnelectedTimeline(Timeline),

@@ -38,7 +38,9 @@ pub fn lost_commits(name: &str, loss: &LostCommits) -> String {
 pub fn protection(why: Protection) -> String {
     match why {
         Protection::OtherSystem => "its data has another system identifier".to_owned(),
-        Protection::FormerMember => "the cluster continued without this member".to_owned(),
+        Protection::FormerMember => {
+            "it was removed, or the operator replaced the history that its data is on".to_owned()
+        }
         Protection::UnelectedTimeline(timeline) => format!(
             "its event log shows no election for its timeline {timeline}, as after a manual promotion or a restore"
         ),

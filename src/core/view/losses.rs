@@ -25,7 +25,7 @@ impl MemberView {
         if self.system_id() != Some(found.system_id) {
             return Some(Protection::OtherSystem);
         }
-        if self.has_left(self.me()) {
+        if self.keeps_its_data() {
             return Some(Protection::FormerMember);
         }
         // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
