@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 const COPIES: &str = "pg_wal/pgfo_unarchived";
 /// At most this many segments are copied, or attempted in vain, in one round.
 const ROUND_MAX: usize = 64;
+/// A working archive that refuses a segment this often has it already.
+const REFUSALS_OF_A_DUPLICATE: usize = 3;
 /// A copy is made only while the file system keeps room for this many more segments.
 const ROOM_SEGMENTS: u64 = 16;
 /// Bounds the list of segments.
@@ -98,10 +100,13 @@ impl ArchiveGap {
         self.archived.clear();
     }
 
-    /// Notes that the archive has `last` and every segment before it: PostgreSQL archives in order.
+    /// Notes that the archive has `last` and every segment of its timeline before it: PostgreSQL archives in order.
+    /// A later timeline was archived by another primary, which never had the gap.
     pub fn note_archived_through(&mut self, last: &str) {
-        let count = self.missing.partition_point(|name| is_segment_name(last) && name.as_str() <= last);
-        self.archived.extend(self.missing.drain(..count));
+        let covered = |name: &mut String| {
+            is_segment_name(last) && name.get(..8) == last.get(..8) && name.as_str() <= last
+        };
+        self.archived.extend(self.missing.extract_if(.., covered));
     }
 
     /// Copies the oldest missing segments out of the reach of checkpoints.
@@ -125,9 +130,13 @@ impl ArchiveGap {
                 Ok(()) => {
                     self.note_archived(&name);
                     if !std::mem::replace(&mut accepted, true) && commands.restore.is_empty() {
-                        // The archive works. A segment before this one that it refuses again is one that it has.
+                        // The archive works. A segment before this one that it keeps refusing is one that it has.
                         for older in refused.drain(..) {
-                            let _refused = attempt(data_dir, commands, &older).await;
+                            for _ in 0..REFUSALS_OF_A_DUPLICATE {
+                                if attempt(data_dir, commands, &older).await.is_ok() {
+                                    break;
+                                }
+                            }
                             self.note_archived(&older);
                         }
                     }

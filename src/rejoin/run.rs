@@ -508,6 +508,17 @@ impl Run<'_> {
                     self.job.data_dir.display()
                 )))
             }
+            // R4: the verdict was about the fork of another primary.
+            Phase::Rewinding
+                if self.job.allowed.limit.is_some()
+                    && state.primary != self.job.primary
+                    && !kept::is_openable(&room.kept(&state.stamp)) =>
+            {
+                Err(RejoinError::Refused(format!(
+                    "the rewind to {} was interrupted, and a rewind to {} may discard more; run `pgfo rejoin` to continue",
+                    state.primary, self.job.primary
+                )))
+            }
             Phase::Rewinding => {
                 room.take_over_missing(&room.work())?;
                 self.vacate(&room, &room.work())?;

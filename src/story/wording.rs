@@ -242,7 +242,9 @@ pub fn unelectable(why: &Unelectable) -> String {
             "its PostgreSQL was not shown to be the one that would be fenced".to_owned()
         }
         Unelectable::Restarting { wal_end } => {
-            format!("its PostgreSQL has to start and replay its WAL, which ends at {wal_end}")
+            format!(
+                "its PostgreSQL does not answer as a standby, or still replays its WAL, which ends at {wal_end}"
+            )
         }
         Unelectable::Unguarded => "its guard is missing".to_owned(),
         Unelectable::BeingRemoved => "a pending membership change removes it".to_owned(),

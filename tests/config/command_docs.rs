@@ -21,7 +21,9 @@ fn listed(help: &str) -> BTreeSet<&str> {
 
 fn options(text: &str) -> BTreeSet<&str> {
     let is_part = |c: char| c.is_ascii_lowercase() || c == '-';
-    text.split(|c| !is_part(c)).filter(|word| word.starts_with("--") && word.len() > 2).collect()
+    text.split(|c| !is_part(c))
+        .filter(|word| word.starts_with("--") && !word.trim_matches('-').is_empty())
+        .collect()
 }
 
 /// What is said of each command.

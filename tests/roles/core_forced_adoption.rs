@@ -159,3 +159,22 @@ fn the_stored_state_and_the_request_keep_their_form() {
     let request: pgfo::control::Request = serde_json::from_str(sent).unwrap();
     assert_eq!(serde_json::to_string(&request).unwrap(), sent);
 }
+
+#[test]
+fn the_elected_data_can_be_put_back_after_an_older_copy() {
+    let mut a = paused();
+    a.probe_own(Answer { received: Some(Lsn(0x100)), replayed: None, ..answer(false, 6) });
+    assert_eq!(a.view.adoption.changed, Some(DataChange::Position));
+    a.probe_own(answer(false, 7));
+    assert_eq!(a.view.adoption.changed, None);
+}
+
+#[test]
+fn the_position_of_changed_data_does_not_make_the_standbys_lag() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b.electable = Err(Unelectable::DataChanged);
+    b.hear_heartbeat(A, b.view.announced().copied(), 1);
+    b.hear_of_postgres(A, |p| p.received = Some(Lsn(1 << 40)));
+    assert_eq!(b.view.primary_lsn, Some((Term(1), Lsn(0x200))));
+}

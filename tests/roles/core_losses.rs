@@ -194,3 +194,15 @@ fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
     assert_eq!(serde_json::from_str::<LostCommits>(stored).unwrap(), loss);
     assert_eq!(for_release(list(&[loss]), Release::V0_2), None);
 }
+
+#[test]
+fn an_incomplete_record_of_the_old_primary_is_no_loss() {
+    let mut b = standby();
+    b.electable = Err(pgfo::events::Unelectable::Restarting { wal_end: Lsn(500) });
+    b.hear_heartbeat(A, b.view.announced().copied(), 1);
+    b.view.primary_lsn = Some((Term(1), Lsn(900)));
+    let winner =
+        Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
+    b.view.evolve(&decided(b.view.now.0, Decision::AnnouncementAdopted(winner)));
+    assert_eq!(b.view.losses, []);
+}

@@ -4,8 +4,8 @@
 use super::MemberView;
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Announcement, Answer, CandidacyKind, DataChange, Decision, MemberId, Message, NoAdoption, Observation,
-    ProbeReport, Term, Unelectable, Verdict,
+    Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, Message, NoAdoption,
+    Observation, ProbeReport, Term, Unelectable, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,8 @@ pub struct Adoption {
     pub requested_at: Option<BootNanos>,
     /// How the local data changed while this member was the paused primary (O3).
     pub changed: Option<DataChange>,
+    /// The furthest position at which the changed data was seen.
+    pub changed_lsn: Option<Lsn>,
 }
 
 impl Adoption {
@@ -42,6 +44,8 @@ impl MemberView {
                 if *target == self.me() && self.revision >= 6 && self.stranger.is_none() =>
             {
                 self.adoption.changed = self.compare_data(answer);
+                self.adoption.changed_lsn =
+                    self.adoption.changed.and(self.adoption.changed_lsn.max(answer.lsn()));
             }
             Observation::MessageReceived { message: Message::VoteRequested(ask), .. }
                 if ask.kind == CandidacyKind::NewHistory && ask.ask.term > self.announced_term() =>
@@ -104,7 +108,7 @@ impl MemberView {
             return Some(DataChange::SystemId);
         }
         // Restored data on the same timeline grows past the old position sooner or later.
-        if answer.in_recovery || known == Some(DataChange::Position) {
+        if answer.in_recovery || known == Some(DataChange::Position) && !self.is_put_back(answer) {
             return known;
         }
         if answer.timeline.is_some_and(|timeline| timeline != elected.lineage.timeline) {
@@ -112,6 +116,13 @@ impl MemberView {
         }
         let restarted = answer.postmaster_started > self.local.last_started;
         (restarted && self.ends_before_tenure(answer)).then_some(DataChange::Position)
+    }
+
+    /// Returns whether a restart has brought the elected data back: it reaches a position that the older copy never did.
+    fn is_put_back(&self, answer: &Answer) -> bool {
+        let reached = self.primary_lsn.map(|(_, lsn)| lsn);
+        let restarted = answer.postmaster_started > self.local.last_started;
+        restarted && self.adoption.changed_lsn < reached && answer.lsn() >= reached
     }
 
     /// Returns whether the WAL of this answer ends before the position that this member reached as the primary.

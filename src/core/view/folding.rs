@@ -4,7 +4,8 @@ use super::{Freeze, HISTORY_MAX, Lease, Local, MemberView, Peer, Promise, RoleFa
 use crate::core::{BootNanos, Plant, planted};
 use crate::events::{
     Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, ListedRoster, MemberId,
-    Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster, StartOutcome, Term, Verdict,
+    Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster, StartOutcome, Term,
+    Unelectable, Verdict,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -317,7 +318,10 @@ impl MemberView {
                 if peer.flushed.incarnation != h.flushed.incarnation || peer.flushed.seq < h.flushed.seq {
                     peer.flushed = h.flushed;
                 }
-                let writes = h.postgres.filter(|p| p.in_recovery == Some(false)).and_then(|p| p.received);
+                // O3: the position of restored or upgraded data says nothing about the standbys' lag.
+                let elected = h.electable != Err(Unelectable::DataChanged);
+                let writes =
+                    h.postgres.filter(|p| elected && p.in_recovery == Some(false)).and_then(|p| p.received);
                 if let (Some(a), Some(lsn)) = (h.announced.filter(|a| a.primary == from), writes) {
                     self.primary_lsn = Some((a.term, lsn));
                 }

@@ -109,13 +109,17 @@ impl MemberView {
         }
     }
 
+    /// Returns where the WAL of the restarting old primary ends, whichever member that is.
+    pub(super) fn announced_wal_end(&self) -> Option<Lsn> {
+        match self.old_primary_heartbeat().map(|h| h.electable) {
+            Some(Err(Unelectable::Restarting { wal_end })) => Some(wal_end),
+            _ => self.returning_wal_end(),
+        }
+    }
+
     /// Returns the old primary and the end of its WAL, if it is restarting and far ahead of `lsn`.
     pub fn restarting_far_ahead(&self, lsn: Lsn) -> Option<(MemberId, Lsn)> {
-        let primary = self.primary()?;
-        let end = match self.old_primary_heartbeat().map(|h| h.electable) {
-            Some(Err(Unelectable::Restarting { wal_end })) => wal_end,
-            _ => self.returning_wal_end()?,
-        };
+        let (primary, end) = self.primary().zip(self.announced_wal_end())?;
         is_far_ahead(end, lsn).then_some((primary, end))
     }
 

@@ -110,6 +110,8 @@ impl MemberView {
         else {
             return;
         };
+        // A probe may report a position within a record. The old primary's daemon has read where its whole records end (E14).
+        let reported = self.announced_wal_end().map_or(reported, |end| end.min(reported));
         if term == old.term && parent == old.lineage && fork != Lsn(0) && reported > fork {
             self.merge_loss(LostCommits {
                 member: old.primary,
