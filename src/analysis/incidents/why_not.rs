@@ -171,7 +171,7 @@ fn of_unelectable(why: &Unelectable) -> Option<String> {
         Unelectable::Paused => PAUSED,
         Unelectable::LogStalled => DISK,
         Unelectable::Manual | Unelectable::PriorityZero | Unelectable::Lagging { .. } => BY_NAME,
-        Unelectable::PostgresDown | Unelectable::Unsettled => STANDBY_DOWN,
+        Unelectable::PostgresDown | Unelectable::Unsettled | Unelectable::Restarting { .. } => STANDBY_DOWN,
         _ => return None,
     };
     Some(remedy.to_owned())

@@ -25,6 +25,7 @@ pub struct Adoption {
     /// How the local data changed while this member was the paused primary (O3).
     pub changed: Option<DataChange>,
     /// The furthest position at which the changed data was seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_lsn: Option<Lsn>,
 }
 

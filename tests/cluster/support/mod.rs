@@ -266,7 +266,11 @@ pub(crate) fn remove_entries(dir: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let remove = |path: std::path::PathBuf| {
         let is_dir = path.is_dir() && !path.is_symlink();
-        if is_dir { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }.unwrap();
+        // A guard renames its seal into place meanwhile, and a daemon may be starting PostgreSQL.
+        if let Err(e) = if is_dir { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
+            use std::io::ErrorKind::{DirectoryNotEmpty, NotFound};
+            assert!(matches!(e.kind(), NotFound | DirectoryNotEmpty), "{e}");
+        }
     };
     entries.map(remove).count()
 }
