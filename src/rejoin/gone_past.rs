@@ -34,6 +34,12 @@ pub(super) struct Own {
 }
 
 impl Own {
+    /// Returns whether its timeline has no checkpoint yet. A primary that crashed then counts as consistent at its promotion, so its
+    /// files may hold changes beyond the position in its control file.
+    pub(super) fn lacks_first_checkpoint(&self) -> bool {
+        self.history.last().is_some_and(|line| line.timeline > self.control.timeline)
+    }
+
     /// Looks at it, whether it runs (`link`) or not.
     pub(super) fn look(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
         let control = ControlData::read(tools, &job.data_dir)?;

@@ -126,7 +126,13 @@ impl Run<'_> {
             self.step(Step::Settle);
             settle::run_alone(self.tools, job, |_| {})?;
         }
-        let found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
+        let mut found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
+        if matches!(found.stands, Stands::Behind { loose: Some(_), .. }) && found.own.lacks_first_checkpoint()
+        {
+            self.step(Step::Settle);
+            settle::replay_all(self.tools, job)?;
+            found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
+        }
         let diverged = discard::measure(self.tools, job, &found.own, &found.stands)?;
         Ok((found, diverged))
     }

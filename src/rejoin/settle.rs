@@ -6,6 +6,7 @@ use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::tools::{Tools, last_words, succeeded};
 use super::{Job, copy};
+use crate::events::Lsn;
 use crate::postgres::{
     ALONE, CommandEnd, ConnInfo, Connector, Environment, StartOptions, keep_last_start, restore_last_start,
     shell_quote,
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const ASK_MAX: Duration = Duration::from_secs(10);
+const REPLAY_POLL: Duration = Duration::from_millis(50);
 /// Crash recovery takes minutes, in the worst case hours.
 const RECOVERY_MAX_S: &str = "86400";
 const LOG: &str = "rejoin.postgres.log";
@@ -59,8 +61,8 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         let why = format!("the old data does not recover: {}; see {log_name}", words());
         return Err(RejoinError::Failed(why));
     }
-    let user = job.local.conninfo().user();
-    let text = format!("host={} port={PORT} user={} sslmode=disable", quoted(&sockets), quoted(user));
+    let (user, database) = (quoted(job.local.conninfo().user()), quoted(job.local.conninfo().dbname()));
+    let text = format!("host={} port={PORT} user={user} dbname={database} sslmode=disable", quoted(&sockets));
     let connector = ConnInfo::parse(&text, &Environment::default()).and_then(Connector::new);
     let asked = connector.map(|connector| ask(&connector));
     let stop = ["stop", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-m", "fast"];
@@ -72,6 +74,31 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         true => Ok(()),
         false => Err(RejoinError::Failed(format!("the old data did not shut down in order: {}", words()))),
     }
+}
+
+/// Starts the data, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped as it is.
+pub(super) fn replay_all(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
+    let checkpoint = ControlData::read(tools, &job.data_dir)?.checkpoint;
+    let end = crate::postgres::end_of_wal(&job.data_dir, checkpoint)
+        .map_err(at("reading the WAL of", &job.data_dir))?;
+    let mut replayed = Ok(());
+    run_alone(tools, job, |connector| replayed = await_replay(tools, connector, end))?;
+    replayed
+        .map_err(|why| RejoinError::Failed(format!("the replay of the old data could not be watched: {why}")))
+}
+
+fn await_replay(tools: &Tools, connector: &Connector, end: Option<Lsn>) -> Result<(), String> {
+    let link = tools.open(connector).map_err(|why| why.to_string())?;
+    let (mut last, mut since) = (None, Instant::now());
+    while last < end && since.elapsed() < ASK_MAX {
+        let rows = tools.rows(&link, "SELECT pg_last_wal_replay_lsn()").map_err(|why| why.to_string())?;
+        let now = rows.into_iter().flatten().flatten().next().and_then(|text| text.parse().ok());
+        if now != last {
+            (last, since) = (now, Instant::now());
+        }
+        std::thread::sleep(REPLAY_POLL);
+    }
+    Ok(())
 }
 
 /// Returns a value as a connection string takes it.
