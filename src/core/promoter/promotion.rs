@@ -192,6 +192,10 @@ impl Promoter {
         if self.view.tenure != Some(term) || self.orders.fencing || !self.view.lease_stands() {
             return;
         }
+        // I2: the member lost sight of its PostgreSQL during the promotion, and cannot lead with it.
+        if self.view.is_unshown() {
+            return self.fence(term, FenceReason::PromotionUnknown, out);
+        }
         let me = self.view.me();
         let own = |line: &Lineage| self.view.history.iter().any(|a| a.lineage == *line && a.primary == me);
         let (lineage, forked) = match self.view.lineage.filter(|l| l.timeline == *timeline && own(l)) {
