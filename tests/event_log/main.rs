@@ -23,5 +23,6 @@ mod replay_story;
 mod replay_support;
 mod replay_timeline;
 mod retention;
+mod stored_forms;
 mod sweep;
 mod what_if;

@@ -151,16 +151,6 @@ fn streaming_proves_a_new_base_backup_only_where_the_former_data_could_not_strea
 }
 
 #[test]
-fn the_stored_state_and_the_request_keep_their_form() {
-    let stored = r#"{"sole_survivor":true,"won":1000001,"requested_at":5,"changed":"SystemId"}"#;
-    let state: pgfo::core::Adoption = serde_json::from_str(stored).unwrap();
-    assert_eq!(serde_json::to_string(&state).unwrap(), stored);
-    let sent = r#"{"request":"adoption","name":"a","vouched":false,"others_gone":true,"replace_history":false,"dry_run":true}"#;
-    let request: pgfo::control::Request = serde_json::from_str(sent).unwrap();
-    assert_eq!(serde_json::to_string(&request).unwrap(), sent);
-}
-
-#[test]
 fn the_elected_data_can_be_put_back_after_an_older_copy() {
     let mut a = paused();
     a.probe_own(Answer { received: Some(Lsn(0x100)), replayed: None, ..answer(false, 6) });

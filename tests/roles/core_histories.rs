@@ -1,10 +1,8 @@
-//! What a comparison of the local data with the primary's WAL does to a standby (R3), and the stored forms of its results.
+//! What a comparison of the local data with the primary's WAL does to a standby (R3).
 
 use crate::core_lines::{confirmed, winner};
 use crate::member_support::*;
-use pgfo::events::{Answer, Decision, HistoryCheck, Lsn, Observation, Term, Timeline};
-use pgfo::postgres::ArchiveGap;
-use pgfo::rejoin::DivergenceMark;
+use pgfo::events::{Answer, Decision, HistoryCheck, Observation, Term, Timeline};
 
 fn streaming(timeline: u32) -> Answer {
     Answer { timeline: Some(Timeline(timeline)), streaming: true, receiver: true, ..answer(true, 5) }
@@ -46,22 +44,4 @@ fn matching_wal_confirms_a_timeline_that_came_from_the_archive() {
     assert!(!confirmed(&checked(&mut b, HistoryCheck::Matches { term: Term(1) })), "that primary is gone");
     assert!(confirmed(&checked(&mut b, HistoryCheck::Matches { term: Term(2) })));
     assert!(!confirmed(&checked(&mut b, HistoryCheck::Matches { term: Term(2) })), "once is enough");
-}
-
-#[test]
-fn files_that_release_0_3_0_wrote_are_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-    assert_eq!(DivergenceMark::read(dir.path()).unwrap(), None);
-    std::fs::create_dir(dir.path().join("pg_logical")).unwrap();
-    write("pg_logical/pgfo.diverged", r#"{"why": "it differs", "fork": 768}"#);
-    let mark = DivergenceMark { why: "it differs".to_owned(), fork: Some(Lsn(768)) };
-    assert_eq!(DivergenceMark::read(dir.path()).unwrap(), Some(mark));
-    write("pg_logical/pgfo.diverged", "");
-    assert!(DivergenceMark::read(dir.path()).unwrap().is_some_and(|mark| mark.fork.is_none()));
-
-    let gap = r#"{"archived_before": 16777216, "missing": ["000000010000000000000004"], "archived": [], "failure": "no"}"#;
-    write("pgfo.archive.json", gap);
-    assert_eq!(ArchiveGap::load(dir.path()).unwrap().archived_before, Some(Lsn(1 << 24)));
-    assert!(ArchiveGap::finding(dir.path()).unwrap().what.contains("000000010000000000000004"));
 }
