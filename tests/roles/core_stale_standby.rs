@@ -150,3 +150,14 @@ fn lag_max_does_not_refuse_a_switchover_to_a_standby_that_streams() {
     let said = a.see(Observation::OperatorRequested(asked));
     assert!(said.iter().any(|d| matches!(d, Decision::SwitchoverOrdered { .. })), "{said:?}");
 }
+
+#[test]
+fn a_small_gap_to_the_old_primary_is_not_taken_for_lost_commits() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    let term = b.stand();
+    b.electable = Err(Unelectable::Restarting { wal_end: Lsn(FAR.0 - 1) });
+    b.hear_heartbeat(A, b.view.announced().copied(), 1);
+    b.frozen(term, STANDBYS);
+    assert_eq!(b.view.behind_bytes(), Some(0));
+}

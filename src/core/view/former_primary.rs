@@ -43,9 +43,12 @@ impl MemberView {
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn track_outage(&mut self, event: &Event) {
         // Only a frozen position is exact enough to be measured against the true end of the old primary's WAL.
-        if self.frozen_at().is_some()
+        // A small gap is normal under load and need not hold a commit; the old primary counts its commits later (R5).
+        let tolerated = self.settings.lag_bytes_max.map_or(TAKEOVER_GAP_MAX, |max| max.min(TAKEOVER_GAP_MAX));
+        if let Some(own) = self.frozen_at().and_then(|frozen| frozen.lsn)
             && let Some(Err(Unelectable::Restarting { wal_end })) =
                 self.old_primary_heartbeat().map(|h| h.electable)
+            && wal_end.bytes_since(own) > tolerated
         {
             self.primary_lsn = self.primary_lsn.max(Some((self.announced_term(), wal_end)));
         }
