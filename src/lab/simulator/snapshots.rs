@@ -74,6 +74,9 @@ impl World {
         self.tell(|_| format!("-- m{} is restored from its snapshot", member.0));
         self.kill_host(member, self.now());
         let node = self.node_mut(member);
+        // A crash since the snapshot may have replaced the log's tail, and a log holds only whole batches.
+        let starts_batch = |at: &usize| node.log.records.get(*at).is_none_or(|record| record.cause.is_none());
+        let records = (0..=records).rev().find(starts_batch).unwrap_or(0);
         node.log.records.truncate(records);
         node.log.flushed = node.log.records.len();
         self.at_postgres(member, |p| (p.branch, p.lsn, p.signal) = data);
