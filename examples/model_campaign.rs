@@ -6,7 +6,7 @@
 mod model_support;
 
 use model_support::{Reach, cut_off, explore, gone, killed, leases, log_lost, voters};
-use pgfo::lab::simulator::model::{Bounds, ClusterModel, INVARIANTS};
+use pgfo::simulator::model::{Bounds, ClusterModel, INVARIANTS};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 

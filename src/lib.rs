@@ -1,33 +1,15 @@
 //! pgfo: automatic failover for PostgreSQL streaming replication, with a log that proves why.
 //!
-//! Arrows run one way: `bin → cli → actors → core → events`, with `pgfo-replay` at the ground. The laboratory stands apart: only the
-//! commands that rehearse and measure need it.
+//! This library collects the modules of all crates for the executable and the integration tests. Each module is compiled by one crate
+//! in `crates/`, whose manifest determines which other modules it can use.
 
-pub mod actors;
-pub mod allocator;
-pub mod analysis;
-pub mod cli;
-pub mod config;
-pub mod control;
-pub mod control_file;
-pub mod core;
-pub mod detection;
-pub mod events;
-pub mod guard;
-pub mod import;
-pub mod lab;
-pub mod log;
-pub mod names;
-pub mod os;
-pub mod peer;
-pub mod planted;
-pub mod pooler;
-pub mod postgres;
-pub mod rejoin;
-pub mod restore_command;
-pub mod retention;
-pub mod runbook;
-pub mod set_up;
-pub mod story;
-pub mod tcp;
-pub mod text;
+pub use pgfo_cli::cli;
+pub use pgfo_config::{config, import, set_up};
+pub use pgfo_core::{core, events, planted};
+pub use pgfo_daemon::{actors, allocator, peer};
+pub use pgfo_lab::lab;
+pub use pgfo_log::{analysis, detection, log, retention};
+pub use pgfo_postgres::{guard, pooler, postgres, rejoin};
+pub use pgfo_simulator::simulator;
+pub use pgfo_story::story;
+pub use pgfo_system::{control, control_file, names, os, restore_command, runbook, tcp, text};

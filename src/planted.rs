@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Defines names of which each belongs to a rule of `docs/protocol.md`, with what they say in one sentence.
+#[macro_export]
 macro_rules! ruled {
     ($(#[$about:meta])* $all:ident: $($name:ident, $rule:literal, $says:literal;)*) => {
         $(#[$about])*
@@ -38,7 +39,6 @@ macro_rules! ruled {
         }
     };
 }
-pub(crate) use ruled;
 
 ruled! {
     /// A bug that can be planted: a rule that is not kept.
@@ -147,10 +147,12 @@ pub const fn planted(_: Plant) -> bool {
 
 #[cfg(feature = "planted-bugs")]
 mod switch {
-    use super::Plant;
-    use std::cell::Cell;
+    extern crate std;
 
-    thread_local! {
+    use super::Plant;
+    use core::cell::Cell;
+
+    std::thread_local! {
         static PLANTED: Cell<Option<Plant>> = const { Cell::new(None) };
     }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 /// How each `restore_command` begins that pgfo sets; whoever reads it in PostgreSQL's configuration sees whose it is.
 const MARK: &str = ": set by pgfo until it follows or leads; case %f in ";
 /// The same in the title of a shell that runs it.
-pub(crate) const MARK_RUNNING: &str = ": set by pgfo until it follows or leads; case ";
+pub const MARK_RUNNING: &str = ": set by pgfo until it follows or leads; case ";
 /// What runs the operator's own command, as one word that follows.
 const SHELL: &str = "/bin/sh -c ";
 /// While this is in the data directory, the archive is asked for timeline histories. Each that it has is kept there.
@@ -24,7 +24,7 @@ const LINE_FEED: char = '\u{1}';
 /// Returns the command of a standby that is frozen: it brings no WAL. During a promotion it tells which timelines exist. Each
 /// seems empty, so that PostgreSQL takes the next number, but never another's line for its own; a history that is here
 /// already is PostgreSQL's to read. Whether the command ends with 0 proves nothing (`… || true`): only what it brought does.
-pub(crate) fn frozen(command: &str) -> String {
+pub fn frozen(command: &str) -> String {
     let own = original(command);
     if command.is_empty() || hides_other(command) {
         return command.to_owned();
@@ -38,7 +38,7 @@ pub(crate) fn frozen(command: &str) -> String {
 
 /// Returns the command of a former primary that was sealed: as frozen, since its next start would look in the archive for a line
 /// to follow. `command` is the one of `postgresql.auto.conf`; that of another file comes back once this is taken away.
-pub(crate) fn sealed(command: Option<&str>) -> String {
+pub fn sealed(command: Option<&str>) -> String {
     match command {
         Some(command) if !command.is_empty() && !is_of_other_file(command) => frozen(command),
         _ => format!("{MARK}*) false;; esac"),
@@ -46,45 +46,45 @@ pub(crate) fn sealed(command: Option<&str>) -> String {
 }
 
 /// Returns whether this stands before a command that another file than `postgresql.auto.conf` may have.
-pub(crate) fn hides_other(value: &str) -> bool {
+pub fn hides_other(value: &str) -> bool {
     is_pgfos(value) && original(value).is_none()
 }
 
 /// Returns whether pgfo set this command in the place of the operator's.
-pub(crate) fn is_pgfos(value: &str) -> bool {
+pub fn is_pgfos(value: &str) -> bool {
     value.starts_with(MARK)
 }
 
 /// Returns the command of a standby that lacks WAL which its new primary no longer has: it brings that of these lines only.
-pub(crate) fn only_of(lines: &[Timeline], command: &str) -> String {
+pub fn only_of(lines: &[Timeline], command: &str) -> String {
     let own = as_word(&original(command).unwrap_or_else(|| command.to_owned()));
     let lines: Vec<_> = lines.iter().map(|line| format!("{:08X}????????????????", line.0)).collect();
     format!("{MARK}{}) {SHELL}{own} || false;; *) false;; esac", lines.join("|"))
 }
 
 /// As [`only_of`], for a command that may stay in effect for long, and therefore records where the operator's command came from.
-pub(crate) fn limited_to(lines: &[Timeline], command: &str, of_other_file: bool) -> String {
+pub fn limited_to(lines: &[Timeline], command: &str, of_other_file: bool) -> String {
     only_of(lines, command) + if of_other_file { OF_OTHER_FILE } else { "" }
 }
 
 /// Returns whether this command restores the WAL of some timelines only.
-pub(crate) fn is_limited(value: &str) -> bool {
+pub fn is_limited(value: &str) -> bool {
     value.strip_prefix(MARK).is_some_and(|cases| !cases.starts_with('*'))
 }
 
 /// Returns whether the operator's command comes back when this one is reset.
-pub(crate) fn is_of_other_file(value: &str) -> bool {
+pub fn is_of_other_file(value: &str) -> bool {
     hides_other(value) || is_pgfos(value) && value.ends_with(OF_OTHER_FILE)
 }
 
 /// Returns whether the process with this title runs the command of a frozen standby, or of a sealed one.
-pub(crate) fn runs_frozen(title: &str) -> bool {
+pub fn runs_frozen(title: &str) -> bool {
     let running = title.split_once(MARK_RUNNING).and_then(|(_, rest)| rest.split_once(" in "));
     running.is_some_and(|(_, cases)| cases.starts_with('*'))
 }
 
 /// Returns the operator's own command, where `value` is one that pgfo made of it.
-pub(crate) fn original(value: &str) -> Option<String> {
+pub fn original(value: &str) -> Option<String> {
     let (_, word) = value.strip_prefix(MARK)?.split_once(SHELL)?;
     let mut rest = word.split_once('\'')?.1;
     let mut command = String::new();
@@ -103,7 +103,7 @@ pub(crate) fn original(value: &str) -> Option<String> {
 }
 
 /// Returns whether this `restore_command` brings no WAL of a foreign line.
-pub(crate) fn is_untied(value: &str) -> bool {
+pub fn is_untied(value: &str) -> bool {
     value.is_empty() || is_pgfos(value)
 }
 
@@ -170,7 +170,7 @@ pub fn give_up_partials(data_dir: &Path) -> io::Result<Vec<String>> {
 
 /// Nobody was promoted, or what was is stopped: nothing of what the archive was asked may steer the next start. An empty history
 /// would keep it from starting at all.
-pub(crate) fn forget_question(data_dir: &Path) -> io::Result<()> {
+pub fn forget_question(data_dir: &Path) -> io::Result<()> {
     if if_there(fs::remove_dir_all(data_dir.join(ASKING)))?.is_none() {
         return Ok(());
     }

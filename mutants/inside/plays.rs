@@ -1,6 +1,6 @@
 //! Kept scenarios and seeds of the swarm, played for the judge: one line for each run.
 
-use crate::lab::simulator::{Runner, Scenario, swarm};
+use crate::simulator::{Runner, Scenario, swarm};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;

@@ -17,13 +17,9 @@ const DECISIONS: &str = "tests/golden/decisions";
 fn keeps_rules(file: &str) -> bool {
     let told = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs"];
     let core = file.starts_with("src/core/") && !told.iter().any(|name| file.ends_with(&format!("/{name}")));
-    core || file == "src/core/promoter/mod.rs" || file == "src/guard/state.rs"
+    let apart = file.starts_with("src/core/guard/") || file == "src/core/admission.rs";
+    core && !apart || file == "src/core/promoter/mod.rs" || file == "src/core/guard/state.rs"
 }
-
-/// Modules that the simulator does not need, and that need much themselves.
-const PARTS: &[(&str, &[&str])] =
-    &[("src/lab", &["simulator"]), ("src/guard", &["facts", "frame", "protocol", "state"])];
-const NOT_NEEDED: &[(&str, &[&str])] = &[("src/lab/simulator", &["check", "check_faults", "model"])];
 
 /// A compiled package.
 pub(crate) struct Package {
@@ -49,35 +45,6 @@ fn files(root: &Path, dir: &str, out: &mut Vec<String>) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Leaves out the modules of a directory that are not needed.
-fn without(text: &str, file: &str) -> String {
-    let needed = |module: &str| {
-        let has = |list: &[(&str, &[&str])]| {
-            list.iter()
-                .find(|(dir, _)| file == format!("{dir}/mod.rs"))
-                .map(|(_, names)| names.contains(&module))
-        };
-        has(PARTS).unwrap_or(true) && !has(NOT_NEEDED).unwrap_or(false)
-    };
-    let mut out = String::new();
-    let mut skipping = false;
-    for line in text.lines() {
-        let bare = line.trim_start_matches("pub(crate) ").trim_start_matches("pub ");
-        let module = bare.strip_prefix("mod ").or_else(|| bare.strip_prefix("use "));
-        if let Some(module) = module {
-            let name = module.split([':', ';']).next().unwrap_or_default();
-            skipping =
-                !needed(name) && !["serde", "crate", "super", "std", "self", "pgfo_replay"].contains(&name);
-        }
-        if !skipping {
-            out.push_str(line);
-        }
-        out.push('\n');
-        skipping &= !line.ends_with(';');
-    }
-    out
 }
 
 fn write(path: &Path, text: &[u8]) -> anyhow::Result<()> {
@@ -147,19 +114,10 @@ fn source(
     left_out: &[String],
 ) -> anyhow::Result<(Vec<Place>, String)> {
     let mut list = vec!["src/planted.rs".to_owned()];
-    for dir in [
-        "src/core",
-        "src/events",
-        "src/story",
-        "src/lab/simulator",
-        "src/guard",
-        "tests/scenarios",
-        COURSES,
-        DECISIONS,
-    ] {
+    for dir in ["src/core", "src/events", "src/story", "src/simulator", "tests/scenarios", COURSES, DECISIONS]
+    {
         files(root, dir, &mut list)?;
     }
-    list.push("src/peer/admission.rs".to_owned());
     let mut places = Vec::new();
     let mut tests = Vec::new();
     let mut top = Vec::new();
@@ -192,16 +150,18 @@ fn source(
             let text = instrument(&file, &String::from_utf8(bytes)?, &mut places, left_out)?;
             version = version.rotate_left(5) ^ hash(text.as_bytes());
             write(&at.join(&file), text.as_bytes())?;
-        } else if file.ends_with("/mod.rs") {
-            write(&at.join(&file), without(&String::from_utf8(bytes)?, &file).as_bytes())?;
+        } else if file.starts_with("tests/roles/") {
+            // In the workspace, these tests belong to a crate two levels below the root.
+            write(&at.join(&file), String::from_utf8(bytes)?.replace("../../tests/", "tests/").as_bytes())?;
         } else {
             write(&at.join(&file), &bytes)?;
         }
     }
     let mut lib = String::from(
-        "#![allow(warnings, clippy::all)]\nextern crate self as pgfo;\npub mod core;\npub mod events;\n\
-         pub mod guard;\npub mod lab { pub mod simulator; }\npub mod peer { pub mod admission; }\n\
-         pub mod planted;\npub mod story;\npub mod mutation;\n#[cfg(test)] mod plays;\n",
+        "#![allow(warnings, clippy::all)]\nextern crate alloc;\nextern crate self as pgfo;\n\
+         extern crate self as pgfo_core;\nextern crate self as pgfo_simulator;\nmod prelude {}\n\
+         pub mod core;\npub mod events;\npub mod planted;\npub mod simulator;\npub mod story;\n\
+         pub mod mutation;\n#[cfg(test)] mod plays;\n",
     );
     for (module, path) in &tests {
         lib += &format!("#[cfg(test)] #[path = \"../tests/{path}\"] mod {module};\n");

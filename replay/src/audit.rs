@@ -3,9 +3,10 @@
 
 use crate::lockstep::Ensemble;
 use crate::machine::Machine;
+use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::Seq;
-use std::collections::VecDeque;
+use alloc::collections::VecDeque;
 
 /// A place where the recorded decision and the derived one differ.
 #[derive(Clone, Debug, PartialEq, Eq)]

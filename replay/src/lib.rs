@@ -3,7 +3,19 @@
 //! Owns the lock-step loop, the record and its stamps, recovery, audit, and what a simulation is made of.
 //! It must never know what the machines decide about: no PostgreSQL, no network, no clock, no randomness,
 //! no I/O.
-#![warn(missing_docs)]
+#![no_std]
+#![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::expect_used, clippy::float_arithmetic))]
+
+extern crate alloc;
+#[cfg(test)]
+extern crate std;
+
+/// The names of the standard prelude that `alloc` provides.
+mod prelude {
+    pub(crate) use alloc::boxed::Box;
+    pub(crate) use alloc::vec;
+    pub(crate) use alloc::vec::Vec;
+}
 
 mod audit;
 mod lockstep;

@@ -2,6 +2,7 @@
 //! decision in turn, until nobody decides anything more. It performs nothing and reads no clock.
 
 use crate::machine::Machine;
+use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::{BootNanos, Seq, WallNanos};
 

@@ -1,5 +1,6 @@
 //! The machine: a state that evolves by events and decides on them. It performs nothing.
 
+use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::BootNanos;
 

@@ -3,6 +3,7 @@
 
 use crate::audit::Failures;
 use crate::machine::Machine;
+use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::Seq;
 

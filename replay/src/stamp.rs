@@ -1,7 +1,7 @@
 //! Stamps: the numbers that order and date a record. They hold no policy and read no clock.
 
+use core::fmt;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The number of a record in one member's log; the first record is number 1, without holes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

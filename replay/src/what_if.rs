@@ -4,9 +4,10 @@
 use crate::audit::Failures;
 use crate::lockstep::{Batch, Ensemble};
 use crate::machine::Machine;
+use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::{BootNanos, Seq, WallNanos};
-use std::collections::VecDeque;
+use alloc::collections::VecDeque;
 
 /// A decision of substance, and when it was, or would have been, made.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,12 +9,12 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 /// A copy that is removed when it is dropped.
-pub(crate) struct Copy {
+pub struct Copy {
     path: PathBuf,
 }
 
 impl Copy {
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -28,7 +28,7 @@ impl Drop for Copy {
 
 /// Returns a copy of the log at `path`, if a daemon holds it and answers; else the caller reads the
 /// files themselves, by copying them.
-pub(crate) fn copy(path: &Path) -> Option<Copy> {
+pub fn copy(path: &Path) -> Option<Copy> {
     let dir = if path.file_name().is_some_and(|name| name == STORE_NAME) { path.parent()? } else { path };
     // A log that was moved away or copied took the link along: whoever answers there writes another one.
     if !is_open(dir) {

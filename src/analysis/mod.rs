@@ -3,7 +3,7 @@
 
 mod audit;
 pub mod incidents;
-pub(crate) mod live;
+pub mod live;
 mod merge;
 mod moment;
 mod parts;
@@ -11,18 +11,18 @@ mod past;
 mod progress;
 mod read;
 mod senders;
-pub(crate) mod sets;
+pub mod sets;
 
 pub use audit::{
     Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, StoryLine, Verdict, audit_from,
     audit_reader, audit_with,
 };
 pub use merge::{Place, Timeline, merge};
-pub(crate) use moment::time;
+pub use moment::time;
 pub use moment::{Bound, Moment, span};
-pub(crate) use parts::{Part, part, parted};
+pub use parts::{Part, part, parted};
 pub use past::Mixed;
-pub(crate) use past::{in_order, key, same_past};
+pub use past::{in_order, key, same_past};
 pub use read::Log;
-pub(crate) use read::{Seen, audit_path};
+pub use read::{Seen, audit_path};
 pub use senders::{Missing, Senders, Sent, missing};

@@ -92,7 +92,7 @@ impl Bound {
 }
 
 /// Returns a wall-clock time as RFC 3339 in UTC, with milliseconds; times before 1970 become 1970.
-pub(crate) fn time(wall: WallNanos) -> String {
+pub fn time(wall: WallNanos) -> String {
     let since = Duration::from_nanos(u64::try_from(wall.0).unwrap_or(0));
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }

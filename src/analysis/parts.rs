@@ -6,7 +6,7 @@ use pgfo_replay::Seq;
 use std::borrow::Cow;
 
 /// A log, or what was gathered of it.
-pub(crate) trait Part {
+pub trait Part {
     fn log(&self) -> &Log;
     /// Forgets what was recorded from `seq` on.
     fn end_before(&mut self, seq: Seq);
@@ -41,7 +41,7 @@ impl Part for (usize, Cow<'_, Log>) {
 }
 
 /// Returns the logs without what they hold twice.
-pub(crate) fn parted(logs: &[Log]) -> Vec<(usize, Cow<'_, Log>)> {
+pub fn parted(logs: &[Log]) -> Vec<(usize, Cow<'_, Log>)> {
     let mut parts = logs.iter().map(Cow::Borrowed).enumerate().collect();
     part(&mut parts);
     parts
@@ -49,7 +49,7 @@ pub(crate) fn parted(logs: &[Log]) -> Vec<(usize, Cow<'_, Log>)> {
 
 /// Takes what the next part of the same log holds, too, out of each; one that lies within another goes. They have to be in
 /// the order of their [`key`](super::key): of those that begin together, the longest first.
-pub(crate) fn part(logs: &mut Vec<impl Part>) {
+pub fn part(logs: &mut Vec<impl Part>) {
     let mut at = 1;
     while at < logs.len() {
         match overlap(logs[at - 1].log(), logs[at].log()) {

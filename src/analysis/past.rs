@@ -66,7 +66,7 @@ pub enum Mixed {
 }
 
 /// Says which of these logs do not belong together.
-pub(crate) fn same_past(logs: &[&Log]) -> Result<(), Mixed> {
+pub fn same_past(logs: &[&Log]) -> Result<(), Mixed> {
     let heard: Vec<BTreeSet<Heard<'_>>> = logs.iter().map(|log| heard(&log.audit)).collect();
     for (at, other) in logs.iter().enumerate() {
         for one in &logs[..at] {
@@ -178,13 +178,13 @@ fn are_apart(one: &Audit, other: &Audit) -> bool {
 }
 
 /// Brings logs into one order, whatever order they were named in.
-pub(crate) fn in_order(logs: &mut [Log]) {
+pub fn in_order(logs: &mut [Log]) {
     logs.sort_by(|a, b| key(a).cmp(&key(b)));
 }
 
 /// What logs are ordered by: members by name, and one member's logs in order of their records; of two that begin at the same
 /// one, the longer first.
-pub(crate) fn key(log: &Log) -> (Option<&str>, Option<Seq>, Reverse<Option<Seq>>, &PathBuf) {
+pub fn key(log: &Log) -> (Option<&str>, Option<Seq>, Reverse<Option<Seq>>, &PathBuf) {
     let audit = &log.audit;
     let [first, last] = [audit.first, audit.last].map(|end| end.map(|(seq, _)| seq));
     (audit.member(), first, Reverse(last), &log.path)

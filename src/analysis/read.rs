@@ -17,14 +17,14 @@ pub struct Log {
 }
 
 /// What is read of a log.
-pub(crate) enum Seen<'a> {
+pub enum Seen<'a> {
     /// The state of the checkpoint that it begins behind; nothing else comes before it.
     Beginning(&'a States),
     Record(&'a Record),
 }
 
 /// Audits the log at `path`, and lets `see` have all that is read.
-pub(crate) fn audit_path(
+pub fn audit_path(
     path: &std::path::Path,
     options: AuditOptions,
     mut see: impl FnMut(Seen<'_>),

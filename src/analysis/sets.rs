@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 /// Logs of one cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct LogSet {
-    pub(crate) name: String,
-    pub(crate) logs: Vec<PathBuf>,
+pub struct LogSet {
+    pub name: String,
+    pub logs: Vec<PathBuf>,
 }
 
 /// Sorts what was named into sets.
-pub(crate) fn sets(named: &[PathBuf]) -> Result<Vec<LogSet>, String> {
+pub fn sets(named: &[PathBuf]) -> Result<Vec<LogSet>, String> {
     let mut sets = Vec::new();
     let mut single: Vec<PathBuf> = Vec::new();
     for path in named {
@@ -32,11 +32,11 @@ pub(crate) fn sets(named: &[PathBuf]) -> Result<Vec<LogSet>, String> {
 }
 
 /// Returns all logs that were named, one by one or by the folder that they lie in.
-pub(crate) fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
+pub fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(sets(named)?.into_iter().flat_map(|set| set.logs).collect())
 }
 
-pub(crate) fn is_log(path: &Path) -> bool {
+pub fn is_log(path: &Path) -> bool {
     !path.is_dir()
         || path.file_name().is_some_and(|name| name == STORE_NAME)
         || path.join(STORE_NAME).is_dir()

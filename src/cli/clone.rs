@@ -128,7 +128,7 @@ fn clone(
     };
     teller.tell(&News::Note(format!("copied {from}")));
     let done = copy(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news))?;
-    outcome.done(&done);
+    super::rejoin::record_result(outcome, &done);
     Ok(())
 }
 

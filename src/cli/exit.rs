@@ -94,11 +94,11 @@ impl From<Verdict> for Exit {
 
 /// Why a command has no answer, and how it ends.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     /// [`Exit::Usage`], or what is wrong with the logs that were asked.
-    pub(crate) exit: Exit,
+    pub exit: Exit,
     /// The reason, with the remedy.
-    pub(crate) why: String,
+    pub why: String,
 }
 
 impl Refusal {

@@ -3,7 +3,7 @@
 
 mod text;
 
-pub(crate) use text::reservations;
+pub use text::reservations;
 
 use crate::analysis::Moment;
 use crate::analysis::incidents::{
@@ -50,12 +50,12 @@ pub fn worst_of(logs: &[Gathered]) -> Exit {
 }
 
 /// Returns how a command ends that did not find in these logs what it needs: damage may have taken it.
-pub(crate) fn lacking(logs: &[Gathered]) -> Exit {
+pub fn lacking(logs: &[Gathered]) -> Exit {
     if worst_of(logs) == Exit::Unreadable { Exit::Unreadable } else { Exit::Usage }
 }
 
 /// Returns the settings that the first of these logs names.
-pub(crate) fn settings_of(logs: &[Gathered]) -> Result<&Settings, Refusal> {
+pub fn settings_of(logs: &[Gathered]) -> Result<&Settings, Refusal> {
     let why = "no settings can be read in these logs, and nothing can be told without: copy them again, whole, or export them \
                anew";
     let found = logs.iter().find_map(Gathered::settings);

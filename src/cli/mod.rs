@@ -20,7 +20,7 @@ pub mod logging;
 pub mod member;
 pub(crate) mod owner;
 pub mod pause;
-pub(crate) mod pipe;
+pub mod pipe;
 pub mod postgres;
 pub mod rejoin;
 pub mod replay;
@@ -28,7 +28,7 @@ pub mod restart;
 pub mod status;
 pub mod switchover;
 mod unit;
-pub(crate) mod width;
+pub mod width;
 
 /// The control socket's name in the run directory.
 pub const CONTROL_SOCKET: &str = "control.sock";

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 type Stdout = anstream::AutoStream<Box<dyn Write>>;
 
 /// Returns standard output.
-pub(crate) fn stdout() -> Pipe<Stdout> {
+pub fn stdout() -> Pipe<Stdout> {
     Pipe::new(coloured(io::stdout()))
 }
 
@@ -18,7 +18,7 @@ pub(crate) fn say(line: &str) {
 }
 
 /// Returns standard output for much at once: nobody sees it before it is flushed.
-pub(crate) fn buffered() -> Stdout {
+pub fn buffered() -> Stdout {
     coloured(io::BufWriter::new(io::stdout()))
 }
 
@@ -27,7 +27,7 @@ fn coloured(raw: impl Write + 'static) -> Stdout {
 }
 
 /// A writer that takes everything once its reader is gone.
-pub(crate) struct Pipe<W> {
+pub struct Pipe<W> {
     to: W,
     closed: bool,
 }
@@ -38,7 +38,7 @@ impl<W: Write> Pipe<W> {
     }
 
     /// Returns whether nobody reads any more.
-    pub(crate) const fn is_closed(&self) -> bool {
+    pub const fn is_closed(&self) -> bool {
         self.closed
     }
 

@@ -197,7 +197,7 @@ fn rejoin(
     let plan = looked.as_ref().map(|looked| &looked.plan);
     if let Some(plan) = plan {
         teller.tell(&News::Plan(plan.clone()));
-        outcome.plan(plan);
+        record_plan(outcome, plan);
     }
     if plan.is_some_and(|plan| plan.method == Method::Nothing) {
         outcome.streams = true;
@@ -243,7 +243,7 @@ fn rejoin(
     } else {
         Ok(())
     };
-    outcome.done(&done?);
+    record_result(outcome, &done?);
     started?;
     match rejoin::await_streaming(&job, Instant::now() + Duration::from_nanos(args.timeout.0))? {
         Ok(timeline) => {
@@ -269,7 +269,7 @@ fn foresee(job: &Job, teller: &mut Teller, outcome: &mut Outcome) -> Result<(), 
         )),
         Standing::Free => {
             let plan = rejoin::look(job)?.plan;
-            outcome.plan(&plan);
+            record_plan(outcome, &plan);
             News::Plan(plan)
         }
     };
@@ -439,17 +439,15 @@ fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) ->
     })
 }
 
-impl Outcome {
-    fn plan(&mut self, plan: &Plan) {
-        self.method = Some(plan.method);
-        self.timeline = Some(plan.timeline);
-        self.loss = plan.loss.clone();
-    }
+fn record_plan(outcome: &mut Outcome, plan: &Plan) {
+    outcome.method = Some(plan.method);
+    outcome.timeline = Some(plan.timeline);
+    outcome.loss = plan.loss.clone();
+}
 
-    pub(super) fn done(&mut self, done: &Done) {
-        self.method = Some(done.method);
-        self.loss = done.loss.clone().or_else(|| self.loss.take());
-        self.kept = done.kept.as_ref().map(|kept| kept.display().to_string());
-        self.open_by = done.open_by.clone();
-    }
+pub(super) fn record_result(outcome: &mut Outcome, done: &Done) {
+    outcome.method = Some(done.method);
+    outcome.loss = done.loss.clone().or_else(|| outcome.loss.take());
+    outcome.kept = done.kept.as_ref().map(|kept| kept.display().to_string());
+    outcome.open_by = done.open_by.clone();
 }

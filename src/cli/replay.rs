@@ -3,8 +3,8 @@
 
 pub(crate) mod args;
 mod differing;
-pub(crate) mod json;
-pub(crate) mod text;
+pub mod json;
+pub mod text;
 
 pub use args::{ReplayArgs, WhatIfArgs};
 

@@ -13,7 +13,7 @@ pub(crate) fn width() -> usize {
 }
 
 /// Returns the text in lines of at most `width`. The first begins with `mark`, the others are indented by as much.
-pub(crate) fn wrapped(mark: &str, text: &str, width: usize) -> String {
+pub fn wrapped(mark: &str, text: &str, width: usize) -> String {
     let indent = mark.chars().count();
     let (mut lines, mut used) = (mark.to_owned(), indent);
     for unit in units(text, width.saturating_sub(indent)) {

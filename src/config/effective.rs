@@ -65,7 +65,7 @@ impl Config {
     }
 
     /// Returns the configured commands with the paths of their keys.
-    pub(crate) fn commands(&self) -> impl Iterator<Item = (&'static str, &CommandLine)> {
+    pub fn commands(&self) -> impl Iterator<Item = (&'static str, &CommandLine)> {
         let postgres = self.postgres.as_ref();
         let failover = &self.failover;
         [

@@ -23,14 +23,14 @@ impl Config {
 }
 
 /// What is found on this host about the keys of one file.
-pub(crate) struct Look {
+pub struct Look {
     file: PathBuf,
     errors: Vec<ConfigError>,
     warnings: Vec<Warning>,
 }
 
 impl Look {
-    pub(crate) fn new(file: &Path) -> Self {
+    pub fn new(file: &Path) -> Self {
         Self { file: file.to_path_buf(), errors: Vec::new(), warnings: Vec::new() }
     }
 
@@ -46,19 +46,19 @@ impl Look {
     }
 
     /// Reports what keeps the daemon from working until somebody changes it.
-    pub(crate) fn error(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
+    pub fn error(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
         let finding = self.finding(key, problem, remedy);
         self.errors.push(ConfigError(finding));
     }
 
     /// Reports what may pass by itself, or does harm later.
-    pub(crate) fn warn(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
+    pub fn warn(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
         let finding = self.finding(key, problem, remedy);
         self.warnings.push(Warning(finding));
     }
 
     /// Returns the warnings when nothing is wrong, else the errors.
-    pub(crate) fn finish(self) -> Result<Vec<Warning>, ConfigErrors> {
+    pub fn finish(self) -> Result<Vec<Warning>, ConfigErrors> {
         if self.errors.is_empty() { Ok(self.warnings) } else { Err(ConfigErrors(self.errors)) }
     }
 

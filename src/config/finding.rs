@@ -97,11 +97,11 @@ impl fmt::Display for ConfigErrors {
 
 /// What a value parser reports; the reader adds the place and the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub struct Fault {
     /// What was found, without a full stop.
-    pub(crate) problem: String,
+    pub problem: String,
     /// What to do about it, as an imperative.
-    pub(crate) remedy: String,
+    pub remedy: String,
 }
 
 impl Fault {

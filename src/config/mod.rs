@@ -28,8 +28,8 @@ pub use command_line::CommandLine;
 pub use conninfo::{Conninfo, ConninfoError, MASK};
 pub use diff::{Change, ReloadRefused, diff, reload_changes};
 pub use effective::{Applies, Effective};
-pub(crate) use files::Look;
-pub(crate) use finding::Fault as Trouble;
+pub use files::Look;
+pub use finding::Fault as Trouble;
 pub use finding::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Finding, LineColumn, Warning};
 pub use listed::{copy_members, keep_members, members_file, read_members};
 pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
@@ -39,7 +39,7 @@ pub use schema::{
     LOG_AGE_MIN, LOG_SIZE_MIN, Lease, Log, Node, PRIORITY_MAX, Postgres, Rejoin, Replication, Tls,
 };
 pub use units::{ByteCount, DURATION_MAX};
-pub(crate) use validate_times::LeaseTimes;
+pub use validate_times::LeaseTimes;
 pub use values::is_name;
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,

@@ -53,15 +53,15 @@ fn validation(config: &Config, findings: &mut Findings<'_>) {
 
 /// The times that the arithmetic of a lease is about.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaseTimes {
+pub struct LeaseTimes {
     /// `lease.duration`.
-    pub(crate) lease: Nanos,
+    pub lease: Nanos,
     /// `fencing.reserve`.
-    pub(crate) reserve: Nanos,
+    pub reserve: Nanos,
     /// `heartbeat.interval`.
-    pub(crate) heartbeat: Nanos,
+    pub heartbeat: Nanos,
     /// `heartbeat.timeout`.
-    pub(crate) timeout: Nanos,
+    pub timeout: Nanos,
 }
 
 impl Config {
@@ -88,7 +88,7 @@ impl LeaseTimes {
     }
 
     /// The fence has its time within the lease, and leaves most of it.
-    pub(crate) fn reserve_fits(self) -> Result<(), Fault> {
+    pub fn reserve_fits(self) -> Result<(), Fault> {
         let Self { lease, reserve, .. } = self;
         if reserve.0.saturating_mul(2) < lease.0 {
             return Ok(());
@@ -103,7 +103,7 @@ impl LeaseTimes {
     }
 
     /// One lost heartbeat does not cost the lease.
-    pub(crate) fn outlasts_one_lost_heartbeat(self) -> Result<(), Fault> {
+    pub fn outlasts_one_lost_heartbeat(self) -> Result<(), Fault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
         let counted = Lease { duration: lease, is_default: false }.counted();
         let usable = Nanos(counted.0.saturating_sub(reserve.0));

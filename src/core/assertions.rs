@@ -5,7 +5,8 @@
 
 use super::{MemberView, Quorum};
 use crate::events::{CandidacyKind, Decision, Term};
-use std::fmt::Arguments;
+use crate::prelude::*;
+use core::fmt::Arguments;
 
 /// A decision that breaks an invariant: the code that made it is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

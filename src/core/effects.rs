@@ -10,7 +10,8 @@ use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
     Observation, Record, Settings, Term, rejoin,
 };
-use std::sync::Arc;
+use crate::prelude::*;
+use alloc::sync::Arc;
 
 /// What spoke for a stop may have changed after that.
 const STOP_BEGINS_WITHIN: Nanos = Nanos::from_millis(5_000);

@@ -8,6 +8,7 @@ use crate::events::{
     Deadline, Decision, Event, MemberId, Message, Observation, ProbeFailure, ProbeKind, ProbeReport, Record,
     Settings, Term, Unelectable, Verdict,
 };
+use crate::prelude::*;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,11 @@
 //! The roles' pure machines. No clock, no randomness, no I/O, no async, no logging, no map with
 //! random order, no float, no `unwrap`: time and randomness arrive as observations.
 
+pub mod admission;
 mod assertions;
 mod effects;
 mod escalation_tracker;
+pub mod guard;
 mod promoter;
 mod quorum;
 mod roles;
@@ -26,7 +28,7 @@ pub use promoter::Promoter;
 pub use quorum::{Quorum, kth_largest};
 pub use roles::{CORE_REVISION, Role, ViewRole, roles};
 pub use shape::Shape;
-pub(crate) use shape::request;
+pub use shape::request;
 pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};

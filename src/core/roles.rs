@@ -2,6 +2,7 @@
 
 use crate::core::{MemberView, States};
 use crate::events::{Deadline, Event, Record, Settings};
+use crate::prelude::*;
 use pgfo_replay::{Ensemble, Machine};
 
 /// Revision of the deciding code: bumped whenever `decide` changes its meaning for any input.

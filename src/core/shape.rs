@@ -5,7 +5,8 @@
 
 use crate::core::BootNanos;
 use crate::events::LeaseAsk;
-use std::hash::{Hash, Hasher};
+use crate::prelude::*;
+use core::hash::{Hash, Hasher};
 
 /// A shape while it is taken.
 pub struct Shape<'a> {
@@ -45,6 +46,6 @@ impl<'a> Shape<'a> {
 
 /// What tells the requests of one process apart: it asks once in a term and at a moment. Their numbers
 /// only name them.
-pub(crate) fn request(ask: &LeaseAsk) -> impl Hash + use<> {
+pub fn request(ask: &LeaseAsk) -> impl Hash + use<> {
     (ask.term, ask.process, ask.duration, ask.roster_number)
 }

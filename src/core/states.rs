@@ -3,6 +3,7 @@
 
 use crate::core::{EscalationTracker, MemberView, Promoter, Role, Voter, Witness};
 use crate::events::{Actor, Event, Observation, ProcessStart, Record, Settings};
+use crate::prelude::*;
 use pgfo_replay::{Ensemble, Seat, fold_batch};
 use serde::{Deserialize, Serialize};
 

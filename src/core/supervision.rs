@@ -3,8 +3,8 @@
 
 use crate::core::{MemberView, Nanos};
 use crate::events::{Actor, Decision, Event, Observation, Record};
+use crate::prelude::*;
 use pgfo_replay::{BootNanos, Failures as _, Seq};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// More restarts than this within [`RESTART_WINDOW_NANOS`], and the role is quarantined: it would only
 /// fail again, and a member that votes every other time is worse than one that does not.
@@ -87,11 +87,13 @@ pub(crate) fn freeze_overdue(view: &MemberView, since: Option<BootNanos>) -> boo
 
 /// Does something that may fail in a role. The role must not be used after it failed, only be rebuilt.
 pub fn catch_panics<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| words_of(panic.as_ref()))
+    // Only `std` can catch a panic. It is visible in this function alone.
+    extern crate std;
+    std::panic::catch_unwind(core::panic::AssertUnwindSafe(work)).map_err(|panic| words_of(panic.as_ref()))
 }
 
 /// Returns what a panic said.
-fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
+fn words_of(panic: &(dyn core::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "a panic without words".to_owned())

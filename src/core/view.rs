@@ -25,14 +25,15 @@ use crate::events::{
     Lineage, ListedRoster, Lsn, MemberId, PauseId, PlannedPause, PostgresIdentity, PostgresState,
     ProbeReport, ProcessIdentity, Refusal, Roster, Settings, Term, Verdict,
 };
+use crate::prelude::*;
 pub use adoption::Adoption;
+use alloc::sync::Arc;
 use earlier_position::PrimarySamples;
 use former_primary::Outage;
 pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
 use pgfo_replay::{Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
-use std::sync::Arc;
 pub(crate) use successor::{GivingOver, NotGivenOver, Stop};
 
 /// Heartbeats older than this many intervals tell nothing of the present.
@@ -96,7 +97,7 @@ pub struct Local {
     pub last_started: i64,
     /// Whether a postmaster ended and another was seen since the fence began that is under way: that one's end is not of
     /// this fence.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub started_since_fence: bool,
     /// Whose PostgreSQL its WAL receiver was last seen to stream from (E3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -173,7 +174,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promised_boot: Option<BootId>,
     /// Whether a peer refused this process as a copy of the member (I5).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub duplicate: bool,
     /// The record of the last grant or vote that had to be flushed; until it is known to be, every
     /// grant has to be (L5): a renewal must not overtake the promise it renews.
@@ -226,7 +227,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streamed_until_frozen: Option<BootNanos>,
     /// The last record told of a freeze.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub just_frozen: bool,
     /// The local data was seen to be off the announced history, whatever its timeline's number (E3).
     pub strayed: bool,

@@ -14,6 +14,7 @@ use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, LogFound, MemberId, Message, Observation,
     OperatorRequest, Position, Record, Settings, Term, Verdict, VoteAsk,
 };
+use crate::prelude::*;
 use isolation::Isolation;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
@@ -45,10 +46,10 @@ pub struct Voter {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     caught_up_from: Option<MemberId>,
     /// The process before found this log rolled back, and ended before it was given another incarnation (M1).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     renewal_owed: bool,
     /// Whether the guard holds a deadline that this process gave it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     guard_armed: bool,
     /// What the highest vote was cast on.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,9 +7,10 @@ use crate::events::{
     Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, MemberId, Message, NoSwitchover,
     Observation, OperatorRequest, Record, Refusal, Settings, Testimony, Verdict,
 };
+use crate::prelude::*;
+use alloc::sync::Arc;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -10,9 +10,10 @@ use super::loss::{DiscardVerdict, LostCommits};
 use super::message::{CandidacyKind, Heartbeat, Testimony, VoteAsk};
 use super::rejoin;
 use crate::events::{BootId, Lsn, MemberId, Term};
+use crate::prelude::*;
+use alloc::sync::Arc;
 use pgfo_replay::{BootNanos, Nanos, Seq};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// Why an election did not go on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

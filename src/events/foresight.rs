@@ -2,6 +2,7 @@
 //!
 //! Part of the log's format, as [`super::facts`] is.
 
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// Bounds what one member tells the others, who all record it.
@@ -63,8 +64,8 @@ pub(super) fn bounded_to(text: &str, bytes_max: usize) -> String {
     line
 }
 
-impl std::fmt::Display for Foreseen {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl core::fmt::Display for Foreseen {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "{}; {}", self.what, self.remedy)
     }
 }

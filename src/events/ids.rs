@@ -1,8 +1,8 @@
 //! Newtypes of the protocol: terms, positions, members. They hold no policy beyond their order.
 
+use core::fmt;
+use core::str::FromStr;
 use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::str::FromStr;
 
 /// A number that only grows; at most one member wins an election in a term. Term 0: no history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

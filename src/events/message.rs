@@ -8,9 +8,10 @@ use super::foresight::Foresight;
 use super::loss::LostCommits;
 use super::rejoin;
 use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
+use crate::prelude::*;
+use alloc::sync::Arc;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// What a member tells of itself with every heartbeat. It binds nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -11,10 +11,11 @@ use super::message::Message;
 use super::rejoin;
 use super::settings::Settings;
 use crate::events::{Lsn, MemberId, Term};
+use crate::prelude::*;
+use alloc::sync::Arc;
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// How the log was found at a process start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -5,7 +5,8 @@
 
 use super::facts::{Ability, Refusal, Unelectable, Verdict};
 use super::message::{CandidacyKind, Heartbeat, Message, Testimony, VoteAsk};
-use std::sync::Arc;
+use crate::prelude::*;
+use alloc::sync::Arc;
 
 /// The release of another member, as far as it determines which messages that member can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,7 @@
 //! How much a member is preferred as the next primary, in one number: first by its site, then by its priority.
 
+use crate::prelude::*;
+
 /// More than any priority.
 const SITE: u32 = 1 << 21;
 

@@ -5,6 +5,7 @@
 
 use super::foresight::bounded_to;
 use super::ids::Term;
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
 //! The settings that decisions depend on, as each process start records them. No secrets, no paths.
 
 use crate::events::MemberId;
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

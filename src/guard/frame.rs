@@ -1,14 +1,13 @@
 //! Frames on the guard's socket: four bytes of length, little-endian, then bincode. Bounded before
 //! anything is allocated. Never reads or writes a socket itself.
 
+pub use crate::core::guard::text::{TEXT_BYTES_MAX, cut_at, cut_text};
 use bincode::Options;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Longest frame body, in bytes. The largest value is a status with two texts; texts are cut to
 /// [`TEXT_BYTES_MAX`], so 2 KiB leave room.
 pub const FRAME_BYTES_MAX: usize = 2048;
-/// Longest free text in a frame, in bytes: one line for people.
-pub const TEXT_BYTES_MAX: usize = 400;
 /// Bytes of the length in front of each frame.
 pub const LENGTH_BYTES: usize = 4;
 
@@ -60,17 +59,6 @@ pub fn body_len(head: [u8; LENGTH_BYTES]) -> Result<usize, FrameError> {
 /// Decodes one body, which must be used up entirely.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     Ok(codec().reject_trailing_bytes().deserialize(body)?)
-}
-
-/// Cuts a text for people to [`TEXT_BYTES_MAX`], at a character's boundary.
-pub fn cut_text(mut text: String) -> String {
-    text.truncate(cut_at(&text, TEXT_BYTES_MAX));
-    text
-}
-
-/// Returns the last character's boundary of `text` at or before `len` bytes.
-pub(super) fn cut_at(text: &str, len: usize) -> usize {
-    (0..=len.min(text.len())).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ impl Note {
     }
 
     /// Makes one that is about no line.
-    pub(crate) fn overall(key: &str, what: impl Into<String>) -> Self {
+    pub fn overall(key: &str, what: impl Into<String>) -> Self {
         Self::new(Place::default(), key, what)
     }
 }

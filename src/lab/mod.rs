@@ -2,6 +2,6 @@
 
 pub mod commands;
 mod in_order;
-pub mod simulator;
+pub mod scenario_check;
 pub mod testbed;
 pub mod what_if;

@@ -1,8 +1,8 @@
 //! Keeps one outgoing connection to one peer: look up, connect, shake hands, run, pause, again.
 
+use crate::core::admission::AtAddress;
 use crate::events::MemberId;
 use crate::names;
-use crate::peer::admission::AtAddress;
 use crate::peer::backoff::{Backoff, PAUSE_MAX};
 use crate::peer::config::{LinkTiming, PeerMember, is_loopback};
 use crate::peer::event::RefusedReason;

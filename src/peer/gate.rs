@@ -1,7 +1,7 @@
-//! Applies the rules of [`super::admission`] to incoming connections, and keeps track of refused claims for `pgfo status`.
+//! Applies the rules of [`crate::core::admission`] to incoming connections, and keeps track of refused claims for `pgfo status`.
 
+use crate::core::admission::{Admission, Claim, Objection};
 use crate::events::MemberId;
-use crate::peer::admission::{Admission, Claim, Objection};
 use crate::peer::dial::{self, Context};
 use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub::PeerState;

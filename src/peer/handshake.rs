@@ -4,8 +4,8 @@
 //! certificate was refused; with nothing of its own in flight, that alert can't be lost to a reset.
 //! It must never let a message through before both sides have said yes.
 
+pub use crate::core::admission::ProcessNonce;
 use crate::events::{BootId, Incarnation, MemberId};
-pub use crate::peer::admission::ProcessNonce;
 use crate::peer::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::peer::known_members::KnownMembers;
 use serde::{Deserialize, Serialize};

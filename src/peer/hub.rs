@@ -3,8 +3,8 @@
 //! It must never let a message of a replaced session through, and never tell of a member's second
 //! connection as if it were a second member.
 
+use crate::core::admission::{Known, Origin};
 use crate::events::MemberId;
-use crate::peer::admission::{Known, Origin};
 use crate::peer::event::{DisconnectReason, PeerEvent, RefusedReason};
 use crate::peer::gate::Claimant;
 use crate::peer::handshake::Hello;

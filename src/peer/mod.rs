@@ -2,7 +2,6 @@
 //! failover: it carries messages, says who is connected, and refuses strangers with a reason.
 
 mod accept;
-pub mod admission;
 mod backoff;
 mod config;
 mod dial;

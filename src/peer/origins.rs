@@ -1,7 +1,7 @@
 //! Stores where each member was last seen, so that a restarted daemon does not take a clone for the original (I5).
 
+use crate::core::admission::Origin;
 use crate::os;
-use crate::peer::admission::Origin;
 use crate::peer::config::PeerMember;
 use crate::peer::hub::Shared;
 use std::collections::BTreeMap;

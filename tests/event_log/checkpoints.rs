@@ -5,9 +5,9 @@ use crate::replay_support;
 
 use pgfo::core::{CORE_REVISION, States};
 use pgfo::events::{Event, Incarnation, Observation, Record, Settings};
-use pgfo::lab::simulator::{run_with_story, swarm};
 use pgfo::log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, PackOptions};
 use pgfo::retention::{LAYOUT, Place, Unrecoverable, open_log, open_state, recover, seal_state, states_at};
+use pgfo::simulator::{run_with_story, swarm};
 use pgfo_replay::Seq;
 use replay_support::*;
 use std::path::Path;

@@ -9,12 +9,12 @@ use pgfo::cli::explain::{ExplainArgs, run_to};
 use pgfo::core::Nanos;
 use pgfo::detection::Outcome;
 use pgfo::events::{Actor, Event, FenceOutcome, FollowOutcome, Lsn, Observation, Record, Term, Timeline};
-use pgfo::lab::simulator::{run_with_story, swarm};
 use pgfo::log::{Durability, EventLog, LogOptions};
 use pgfo::retention::{
     INCIDENTS_DIR, IncidentLimits, IncidentName, IncidentWatcher, Keeper, KeeperConfig, Limits, Span, Window,
     cut, list, windows,
 };
+use pgfo::simulator::{run_with_story, swarm};
 use pgfo_replay::Seq;
 use replay_support::*;
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! Promise: a second process under a member's name does not take the original's place, and is reported (I5).
 
 use crate::peer_support::{A, B, Node, PATIENCE, Raw, Town, hello, text};
+use pgfo::core::admission::{Admission, AtAddress, Claim, Known, Objection, Origin};
 use pgfo::events::BootId;
-use pgfo::peer::admission::{Admission, AtAddress, Claim, Known, Objection, Origin};
 use pgfo::peer::{Duplicate, Hello, LinkConfig, PeerEvent, ProcessNonce, Refusal, RefusedReason, Security};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! What no decision may be is refused whatever the roles conclude, before anything is stored or done.
 
 use member_support::{A, B, C, announcement, ask, lineage, roster};
-use pgfo::core::{BootNanos, Lease, MemberView, Vote, assert_allowed};
-use pgfo::events::{CandidacyKind, Decision, Fencing, ListedRoster, MemberId, PauseId, Term, Verdict};
-use pgfo::lab::simulator::{Scenario, ScenarioMember};
+use pgfo_core::core::{BootNanos, Lease, MemberView, Vote, assert_allowed};
+use pgfo_core::events::{CandidacyKind, Decision, Fencing, ListedRoster, MemberId, PauseId, Term, Verdict};
+use pgfo_simulator::simulator::{Scenario, ScenarioMember};
 use std::sync::Arc;
 
 use crate::member_support;
@@ -12,7 +12,7 @@ fn broken_by(view: &MemberView, decision: &Decision) -> Option<&'static str> {
     assert_allowed(view, decision).err().map(|why| why.invariant)
 }
 
-fn vote(candidate: pgfo::events::MemberId, term: u64) -> Decision {
+fn vote(candidate: pgfo_core::events::MemberId, term: u64) -> Decision {
     Decision::VoteGranted {
         candidate,
         ask: Box::new(ask(candidate, term, 1, 1)),
@@ -24,11 +24,11 @@ fn vote(candidate: pgfo::events::MemberId, term: u64) -> Decision {
     }
 }
 
-fn won(voters: &[pgfo::events::MemberId]) -> Decision {
+fn won(voters: &[pgfo_core::events::MemberId]) -> Decision {
     won_until(voters, 10)
 }
 
-fn won_until(voters: &[pgfo::events::MemberId], until: u64) -> Decision {
+fn won_until(voters: &[pgfo_core::events::MemberId], until: u64) -> Decision {
     let (term, kind, until) = (Term(3), CandidacyKind::Failover, BootNanos(until));
     Decision::ElectionWon { term, voters: voters.to_vec(), until, kind, loss_bytes_max: None }
 }

@@ -3,7 +3,7 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, wish};
-use pgfo::events::{
+use pgfo_core::events::{
     Deadline, Decision, FenceReason, GuardReport, LogFound, Message, Observation, OperatorRequest, PauseId,
     PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Term, Verdict,
 };

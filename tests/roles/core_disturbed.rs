@@ -6,13 +6,13 @@
 //! seed or a kept scenario, the member, and the number of the disturbance. `make disturbances` chose them out of many, since
 //! together they come by the most conditions of the rules. `UPDATE_GOLDEN=1` writes what they come to anew.
 
-use pgfo::core::{BootNanos, MemberView, Nanos, States, assert_allowed, roles};
-use pgfo::events::{
+use pgfo_core::core::{BootNanos, MemberView, Nanos, States, assert_allowed, roles};
+use pgfo_core::events::{
     Actor, Deadline, Event, Fencing, GuardReport, Observation, OperatorRequest, Record, Settings,
 };
-use pgfo::lab::simulator::{Scenario, run_with_story, swarm};
 use pgfo_replay::simulation::{Draws, TraceHash};
 use pgfo_replay::{Batch, Seq};
+use pgfo_simulator::simulator::{Scenario, run_with_story, swarm};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -96,7 +96,7 @@ impl Disturbance {
 
     /// What a member observes seldom, at any moment.
     fn rare(&mut self) -> Observation {
-        let member = pgfo::events::MemberId(u8::try_from(self.below(3)).unwrap());
+        let member = pgfo_core::events::MemberId(u8::try_from(self.below(3)).unwrap());
         let asked = |request| Observation::OperatorRequested(request);
         match self.below(10) {
             0 => asked(OperatorRequest::Stop),
@@ -184,7 +184,7 @@ pub(crate) fn logs(play: &str) -> Vec<Vec<Record>> {
 }
 
 fn scenario(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios").join(format!("{name}.json"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scenarios").join(format!("{name}.json"))
 }
 
 /// Shows a member what its log has, disturbed; what it decides.
@@ -257,7 +257,7 @@ pub(crate) fn decisions(logs: &[Vec<Record>], member: usize, number: u64) -> Str
 
 #[test]
 fn whatever_arrives_no_role_fails_and_decisions_are_those_that_were_kept() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/decisions/disturbed.txt");
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/decisions/disturbed.txt");
     let is_written = std::env::var_os("UPDATE_GOLDEN").is_some();
     let text = std::fs::read_to_string(&golden).unwrap();
     assert!(text.lines().count() > 50, "{} has nothing to play", golden.display());

@@ -14,8 +14,8 @@ use crate::core_winner::is_leased;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, freezes, leads, lineage, process, vote_asked,
 };
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     Answer, CandidacyKind, Deadline, Decision, GuardReport, Lineage, LogFound, MemberId, Message,
     Observation, ProbeReport, Refusal, SignOfLife, Switchover, Term, Testimony, Unelectable, Verdict,
 };

@@ -1,7 +1,9 @@
 //! The guard's deadline does not stop a healthy primary across a restart of its daemon or at the start of a pause (L12).
 
 use crate::member_support::{B, Member, SECOND, leads, wish};
-use pgfo::events::{Deadline, Decision, GuardReport, LogFound, Message, Observation, OperatorRequest, Term};
+use pgfo_core::events::{
+    Deadline, Decision, GuardReport, LogFound, Message, Observation, OperatorRequest, Term,
+};
 
 fn fences(decisions: &[Decision]) -> bool {
     decisions.iter().any(|d| matches!(d, Decision::FenceOrdered { .. }))

@@ -3,7 +3,7 @@
 use crate::member_support;
 
 use member_support::{A, Member, SECOND, answer};
-use pgfo::events::{Decision, FenceReason, Observation, PostgresIdentity};
+use pgfo_core::events::{Decision, FenceReason, Observation, PostgresIdentity};
 
 fn is_seen_as(member: &mut Member, postmaster_started: i64, identity: PostgresIdentity) {
     member.see(Observation::PostgresIdentified { postmaster_started, identity });

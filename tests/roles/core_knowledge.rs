@@ -9,13 +9,13 @@ use crate::core_voter::leads_without_vote;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, leads, lineage, process, roster, wish,
 };
-use pgfo::core::{Effect, MemberView, Nanos, Remedy, effects, remedy};
-use pgfo::events::{
+use pgfo_core::core::{Effect, MemberView, Nanos, Remedy, effects, remedy};
+use pgfo_core::events::{
     Actor, Decision, Event, Foresight, Incarnation, LogFound, MemberId, Message, Observation,
     OperatorRequest, PauseId, PlannedPause, PostgresIdentity, Record, Refusal, Service, Term, Unelectable,
 };
-use pgfo::lab::simulator::Scenario;
 use pgfo_replay::{BootNanos, Seq, WallNanos};
+use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 // ---- before there is a primary (E10, S8) ----------------------------------------------------
@@ -81,7 +81,7 @@ fn a_voter_that_failed_is_silent_as_long_as_it_may_have_promised() {
 fn a_member_with_a_quarantined_role_neither_votes_nor_stands() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    b.probe_own(pgfo::events::Answer { streaming: true, ..answer(true, 5) });
+    b.probe_own(pgfo_core::events::Answer { streaming: true, ..answer(true, 5) });
     assert_eq!((b.view.ability(), b.view.electable()), (Ok(()), Ok(())));
     b.decides_again(failed(Actor::Promoter, true));
     b.decides_again(failed(Actor::Witness, false));
@@ -95,9 +95,9 @@ fn a_member_with_a_quarantined_role_neither_votes_nor_stands() {
 #[test]
 fn a_role_that_fails_on_the_start_ends_the_process() {
     let b = Member::new(B, false);
-    let start = pgfo::events::ProcessStart {
+    let start = pgfo_core::events::ProcessStart {
         version: "0".to_owned(),
-        core_revision: pgfo::core::CORE_REVISION,
+        core_revision: pgfo_core::core::CORE_REVISION,
         settings: b.settings.clone(),
         configuration_digest: String::new(),
         process: b.view.process,

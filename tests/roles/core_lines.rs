@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::*;
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     Announcement, Answer, Decision, FenceOutcome, Foresight, FreezeOutcome, GuardReport, LogFound, Lsn,
     MemberId, Message, Observation, OperatorRequest, PauseId, Position, ProbeReport, ProcessIdentity,
     Refusal, Term, Timeline,

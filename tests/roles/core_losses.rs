@@ -4,12 +4,12 @@ use crate::core_view::decided;
 use crate::member_support;
 
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
-use pgfo::core::{Nanos, Urgency, urgency};
-use pgfo::events::loss::{
+use pgfo_core::core::{Nanos, Urgency, urgency};
+use pgfo_core::events::loss::{
     Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
-use pgfo::events::rejoin::RunId;
-use pgfo::events::{
+use pgfo_core::events::rejoin::RunId;
+use pgfo_core::events::{
     Announcement, Answer, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation, OperatorRequest,
     Release, SystemId, Term, Timeline, for_release,
 };
@@ -198,7 +198,7 @@ fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
 #[test]
 fn an_incomplete_record_of_the_old_primary_is_no_loss() {
     let mut b = standby();
-    b.electable = Err(pgfo::events::Unelectable::Restarting { wal_end: Lsn(500) });
+    b.electable = Err(pgfo_core::events::Unelectable::Restarting { wal_end: Lsn(500) });
     b.hear_heartbeat(A, b.view.announced().copied(), 1);
     b.view.primary_lsn = Some((Term(1), Lsn(900)));
     let winner =

@@ -7,7 +7,7 @@ use crate::core_members::{proposed, wished};
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, vote_asked, wish,
 };
-use pgfo::events::{
+use pgfo_core::events::{
     Decision, Fencing, GuardReport, Heartbeat, Incarnation, ListedMember, ListedRoster, LogFound, MemberId,
     Message, Observation, OperatorRequest, PauseId, PlannedPause, Term,
 };

@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, wish};
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     Decision, Fencing, GuardReport, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
     PlannedPause, PostgresIdentity, ProbeFailure, ProbeReport, Term, Verdict,
 };
@@ -101,7 +101,7 @@ fn without_a_quorum_the_lease_goes_on() {
     let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
     let pause = planned(&said).unwrap().pause;
     a.now = a.now.plus_nanos(10 * SECOND);
-    let said = a.pass(pgfo::events::Deadline::PauseEnds);
+    let said = a.pass(pgfo_core::events::Deadline::PauseEnds);
     assert!(
         said.iter().any(|d| matches!(d, Decision::PauseNotAgreed { pause: p, .. } if *p == pause)),
         "{said:?}"

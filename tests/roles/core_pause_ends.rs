@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, wish};
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     BootId, Deadline, Decision, FenceReason, Fencing, GuardReport, LogFound, Message, Observation,
     OperatorRequest, PauseId, PlannedPause, ProbeFailure, ProbeKind, ProbeReport, Service, Term, Verdict,
 };

@@ -4,8 +4,8 @@ use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, freezes, lineage, process, vote_ask, vote_asked,
     voted,
 };
-use pgfo::core::{BootNanos, Nanos};
-use pgfo::events::{
+use pgfo_core::core::{BootNanos, Nanos};
+use pgfo_core::events::{
     Announcement, CandidacyKind, Deadline, Decision, FenceOutcome, FenceReason, GuardReport, Incarnation,
     LeaseAsk, LogFound, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId, Position,
     PostgresIdentity, ProbeFailure, ProbeReport, Refusal, Term, VoteAsk,

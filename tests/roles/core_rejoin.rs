@@ -4,10 +4,10 @@ use crate::core_view::decided;
 use crate::member_support;
 
 use member_support::{A, B, C, Member, leads};
-use pgfo::core::{Effect, Nanos, Urgency, effects, urgency};
-use pgfo::events::rejoin::{News, Report, RunId, Step, Wish};
-use pgfo::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
-use pgfo::lab::simulator::Scenario;
+use pgfo_core::core::{Effect, Nanos, Urgency, effects, urgency};
+use pgfo_core::events::rejoin::{News, Report, RunId, Step, Wish};
+use pgfo_core::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
+use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 fn wish(term: u64) -> Wish {

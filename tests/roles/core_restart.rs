@@ -2,8 +2,8 @@
 
 use crate::core_operators_pause::paused;
 use crate::member_support::{A, Member, SECOND, leads};
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseWish, PlannedPause,
     Release, RestartNotice, Service, StartCheck, Unelectable, for_release,
 };

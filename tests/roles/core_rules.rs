@@ -4,7 +4,7 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, freezes, frozen_on, lineage, process, roster,
     vote_ask, voted,
 };
-use pgfo::events::{
+use pgfo_core::events::{
     Announcement, Answer, Decision, FlushedMark, FreezeOutcome, GuardReport, Heartbeat, Incarnation,
     LogFound, Lsn, MemberId, Message, Observation, Refusal, Roster, Term, Timeline, Unelectable, Verdict,
 };
@@ -277,7 +277,7 @@ fn what_an_earlier_process_saw_frozen_is_observed_anew() {
 fn who_joined_while_this_member_was_down_is_heard() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let mut four = pgfo::lab::simulator::Scenario::default();
+    let mut four = pgfo_simulator::simulator::Scenario::default();
     four.members.push(four.members[0].clone());
     b.settings = four.settings(B);
     b.start(LogFound::Intact);

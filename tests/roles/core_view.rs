@@ -4,18 +4,18 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, fence_is_over, freezes, frozen_on, lineage,
     process, roster, vote_ask, vote_asked, voted,
 };
-use pgfo::core::{
+use pgfo_core::core::{
     BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Watch, assert_allowed, effects,
 };
-use pgfo::events::{
+use pgfo_core::events::{
     Actor, Announcement, Answer, CandidacyKind, Deadline, Decision, Event, FenceReason, Foresight,
     GuardReport, Heartbeat, Incarnation, Lineage, LogFound, Lsn, MemberId, Message, Observation,
     OperatorRequest, PauseId, Position, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport,
     ProcessIdentity, ProcessStart, PromotionOutcome, Record, Refusal, Roster, Service, SignOfLife, Term,
     Timeline, Unelectable, Verdict, VoteAsk,
 };
-use pgfo::lab::simulator::Scenario;
 use pgfo_replay::{Seq, WallNanos};
+use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 use crate::member_support;
@@ -221,7 +221,7 @@ fn only_a_later_roster_takes_the_place_of_another() {
         let other = Roster { incarnations: vec![None; 3], ..roster(number) };
         let mut b = member_support::Member::new(B, false);
         for told in [roster(2), other.clone()] {
-            b.hear(A, pgfo::events::Message::RosterCommitted(told));
+            b.hear(A, pgfo_core::events::Message::RosterCommitted(told));
         }
         assert!([&roster(2), &other].contains(&&b.view.roster));
         b.view.roster == other

@@ -3,7 +3,7 @@
 use member_support::{
     A, B, C, Member, SECOND, SYSTEM, answer, ask, freezes, process, roster, vote_ask, vote_asked, voted,
 };
-use pgfo::events::{
+use pgfo_core::events::{
     Answer, CandidacyKind, Deadline, Decision, FollowOutcome, FreezeOutcome, GuardReport, LogFound, Lsn,
     MemberId, Message, NoElection, Observation, OperatorRequest, PauseId, Refusal, SystemId, Term, Timeline,
     Unelectable, Verdict, VoteAsk,
@@ -30,7 +30,7 @@ fn catches_up(decisions: &[Decision]) -> bool {
 fn asks_at(term: Term, lsn: u64) -> Message {
     let mut request = vote_ask(A, term.0);
     if let Message::VoteRequested(ask) = &mut request {
-        ask.position = ask.position.map(|p| pgfo::events::Position { lsn: Lsn(lsn), ..p });
+        ask.position = ask.position.map(|p| pgfo_core::events::Position { lsn: Lsn(lsn), ..p });
     }
     request
 }

@@ -2,8 +2,8 @@
 
 use crate::core_members::{proposed, wished};
 use crate::member_support::{A, B, C, Member, announcement, leads, lineage, roster, vote_ask};
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::core::Nanos;
+use pgfo_core::events::{
     Decision, Heartbeat, ListedRoster, MemberList, Message, Observation, OperatorRequest, Refusal, Term,
 };
 use std::sync::Arc;

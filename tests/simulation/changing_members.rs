@@ -3,7 +3,7 @@
 use crate::simulate_support;
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{Fault, Scenario};
+use pgfo::simulator::{Fault, Scenario};
 use simulate_support::*;
 
 /// Every change takes effect, and the primary keeps its lease, though daemons die all the while.

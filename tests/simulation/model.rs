@@ -7,9 +7,7 @@ use model_support::{
     Found, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
     paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
 };
-use pgfo::lab::simulator::model::{
-    Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED,
-};
+use pgfo::simulator::model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// More states than any of these models has.
@@ -198,7 +196,7 @@ mod planted {
     use super::*;
     use model_support::planted::{Case, cases};
     use pgfo::core::{Plant, Planting};
-    use pgfo::lab::simulator::model::INVARIANTS;
+    use pgfo::simulator::model::INVARIANTS;
 
     /// The switch belongs to the thread: each step sets it in whatever thread the checker takes, and the whole
     /// exploration has threads of its own.

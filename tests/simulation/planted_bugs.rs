@@ -7,9 +7,7 @@ use crate::simulate_support;
 
 use pgfo::core::Plant;
 use pgfo::events::{Fencing, MemberId};
-use pgfo::lab::simulator::{
-    CrashPoint, Fault, PromotionFault, Scenario, ScenarioMember, Timings, Unserving, run,
-};
+use pgfo::simulator::{CrashPoint, Fault, PromotionFault, Scenario, ScenarioMember, Timings, Unserving, run};
 use simulate_support::*;
 
 /// A bug must be caught within so many seeds of its scenario.

@@ -2,9 +2,10 @@
 //! place, and nothing that the swarm draws or that is kept is.
 
 use crate::simulate_support;
+use pgfo::lab::scenario_check::check;
 
 use pgfo::events::{Fencing, MemberId};
-use pgfo::lab::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings, swarm, swarm_lasting};
+use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings, swarm, swarm_lasting};
 use simulate_support::*;
 
 fn with(fault: Fault) -> Scenario {
@@ -20,7 +21,7 @@ fn timed(change: impl FnOnce(&mut Timings)) -> Scenario {
 /// The one error of a scenario names this place, and says this.
 #[track_caller]
 fn refused(scenario: &Scenario, place: &str, says: &str) {
-    let found = scenario.check().unwrap_err();
+    let found = check(&scenario).unwrap_err();
     let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
     assert_eq!(found.iter().map(|f| f.place.as_str()).collect::<Vec<_>>(), [place], "{lines:?}");
     assert!(found[0].problem.contains(says), "{}", lines[0]);
@@ -29,7 +30,7 @@ fn refused(scenario: &Scenario, place: &str, says: &str) {
 
 #[track_caller]
 fn doubted(scenario: &Scenario, place: &str, says: &str) {
-    let found = scenario.check().unwrap();
+    let found = check(&scenario).unwrap();
     assert_eq!(found.iter().map(|f| f.place.as_str()).collect::<Vec<_>>(), [place], "{found:?}");
     assert!(found[0].problem.contains(says), "{}", found[0]);
 }
@@ -50,7 +51,7 @@ fn a_member_that_is_not_there_is_named_by_its_place() {
     refused(&with(flap), "faults[0].fault.Flap.other", "no member 9");
     refused(&with(Fault::Adopt { at: none, member: A }), "faults[0].fault.Adopt.at", "no member 9");
     refused(&Scenario { primary: MemberId(7), ..Scenario::default() }, "primary", "no member 7");
-    let nobody = Scenario { members: vec![], ..Scenario::default() }.check().unwrap_err();
+    let nobody = check(&Scenario { members: vec![], ..Scenario::default() }).unwrap_err();
     assert!(nobody.iter().any(|f| f.place == "members"), "{nobody:?}");
 }
 
@@ -79,12 +80,12 @@ fn what_would_show_nothing_is_refused() {
         heal_at_ms,
         ..Scenario::default()
     };
-    let after = at(60_000, 30_000).check().unwrap_err();
+    let after = check(&at(60_000, 30_000)).unwrap_err();
     assert_eq!(after[0].place, "faults[0].at_ms");
     refused(&at(40_000, 30_000), "heal_at_ms", "no fault begins before");
     refused(&at(20_000, 90_000), "heal_at_ms", "after the end");
     refused(&Scenario { heal_at_ms: 1, end_at_ms: 1, ..Scenario::default() }, "end_at_ms", "ends after 1 ms");
-    let witnesses = Scenario { members: vec![witness(); 3], ..Scenario::default() }.check().unwrap_err();
+    let witnesses = check(&Scenario { members: vec![witness(); 3], ..Scenario::default() }).unwrap_err();
     assert!(witnesses.iter().any(|f| f.problem.contains("nothing to promote")), "{witnesses:?}");
     let led_by_a_witness = Scenario { members: with_witness(), primary: C, ..Scenario::default() };
     refused(&led_by_a_witness, "primary", "member 2 is a witness");
@@ -109,21 +110,21 @@ fn wal_must_come_from_the_primary() {
         from.iter().for_each(|(member, upstream)| members[*member].upstream = Some(MemberId(*upstream)));
         Scenario { members, ..Scenario::default() }
     };
-    assert_eq!(streaming(&[(2, 1), (3, 2), (1, 0)]).check(), Ok(vec![]));
+    assert_eq!(check(&streaming(&[(2, 1), (3, 2), (1, 0)])), Ok(vec![]));
     refused(&streaming(&[(1, 9)]), "members[1].upstream", "no member 9");
     refused(&streaming(&[(1, 4)]), "members[1].upstream", "member 4 is a witness");
     refused(&streaming(&[(4, 1)]), "members[4].upstream", "a witness has no PostgreSQL");
     refused(&streaming(&[(0, 1)]), "members[0].upstream", "this is the primary");
     refused(&streaming(&[(2, 2)]), "members[2].upstream", "stream from itself");
     // Who streams from the circle is no part of it.
-    let circle = streaming(&[(1, 2), (2, 1), (3, 1)]).check().unwrap_err();
+    let circle = check(&streaming(&[(1, 2), (2, 1), (3, 1)])).unwrap_err();
     let places: Vec<&str> = circle.iter().map(|f| f.place.as_str()).collect();
     assert_eq!(places, ["members[1].upstream", "members[2].upstream"]);
 }
 
 #[test]
 fn what_is_doubtful_is_told_and_played() {
-    assert_eq!(Scenario::default().check(), Ok(vec![]));
+    assert_eq!(check(&Scenario::default()), Ok(vec![]));
     let mut late = with(Fault::KillPrimary);
     late.faults.push(TimedFault { at_ms: 40_000, fault: Fault::KillPrimary });
     doubted(&late, "faults[1].at_ms", "never begins");
@@ -139,7 +140,7 @@ fn what_is_doubtful_is_told_and_played() {
 fn whatever_is_drawn_or_kept_can_be_rehearsed() {
     for seed in 0..20_000 {
         let scenario = if seed % 4 == 0 { swarm_lasting(seed, 600_000) } else { swarm(seed) };
-        let found = scenario.check();
+        let found = check(&scenario);
         assert!(found.is_ok(), "seed {seed}: {found:?}");
     }
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios");
@@ -147,7 +148,7 @@ fn whatever_is_drawn_or_kept_can_be_rehearsed() {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let scenario: Scenario = serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        let found = scenario.check();
+        let found = check(&scenario);
         assert!(found.is_ok(), "{}: {found:?}", path.display());
         kept += 1;
     }

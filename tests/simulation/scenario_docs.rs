@@ -1,6 +1,7 @@
 //! `docs/scenarios.md` against the code: every key with its default, every kind of fault with an example that is one.
 
-use pgfo::lab::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
+use pgfo::lab::scenario_check::check;
+use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -84,7 +85,7 @@ fn every_kind_of_fault_has_an_example_that_is_one() {
         };
         assert_eq!(fields(&whole), fields(&shown));
         let faults = vec![TimedFault { at_ms: 15_000, fault }];
-        assert_eq!(Scenario { faults, ..Scenario::default() }.check(), Ok(vec![]), "{kind}");
+        assert_eq!(check(&Scenario { faults, ..Scenario::default() }), Ok(vec![]), "{kind}");
     }
 }
 
@@ -113,6 +114,6 @@ fn what_it_says_of_a_whole_scenario_is_one() {
     assert_eq!(blocks.len(), 1);
     for block in blocks {
         let scenario: Scenario = serde_json::from_str(block).unwrap();
-        assert_eq!(scenario.check(), Ok(vec![]), "{block}");
+        assert_eq!(check(&scenario), Ok(vec![]), "{block}");
     }
 }

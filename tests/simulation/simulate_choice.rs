@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, PromotionFault, Scenario, ScenarioMember};
+use pgfo::simulator::{Fault, PromotionFault, Scenario, ScenarioMember};
 use simulate_support::*;
 
 // ---- who is promoted ------------------------------------------------------------------------

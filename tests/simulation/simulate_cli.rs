@@ -2,8 +2,8 @@
 //! what breaks is named, reproduced by its last line, and shrunk.
 
 use pgfo::events::{Event, MemberId, Observation};
-use pgfo::lab::simulator::{Fault, Scenario, TimedFault, run, swarm};
 use pgfo::log::LogReader;
+use pgfo::simulator::{Fault, Scenario, TimedFault, run, swarm};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

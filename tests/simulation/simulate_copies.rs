@@ -1,7 +1,7 @@
 //! Clones of a host, and snapshots that are restored during a pause (I5, I6, M7).
 
 use crate::simulate_support::*;
-use pgfo::lab::simulator::Fault;
+use pgfo::simulator::Fault;
 
 #[test]
 fn a_clone_of_any_member_changes_nothing() {

@@ -4,9 +4,7 @@
 use crate::simulate_support;
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{
-    FailingRole, Fault, Mark, PromotionFault, Rejection, Report, Scenario, Timings, run,
-};
+use pgfo::simulator::{FailingRole, Fault, Mark, PromotionFault, Rejection, Report, Scenario, Timings, run};
 use simulate_support::*;
 
 fn panics(member: MemberId, role: FailingRole, on: &str, times: u64) -> Fault {

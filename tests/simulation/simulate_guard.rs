@@ -3,7 +3,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, Mark};
+use pgfo::simulator::{Fault, Mark};
 use simulate_support::*;
 
 const GUARD: Fault = Fault::KillGuard { member: A };

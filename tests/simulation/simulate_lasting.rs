@@ -5,7 +5,7 @@
 use crate::simulate_support;
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{Fault, Scenario, ScenarioMember, TimedFault, run_with_story};
+use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, run_with_story};
 use pgfo_replay::simulation::{Draw, Draws};
 use simulate_support::*;
 

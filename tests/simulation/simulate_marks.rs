@@ -3,7 +3,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm};
+use pgfo::simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm};
 use simulate_support::*;
 use std::process::{Command, Output};
 

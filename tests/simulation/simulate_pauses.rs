@@ -3,10 +3,10 @@
 use crate::simulate_support;
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{Fault, Scenario, TimedFault};
+use pgfo::simulator::{Fault, Scenario, TimedFault};
 use simulate_support::*;
 
-fn five() -> Vec<pgfo::lab::simulator::ScenarioMember> {
+fn five() -> Vec<pgfo::simulator::ScenarioMember> {
     vec![data(); 5]
 }
 

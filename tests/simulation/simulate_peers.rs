@@ -10,7 +10,7 @@
 use crate::simulate_support;
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{Fault, PromotionFault, Scenario, ScenarioMember, World};
+use pgfo::simulator::{Fault, PromotionFault, Scenario, ScenarioMember, World};
 use simulate_support::*;
 
 const D: MemberId = MemberId(3);

@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, Scenario};
+use pgfo::simulator::{Fault, Scenario};
 use simulate_support::*;
 
 // ---- adoption -------------------------------------------------------------------------------

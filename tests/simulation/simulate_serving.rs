@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, Scenario, ScenarioMember, Unserving};
+use pgfo::simulator::{Fault, Scenario, ScenarioMember, Unserving};
 use simulate_support::*;
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::lab::simulator::{Fault, Scenario};
+use pgfo::simulator::{Fault, Scenario};
 use simulate_support::*;
 
 /// A standby that would come first, of which its daemon sees no process.

@@ -1,6 +1,7 @@
 //! The one queue of what is to happen, ordered by time, then by order of insertion. It performs nothing.
 
 use super::time::SimNanos;
+use crate::prelude::*;
 use crate::stamp::Nanos;
 
 /// A bucket of the wheel is 2^20 ns, about a millisecond, wide: few events share one.
@@ -222,7 +223,7 @@ impl<E> Queue<E> {
 mod tests {
     use super::*;
     use crate::simulation::Draws;
-    use std::collections::BTreeMap;
+    use alloc::collections::BTreeMap;
 
     #[test]
     fn events_come_by_time_and_then_in_the_order_of_insertion() {
@@ -252,7 +253,7 @@ mod tests {
         queue.put_off(SimNanos(20), 'a');
         assert_eq!(queue.next(SimNanos(50)), Some('a'));
         queue.put_off(SimNanos(30), 'a');
-        let rest: Vec<_> = std::iter::from_fn(|| queue.next(SimNanos(50))).collect();
+        let rest: Vec<_> = core::iter::from_fn(|| queue.next(SimNanos(50))).collect();
         assert_eq!(rest, ['b', 'a', 'c']);
     }
 

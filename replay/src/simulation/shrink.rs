@@ -1,6 +1,8 @@
 //! Shrinking (delta debugging): leaves out parts of what fails while it still fails. Draws are keyed, so
 //! what is left out changes nothing else.
 
+use crate::prelude::*;
+
 /// What shrinking came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk<T> {

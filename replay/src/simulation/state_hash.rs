@@ -1,5 +1,8 @@
 //! The hash of a state: a model checker takes little else of it, and of millions.
 
+// Only for the hasher, whose keys are fixed.
+extern crate std;
+
 use std::hash::{DefaultHasher, Hasher};
 
 /// The standard library's hash, the same in every process.

@@ -1,6 +1,6 @@
 //! The trace hash: a whole run in one number. Equal runs have equal ones, in any process on any host.
 
-use std::hash::Hasher;
+use core::hash::Hasher;
 
 /// A hash that does not differ between processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ impl Choice {
     }
 
     /// Returns whether the page of [`no_primary`](super::no_primary) is meant, before any incident: it is about the end of the logs.
-    pub(crate) fn means(self, orphaned: &Page) -> bool {
+    pub fn means(self, orphaned: &Page) -> bool {
         match self {
             Self { term: Some(_), .. } => false,
             Self { at: Some(at), .. } => orphaned.began_ns <= at.last.0,

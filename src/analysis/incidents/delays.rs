@@ -12,24 +12,24 @@ const LATE_NANOS: i64 = 500_000_000;
 
 /// A time in which a member recorded nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Still {
+pub struct Still {
     /// Common time of its last record before.
-    pub(crate) from: i64,
+    pub from: i64,
     /// Common time of its first record behind.
-    pub(crate) to: i64,
+    pub to: i64,
     /// Whether its daemon was started anew, instead of going on.
-    pub(crate) is_restart: bool,
+    pub is_restart: bool,
 }
 
 impl Still {
     /// Returns whether something from `from` to `to` may have waited for this member.
-    pub(crate) const fn touches(&self, from: i64, to: i64) -> bool {
+    pub const fn touches(&self, from: i64, to: i64) -> bool {
         from <= self.to && self.from < to
     }
 }
 
 /// Returns when this member stood still, in order.
-pub(crate) fn stills(log: &Gathered) -> Vec<Still> {
+pub fn stills(log: &Gathered) -> Vec<Still> {
     let heartbeat = log.settings().map_or(0, |s| s.heartbeat_interval.0);
     let longest = i64::try_from(heartbeat).unwrap_or(i64::MAX).saturating_add(LATE_NANOS);
     let mut before: Option<i64> = None;
@@ -45,7 +45,7 @@ pub(crate) fn stills(log: &Gathered) -> Vec<Still> {
 }
 
 /// Returns what 95 of 100 messages took at most while both ends ran; `None` without a message between these logs.
-pub(crate) fn usual_delay(logs: &[Gathered]) -> Option<Nanos> {
+pub fn usual_delay(logs: &[Gathered]) -> Option<Nanos> {
     let stills: Vec<Vec<Still>> = logs.iter().map(stills).collect();
     let mut took: Vec<(MemberId, MemberId, u64)> = Vec::new();
     for message in messages(logs) {

@@ -184,7 +184,7 @@ fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
 }
 
 /// What was lost, in words.
-pub(crate) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
+pub fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
     let mut words = Vec::new();
     let at = loss.forked_at.as_deref().unwrap_or("the fork");
     if let Some(count) = loss.count {

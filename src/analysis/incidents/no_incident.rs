@@ -12,7 +12,7 @@ use std::path::PathBuf;
 const FIRST_HEARTBEATS: u64 = 5;
 
 /// Returns it as a sentence.
-pub(crate) fn no_incident(logs: &[Gathered]) -> String {
+pub fn no_incident(logs: &[Gathered]) -> String {
     let none = "no incident: nobody held a primary down within these logs";
     let begun = logs.iter().filter_map(|log| Some((log.begin()?, log))).min_by_key(|(at, _)| *at);
     let told = begun.and_then(|(at, log)| {

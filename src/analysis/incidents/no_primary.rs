@@ -12,7 +12,7 @@ use super::why_not::where_all_stand;
 const STARTING_HEARTBEATS: u64 = 10;
 
 /// Returns it; `None` where somebody took writes as the logs end, or some member knows of a primary.
-pub(crate) fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
+pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
     let settings = logs.iter().find_map(Gathered::settings)?;
     if logs.iter().any(|log| log.known.is_some()) {
         return None;

@@ -32,7 +32,7 @@ struct Reign {
 }
 
 /// Returns all that overlap, in order.
-pub(crate) fn both_wrote(logs: &[Gathered]) -> Vec<Both> {
+pub fn both_wrote(logs: &[Gathered]) -> Vec<Both> {
     let Some(settings) = logs.iter().find_map(Gathered::settings) else { return Vec::new() };
     let all: Vec<usize> = (0..logs.len()).collect();
     let tied = tied_most(logs, &all);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
     use crate::events::{Announcement, Lineage, LogFound, ProcessIdentity, ProcessStart};
     use crate::events::{MemberId, SystemId, Term};
-    use crate::lab::simulator::Scenario;
+    use pgfo_simulator::simulator::Scenario;
 
     /// It may have been down when another took over, after which the old one was removed by the book.
     #[test]

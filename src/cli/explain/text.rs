@@ -8,7 +8,7 @@ use pgfo_replay::WallNanos;
 use std::io::{self, Write};
 
 /// Prints what is wrong with the logs, before anything is said about what they tell.
-pub(crate) fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
+pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     let files = logs.iter().flat_map(Gathered::files);
     for log in files.filter(|log| log.audit.verdict() != Verdict::Identical) {
         let (path, style) = (log.path.display(), BAD);

@@ -119,7 +119,7 @@ fn timeline_report<'a>(logs: &'a [Log], timeline: &Timeline, args: &ReplayArgs) 
 }
 
 /// Returns what is said of one log, for another command's report.
-pub(crate) fn log(log: &Log, args: &ReplayArgs) -> serde_json::Result<serde_json::Value> {
+pub fn log(log: &Log, args: &ReplayArgs) -> serde_json::Result<serde_json::Value> {
     serde_json::to_value(log_report(log, args))
 }
 

@@ -11,11 +11,11 @@ use std::io::{self, Write};
 /// Fewer folded records than this between two lines are not worth a line of their own.
 const FOLDED_TOLD_MIN: u64 = 20;
 
-pub(crate) const DIM: Style = Style::new().dimmed();
-pub(crate) const BOLD: Style = Style::new().bold();
-pub(crate) const GOOD: Style = AnsiColor::Green.on_default().bold();
-pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
-pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+pub const DIM: Style = Style::new().dimmed();
+pub const BOLD: Style = Style::new().bold();
+pub const GOOD: Style = AnsiColor::Green.on_default().bold();
+pub const WARNING: Style = AnsiColor::Yellow.on_default();
+pub const BAD: Style = AnsiColor::Red.on_default().bold();
 
 /// Prints headers, story and verdicts.
 pub(super) fn write(
@@ -246,7 +246,7 @@ fn divergences(audit: &Audit, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     crate::events::printable(text.to_owned())
 }
 

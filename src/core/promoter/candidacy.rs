@@ -9,8 +9,9 @@ use crate::events::{
     CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Refusal, Roster, Term,
     Unelectable, VoteAsk,
 };
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use core::cmp::Reverse;
 
 impl Promoter {
     /// H4: the deadline may fire early, and what it finds is not its business then.

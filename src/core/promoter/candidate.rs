@@ -21,8 +21,9 @@ use crate::events::{
     NoElection, Observation, OperatorRequest, Position, ProbeReport, Refusal, Roster, Term, Testimony,
     Unelectable, Verdict,
 };
+use crate::prelude::*;
+use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The time for answers to a pre-vote is doubled at most so often.
 const PATIENCE_MAX: u8 = 8;

@@ -7,6 +7,7 @@ use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, MemberId, Message, NoElection, Observation,
     OperatorRequest, Refusal, Term, Verdict,
 };
+use crate::prelude::*;
 
 impl Promoter {
     pub(super) fn decide_election(&self, observation: &Observation, out: &mut Vec<Event>) {

@@ -4,6 +4,7 @@ use super::candidate::Phase;
 use super::{Promoter, decided};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, freeze_overdue, planted, report_overdue};
 use crate::events::{Announcement, Decision, Event, FenceReason, Observation, ProbeReport, Term, Verdict};
+use crate::prelude::*;
 
 /// After a fence that can't have found the PostgreSQL which answers, no other for this many retries.
 const UNSEEN_RETRIES: u64 = 30;
@@ -44,7 +45,7 @@ impl Orders {
                 if report_overdue(l, self.ordered_at) {
                     self.ordered_at = None;
                     self.freezing = false;
-                    if std::mem::take(&mut self.fencing) {
+                    if core::mem::take(&mut self.fencing) {
                         self.fence_again_at = l.after(l.settings.retry_interval);
                     }
                 }

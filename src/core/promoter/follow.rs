@@ -8,6 +8,7 @@ use crate::events::{
     Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Observation, ProbeReport, Term,
     Verdict,
 };
+use crate::prelude::*;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 

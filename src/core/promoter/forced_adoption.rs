@@ -8,6 +8,7 @@ use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
     Observation, OperatorRequest, Roster, Term,
 };
+use crate::prelude::*;
 
 /// A survivor continues at the next multiple of this number, in terms and in rosters. The lost members may have elected primaries
 /// and changed their list without it, and must find the survivor's numbers higher when they return.

@@ -7,6 +7,7 @@ use crate::events::{
     Deadline, Decision, Event, FenceReason, GuardReport, LeaseAsk, MemberId, Message, Observation,
     PromotionOutcome, Term,
 };
+use crate::prelude::*;
 
 /// The share of a promise that its holder counts on: clocks run within 2 % of each other (L1).
 const LEASE_PERCENT: u64 = 98;

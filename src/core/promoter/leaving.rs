@@ -7,6 +7,7 @@ use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
 use crate::events::{
     Deadline, Decision, Event, GuardReport, MemberId, Message, Observation, OperatorRequest, PauseId,
 };
+use crate::prelude::*;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 
@@ -27,13 +28,13 @@ pub(super) struct Pausing {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) confirmed_in: Option<Seq>,
     /// Whether the guard was lost until then.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) lost: bool,
     /// An operator asked for the pause, and the daemon stays.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) stays: bool,
     /// The lease was extended after the confirmation, so the guard may have been armed again after it stood down (L12).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) rearmed: bool,
 }
 

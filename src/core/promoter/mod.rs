@@ -29,6 +29,7 @@ use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, LeaseAsk, MemberId, Message, Observation,
     OperatorRequest, Record, Settings, Term,
 };
+use crate::prelude::*;
 pub(super) use candidacy::precedes;
 use candidate::{Candidate, Phase};
 use fencing::Orders;
@@ -139,7 +140,7 @@ impl Promoter {
     /// Of the process before only this is left: what its log says, and which terms and numbers it used.
     fn on_restart(&mut self, seq: Seq) {
         let anew = Self::new(self.settings().clone());
-        let before = std::mem::replace(self, anew);
+        let before = core::mem::replace(self, anew);
         self.view = before.view;
         self.candidate.opened = before.candidate.opened;
         self.starting = before.starting.of_next_process();

@@ -7,8 +7,9 @@ use crate::events::{
     Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseWish, PlannedPause,
     Verdict,
 };
+use crate::prelude::*;
+use alloc::sync::Arc;
 use pgfo_replay::WallNanos;
-use std::sync::Arc;
 
 /// The operator may have started PostgreSQL just before he ends the pause: so many heartbeats later it would be seen.
 const STARTS_HEARTBEATS: u64 = 2;

@@ -9,6 +9,7 @@ use crate::events::{
     Decision, Event, MemberId, NoElection, Placement, Position, Refusal, Term, Testimony, Unelectable,
     Verdict,
 };
+use crate::prelude::*;
 
 impl Promoter {
     /// E1: with verdict down, ask everybody; the term is unchanged.

@@ -6,10 +6,11 @@ use super::lease::counts_until;
 use super::reunion::REUNION_LEASES;
 use crate::core::{BootNanos, Shape, request};
 use crate::events::{LeaseAsk, MemberId, Refusal, Term};
+use crate::prelude::*;
 
 impl Promoter {
     /// Returns the term for which it waits for freezes.
-    pub(crate) fn freezing_for(&self) -> Option<Term> {
+    pub fn freezing_for(&self) -> Option<Term> {
         match &self.candidate.phase {
             Phase::Freezing { term, .. } => Some(*term),
             _ => None,
@@ -17,7 +18,7 @@ impl Promoter {
     }
 
     /// Returns the request whose votes it waits for.
-    pub(crate) fn standing_with(&self) -> Option<&LeaseAsk> {
+    pub fn standing_with(&self) -> Option<&LeaseAsk> {
         match &self.candidate.phase {
             Phase::Standing { ask, .. } => Some(ask),
             _ => None,
@@ -25,12 +26,12 @@ impl Promoter {
     }
 
     /// Returns whether it waits for the answers to a pre-vote.
-    pub(crate) fn is_asking(&self) -> bool {
+    pub fn is_asking(&self) -> bool {
         matches!(self.candidate.phase, Phase::Asking { .. })
     }
 
     /// Returns when it is to stand, and in which term it would now.
-    pub(crate) fn plan_of(&self) -> Option<(BootNanos, Term)> {
+    pub fn plan_of(&self) -> Option<(BootNanos, Term)> {
         match &self.candidate.phase {
             Phase::Planned { at, .. } => Some((*at, self.next_term())),
             _ => None,
@@ -38,17 +39,17 @@ impl Promoter {
     }
 
     /// Returns whether nothing of an election is under way.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         matches!(self.candidate.phase, Phase::Idle)
     }
 
     /// Returns whether a grant that echoes this request holds no lease any more.
-    pub(crate) fn is_over(&self, echo: &LeaseAsk) -> bool {
+    pub fn is_over(&self, echo: &LeaseAsk) -> bool {
         counts_until(echo) <= self.now()
     }
 
     /// Takes its shape, the view's aside.
-    pub(crate) fn project(&self, s: &mut Shape<'_>) {
+    pub fn project(&self, s: &mut Shape<'_>) {
         self.project_phase(s);
         s.instant("retry_at", self.candidate.retry_at);
         for at in &self.lease.grants {
@@ -113,7 +114,7 @@ impl Promoter {
     }
 
     fn project_phase(&self, s: &mut Shape<'_>) {
-        s.put("phase", std::mem::discriminant(&self.candidate.phase));
+        s.put("phase", core::mem::discriminant(&self.candidate.phase));
         let mut ends = None;
         match &self.candidate.phase {
             Phase::Idle => {}

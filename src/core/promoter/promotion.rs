@@ -8,6 +8,7 @@ use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, PromotionOutcome, Refusal, Roster,
     Term, Timeline,
 };
+use crate::prelude::*;
 
 impl Promoter {
     pub(super) fn ask_as_primary(&self, term: Term, kind: CandidacyKind, out: &mut Vec<Event>) {

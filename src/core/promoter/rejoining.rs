@@ -4,6 +4,7 @@
 use super::{Promoter, decided, heard};
 use crate::core::{Plant, planted};
 use crate::events::{Decision, Event, Message, Observation};
+use crate::prelude::*;
 
 impl Promoter {
     /// R1: the operator spoke of a member that was to follow the primary of his term. By now it may have won.

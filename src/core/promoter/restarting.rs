@@ -4,6 +4,7 @@
 use super::candidate::Phase;
 use super::{Promoter, decided};
 use crate::events::{Answer, Decision, Event, Message, Observation, OperatorRequest};
+use crate::prelude::*;
 
 impl Promoter {
     pub(super) fn decide_restart(&self, observation: &Observation, out: &mut Vec<Event>) {

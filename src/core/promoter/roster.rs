@@ -10,9 +10,10 @@ use crate::events::{
     Decision, Event, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation, OperatorRequest,
     Roster, Term,
 };
+use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// So often a proposal is sent under one number.
 const SENT_MAX: u8 = 3;

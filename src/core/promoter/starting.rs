@@ -5,6 +5,7 @@
 use super::{Promoter, decided};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
 use crate::events::{Decision, Event, Observation, OperatorRequest, ProbeReport, StartOutcome};
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// The election that its end brings about goes first: it needs this member's answers, not a PostgreSQL that starts up.
@@ -36,10 +37,10 @@ pub(super) struct Starting {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     again_at: Option<BootNanos>,
     /// The daemon was told to end.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     ends: bool,
     /// It was stopped in order for a switchover, and comes back as a standby.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     returns: bool,
     /// The postmaster that the operator wants another in place of, by its start, and since when.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -12,9 +12,10 @@ use super::roster::{Proposal, Registrar};
 use super::starting::Starting;
 use crate::core::{BootNanos, MemberView};
 use crate::events::{Incarnation, MemberId, Roster, Term, Unelectable};
+use crate::prelude::*;
+use alloc::collections::BTreeMap;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Stored {

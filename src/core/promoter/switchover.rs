@@ -8,6 +8,7 @@ use crate::events::{
     Decision, Event, FenceReason, MemberId, Message, NoSwitchover, Observation, OperatorRequest, ProbeReport,
     Switchover, SwitchoverFailure, WentOn,
 };
+use crate::prelude::*;
 
 /// A checkpoint, the stop, and the election after it take less; open transactions come on top.
 const SWITCHOVER_MAX: Nanos = Nanos::from_millis(60_000);

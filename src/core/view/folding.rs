@@ -7,8 +7,8 @@ use crate::events::{
     Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster, StartOutcome, Term,
     Unelectable, Verdict,
 };
+use alloc::sync::Arc;
 use pgfo_replay::Seq;
-use std::sync::Arc;
 
 impl MemberView {
     /// Folds one record.

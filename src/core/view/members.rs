@@ -4,7 +4,8 @@
 use super::{MemberView, Peer};
 use crate::core::{Plant, planted};
 use crate::events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal};
-use std::sync::Arc;
+use crate::prelude::*;
+use alloc::sync::Arc;
 
 impl MemberView {
     /// Returns whose votes counted before the change that is under way; nobody's, if none is.

@@ -5,7 +5,7 @@
 use super::{FAILED_PROMOTION_RETRIES, MemberView, Peer};
 use crate::core::{Shape, request};
 use crate::events::{FreezeOutcome, ProbeReport};
-use std::hash::{Hash, Hasher};
+use core::hash::{Hash, Hasher};
 
 impl Hash for MemberView {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -47,14 +47,14 @@ impl Hash for Peer {
 
 impl MemberView {
     /// What is known not to be flushed yet: a binding grant, a winner, an own announcement.
-    pub(crate) fn unflushed(&self) -> (bool, bool, bool) {
+    pub fn unflushed(&self) -> (bool, bool, bool) {
         let not = |at| at > self.flushed;
         (not(self.bound_at), not(self.winner_at), not(self.announced_at))
     }
 
     /// Takes its shape, for one that has a history (before the first primary, heartbeats tell more), and in
     /// which every heartbeat that was heard counts as fresh.
-    pub(crate) fn project(&self, s: &mut Shape<'_>) {
+    pub fn project(&self, s: &mut Shape<'_>) {
         s.put("process", self.process);
         s.put("unflushed", self.unflushed());
         s.put("ability", (self.log_stalled, self.quarantined, self.forgetful));

@@ -4,6 +4,7 @@
 use super::{FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView, Promise};
 use crate::core::{Nanos, Plant, Quorum, planted};
 use crate::events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
+use crate::prelude::*;
 
 impl MemberView {
     pub fn quorum(&self) -> Quorum {

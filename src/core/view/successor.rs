@@ -6,8 +6,8 @@ use crate::events::{
     Announcement, Decision, MemberId, Message, NoSwitchover, Observation, Switchover, SwitchoverFailure,
     Term, Unelectable, WentOn,
 };
+use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 
 /// A switchover that a primary began.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use crate::events::{
     CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Unelectable,
     Verdict, VoteAsk,
 };
+use crate::prelude::*;
 
 /// What a vote request comes to.
 enum Ballot {

@@ -6,6 +6,7 @@ use super::grants::left;
 use crate::core::promoter::precedes;
 use crate::core::{Plant, planted};
 use crate::events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
+use crate::prelude::*;
 
 impl Voter {
     pub(super) fn refuses_freeze(

@@ -4,6 +4,7 @@
 use super::Voter;
 use crate::core::{BootNanos, Plant, Vote, planted};
 use crate::events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
+use crate::prelude::*;
 
 impl Voter {
     /// Whatever the own `fencing.mode` is: that is changed on one member after the other, and the primary may need its lease still.

@@ -3,7 +3,8 @@
 use super::Voter;
 use crate::core::{Plant, planted};
 use crate::events::{Decision, Event, MemberId, PauseId, PlannedPause, Term, Verdict};
-use std::sync::Arc;
+use crate::prelude::*;
+use alloc::sync::Arc;
 
 impl Voter {
     /// M3: only where a lease of that term could be granted as well: who voted for another must not

@@ -5,7 +5,7 @@ use crate::core::{Shape, request};
 
 impl Voter {
     /// Takes its shape, the view's aside.
-    pub(crate) fn project(&self, s: &mut Shape<'_>) {
+    pub fn project(&self, s: &mut Shape<'_>) {
         let pending = self.pending.as_ref().map(|(from, v)| {
             (*from, v.kind, request(&v.ask), v.position, v.system_id, &v.roster, v.accepts_loss)
         });

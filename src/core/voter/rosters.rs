@@ -4,7 +4,8 @@
 use super::Voter;
 use crate::core::{Plant, planted};
 use crate::events::{Decision, Event, ListedRoster, MemberId, Roster};
-use std::sync::Arc;
+use crate::prelude::*;
+use alloc::sync::Arc;
 
 impl Voter {
     /// M1: only those that are registered register others, and only at the holder's request.

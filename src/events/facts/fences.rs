@@ -1,6 +1,7 @@
 //! Why a PostgreSQL is fenced, and what came of it.
 
 use crate::events::Term;
+use crate::prelude::*;
 use pgfo_replay::BootNanos;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! Where data stands: lines of history, positions on them, and who opened them.
 
 use crate::events::{Lsn, MemberId, SystemId, Term, Timeline};
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// A timeline with the term that opened it. Timeline numbers collide, terms do not (E3).

@@ -2,6 +2,7 @@
 
 use super::processes::Roster;
 use crate::events::{MemberId, MemberSettings, Settings};
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// One member, as the list has it. No secrets.

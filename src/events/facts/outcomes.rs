@@ -1,6 +1,7 @@
 //! How an operation on the local PostgreSQL ended, as it was observed.
 
 use crate::events::{Lsn, SystemId, Timeline};
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
 //! Pauses: which one, and what an operator asked for.
 
 use crate::events::{MemberId, Term};
+use crate::prelude::*;
 use pgfo_replay::{Nanos, WallNanos};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
 //! What became of a connection pooler, which no decision depends on.
 
 use crate::events::foresight::bounded;
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

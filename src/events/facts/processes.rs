@@ -1,6 +1,7 @@
 //! Who speaks: a member's process and log, and what it asked for or was registered with.
 
 use crate::events::{BootId, Incarnation, Term};
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::{Deserialize, Serialize};

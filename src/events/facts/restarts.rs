@@ -2,6 +2,7 @@
 
 use crate::events::MemberId;
 use crate::events::foresight::bounded;
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// A notice that a daemon records and sends to all other members.

@@ -2,6 +2,7 @@
 
 use crate::events::{Lsn, SystemId, Timeline};
 use crate::planted::{Plant, planted};
+use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// What one member holds about the primary of a term (D1).

@@ -2,6 +2,7 @@
 
 use super::standing::Unelectable;
 use crate::events::{MemberId, Term};
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::events::{FlushedMark, Incarnation, LeaseAsk, MemberId, ProcessIdentity, Term};
+use crate::prelude::*;
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::Serialize;

@@ -10,7 +10,7 @@ use crate::cli::exit::{Exit, Refusal};
 use crate::cli::explain::{lacking, reservations, settings_of, worst_of};
 use crate::cli::pipe;
 use crate::lab::commands::bar;
-use crate::lab::simulator::{Profile, Scenario};
+use crate::simulator::{Profile, Scenario};
 use crate::text::closest;
 use clap::Args;
 use comfy_table::{ContentArrangement, Table, presets};

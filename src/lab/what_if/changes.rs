@@ -4,7 +4,7 @@
 use crate::config::{ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, read_duration, read_size};
 use crate::core::Nanos;
 use crate::events::{MemberId, Settings};
-use crate::lab::simulator::ScenarioMember;
+use crate::simulator::ScenarioMember;
 use crate::text::closest;
 
 /// A key, of all members or of one.

@@ -6,7 +6,7 @@ use super::window::Window;
 use crate::analysis::incidents::{Gathered, Glance, Incident, Kept, Page, kept};
 use crate::detection::What;
 use crate::events::{Event, FenceReason, Observation};
-use crate::lab::simulator::Fault;
+use crate::simulator::Fault;
 use pgfo_replay::Seq;
 use serde::Serialize;
 

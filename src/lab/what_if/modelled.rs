@@ -8,7 +8,7 @@ use crate::core::Nanos;
 use crate::detection::What;
 use crate::events::{Decision, Event, MemberId, Settings};
 use crate::lab::in_order::all_in_order;
-use crate::lab::simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
+use crate::simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
 use serde::Serialize;
 
 /// When the fault strikes: every simulated cluster has found its primary by then.

@@ -4,7 +4,7 @@
 use crate::analysis::incidents::{Gathered, Incident, Mark, Pause, kept, switchover_ordered};
 use crate::detection::What;
 use crate::events::{Event, MemberId, Observation, Settings, Verdict};
-use crate::lab::simulator::Fault;
+use crate::simulator::Fault;
 use pgfo_replay::Seq;
 
 /// Longer than any simulation.

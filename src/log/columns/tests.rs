@@ -250,7 +250,7 @@ fn record_has_large_byte(frame: &[u8]) -> bool {
 
 /// Frames of a recorded log, in blocks.
 fn recorded() -> Vec<(Seq, u32, Vec<u8>)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/logs");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/logs");
     let mut blocks = Vec::new();
     for name in ["format_1_node1.log", "format_1_node2.log", "format_1_node3.log"] {
         let reader = LogReader::<Event>::open(dir.join(name)).expect("a log");
@@ -285,7 +285,7 @@ fn recorded_logs_come_back_and_are_smaller() {
 /// wrote columns.
 #[test]
 fn the_first_block_of_columns_is_read() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/logs/columns_1.block");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/logs/columns_1.block");
     let value = std::fs::read(path).expect("the block");
     let (_, count, frames) = recorded().swap_remove(0);
     let Ok(Entry::Packed(packed)) = Entry::parse(&value) else { panic!("a packed block") };

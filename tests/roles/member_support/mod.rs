@@ -1,15 +1,15 @@
 //! One member, stepped record by record: what the tests of its rules share. Its peers are written by hand.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
-use pgfo::events::{
+use pgfo_core::core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
+use pgfo_core::events::{
     Actor, Announcement, Answer, BootId, CandidacyKind, Deadline, Decision, Event, FenceOutcome, FlushedMark,
     FreezeOutcome, Heartbeat, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, Observation,
     PauseId, Position, PostgresState, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart,
     Refusal, Roster, Settings, SystemId, Term, Testimony, Timeline, Unelectable, Verdict, VoteAsk,
 };
-use pgfo::lab::simulator::Scenario;
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
+use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 pub const A: MemberId = MemberId(0);
@@ -141,7 +141,7 @@ impl Member {
         }
         first.flushed();
         let until = first.now.plus_nanos(4 * SECOND);
-        first.see(Observation::GuardReported(pgfo::events::GuardReport::Armed { term: Term(1), until }));
+        first.see(Observation::GuardReported(pgfo_core::events::GuardReport::Armed { term: Term(1), until }));
         first
     }
 
@@ -188,7 +188,7 @@ impl Member {
         let records = self.roles.step(batch);
         self.next = records.last().unwrap().seq.next();
         records.iter().for_each(|r| self.view.evolve(r));
-        let decided = |r: &pgfo::events::Record| match &r.event {
+        let decided = |r: &pgfo_core::events::Record| match &r.event {
             Event::Decided(d) => Some(d.clone()),
             Event::Observed(_) => None,
         };
@@ -395,7 +395,7 @@ impl Member {
         let asked = vote_asked(&said);
         self.hear(B, Message::VoteGranted(asked.expect("the first adoption")));
         let until = self.now.plus_nanos(4 * SECOND);
-        let report = pgfo::events::GuardReport::Armed { term: Term(1), until };
+        let report = pgfo_core::events::GuardReport::Armed { term: Term(1), until };
         self.see(Observation::GuardReported(report));
         self.flushed();
     }
@@ -489,7 +489,7 @@ impl Member {
     pub fn decides_again(&mut self, decision: Decision) {
         let event = Event::Decided(decision);
         let (seq, boot, wall, actor) = (self.next, self.now, WallNanos(0), Actor::Voter.number());
-        let record = pgfo::events::Record { seq, boot, wall, actor, cause: None, event };
+        let record = pgfo_core::events::Record { seq, boot, wall, actor, cause: None, event };
         self.roles.evolve(&record, None);
         self.view.evolve(&record);
         self.next = seq.next();
@@ -522,8 +522,8 @@ pub fn leads() -> Member {
 }
 
 /// What an operator asks for who pauses the cluster.
-pub fn wish(seconds: u64) -> Arc<pgfo::events::PauseWish> {
-    Arc::new(pgfo::events::PauseWish {
+pub fn wish(seconds: u64) -> Arc<pgfo_core::events::PauseWish> {
+    Arc::new(pgfo_core::events::PauseWish {
         lasts: Nanos(seconds * SECOND),
         by: "dba".to_owned(),
         why: "kernel".to_owned(),

@@ -4,7 +4,7 @@
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 
-use pgfo::lab::simulator::model::{Action, Bounds, ClusterModel, Marks, PASSING, State};
+use pgfo::simulator::model::{Action, Bounds, ClusterModel, Marks, PASSING, State};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::{Duration, Instant};
 
@@ -178,7 +178,7 @@ impl Found {
 
 /// The primary's postmaster died, and everybody knows: two candidates, two terms, one crash.
 pub fn killed() -> Bounds {
-    use pgfo::lab::simulator::model::Start;
+    use pgfo::simulator::model::Start;
     Bounds {
         name: "killed",
         start: Start::Killed,
@@ -192,7 +192,7 @@ pub fn killed() -> Bounds {
 
 /// The primary was cut off until its guard fenced it.
 pub fn cut_off() -> Bounds {
-    Bounds { name: "cut off", start: pgfo::lab::simulator::model::Start::CutOff, ..killed() }
+    Bounds { name: "cut off", start: pgfo::simulator::model::Start::CutOff, ..killed() }
 }
 
 /// The primary's host is gone for good: three members must find a winner, and every one of them must vote.
@@ -215,7 +215,7 @@ pub fn failover() -> Bounds {
 pub fn leases() -> Bounds {
     Bounds {
         name: "leases",
-        start: pgfo::lab::simulator::model::Start::Adopted,
+        start: pgfo::simulator::model::Start::Adopted,
         data: 2,
         terms: 2,
         candidates: 0b010,

@@ -4,7 +4,7 @@
 use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, rejoin, voters};
 use pgfo::core::Plant;
 use pgfo::events::{Deadline, MemberId, Message};
-use pgfo::lab::simulator::model::{Action, Bounds};
+use pgfo::simulator::model::{Action, Bounds};
 
 /// How a bug is caught.
 pub struct Case {

@@ -2,7 +2,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
 
 use pgfo::events::MemberId;
-use pgfo::lab::simulator::{Fault, Outcome, Scenario, ScenarioMember, TimedFault, World, run_with_story};
+use pgfo::simulator::{Fault, Outcome, Scenario, ScenarioMember, TimedFault, World, run_with_story};
 
 pub const A: MemberId = MemberId(0);
 pub const B: MemberId = MemberId(1);

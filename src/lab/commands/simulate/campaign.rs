@@ -9,7 +9,7 @@ use crate::cli::pipe::Pipe;
 use crate::events::MemberId;
 use crate::lab::commands::simulate::progress::Progress;
 use crate::lab::in_order::in_order;
-use crate::lab::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_told};
+use crate::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_told};
 use crate::story::grouped;
 use anyhow::{Context, bail};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -309,7 +309,7 @@ fn summary_json(made: &Campaign, plan: Plan, asked: Asked) -> serde_json::Value 
 mod tests {
     use super::*;
     use crate::events::MemberId;
-    use crate::lab::simulator::{Fault, TimedFault, swarm};
+    use crate::simulator::{Fault, TimedFault, swarm};
 
     #[test]
     fn a_seed_that_broke_is_told_with_its_last_events_and_the_command() {

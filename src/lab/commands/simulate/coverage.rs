@@ -2,7 +2,7 @@
 //! reached.
 
 use super::marks::Reached;
-use crate::lab::simulator::{Outcome, Scenario};
+use crate::simulator::{Outcome, Scenario};
 use crate::story::grouped;
 use std::collections::BTreeMap;
 

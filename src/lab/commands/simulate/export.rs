@@ -3,8 +3,8 @@
 
 use crate::events::{Event, Record};
 use crate::lab::commands::append;
-use crate::lab::simulator::World;
 use crate::log::{Condition, Durability, EventLog, LogOptions};
+use crate::simulator::World;
 use anyhow::{Context, bail};
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! The marks that a campaign reached, and those that it should have. It runs nothing.
 
-use crate::lab::simulator::{Mark, Marks};
+use crate::simulator::{Mark, Marks};
 use comfy_table::{Table, presets};
 use std::collections::BTreeMap;
 

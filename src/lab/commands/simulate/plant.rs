@@ -7,7 +7,7 @@ use crate::cli::exit::Exit;
 use crate::cli::pipe::Pipe;
 use crate::core::{PLANTS_BUILT_IN, Plant};
 use crate::lab::in_order::all_in_order;
-use crate::lab::simulator::{Broken, Scenario, run as play};
+use crate::simulator::{Broken, Scenario, run as play};
 use anyhow::bail;
 use comfy_table::{Table, presets};
 use std::io::{self, Write};

@@ -1,7 +1,8 @@
 //! Owns the reading of a scenario file, and what a person is told about one that is none: where, what, and what was
 //! meant. It must never run one.
 
-use crate::lab::simulator::{Fault, Scenario, ScenarioFinding, ScenarioMember, TimedFault, Timings};
+use crate::lab::scenario_check::{ScenarioFinding, check};
+use crate::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
 use crate::text::{closest, decode, odd_in_line};
 use anyhow::{Context, bail};
 use serde::de::DeserializeOwned;
@@ -23,7 +24,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Scenario, Vec<ScenarioFinding
         Ok(scenario) => scenario,
         Err(found) => bail!("{} is not a scenario{}", path.display(), list(&found)),
     };
-    match scenario.check() {
+    match check(&scenario) {
         Ok(doubts) => Ok((scenario, doubts)),
         Err(found) => {
             let found: Vec<String> = found.iter().map(ToString::to_string).collect();

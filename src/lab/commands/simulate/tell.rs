@@ -2,7 +2,7 @@
 
 use crate::cli::replay::text::{BAD, BOLD, DIM, WARNING};
 use crate::events::MemberId;
-use crate::lab::simulator::{Outcome, Scenario, Told, World, named};
+use crate::simulator::{Outcome, Scenario, Told, World, named};
 use crate::story::{Level, grouped};
 use anstyle::Style;
 use std::io::{self, Write};

@@ -4,7 +4,7 @@
 use crate::analysis::incidents::{Gathered, Still, stills};
 use crate::detection::What;
 use crate::events::{Event, MemberId, Observation};
-use crate::lab::simulator::{Passing, Struck};
+use crate::simulator::{Passing, Struck};
 use pgfo_replay::Seq;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::events::MemberId;
-use crate::lab::simulator::{Scenario, Timings};
 use crate::lab::what_if::refused;
+use crate::simulator::{Scenario, Timings};
 
 /// A series of heart massages: how many, how far apart, how long each may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

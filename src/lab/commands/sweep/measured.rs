@@ -5,7 +5,7 @@ use super::found::{Found, Kind};
 use crate::analysis::incidents::{Gathered, usual_delay};
 use crate::analysis::span;
 use crate::events::{MemberId, Settings};
-use crate::lab::simulator::{Passing, Scenario, ScenarioMember};
+use crate::simulator::{Passing, Scenario, ScenarioMember};
 use serde::Serialize;
 use std::io::{self, Write};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! other row beats in everything.
 
 use crate::lab::in_order::all_in_order;
-use crate::lab::simulator::{Profile, Scenario, SimNanos, Timings, trial};
+use crate::simulator::{Profile, Scenario, SimNanos, Timings, trial};
 use serde::Serialize;
 
 /// Of fewer samples, the 95th percentile is the longest, or less than it.

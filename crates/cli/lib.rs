@@ -1,0 +1,12 @@
+//! The commands: they parse arguments, call the daemon and print.
+
+#[path = "../../src/cli/mod.rs"]
+pub mod cli;
+
+use pgfo_config::{config, import, set_up};
+use pgfo_core::{core, events};
+use pgfo_daemon::{actors, allocator, peer};
+use pgfo_log::{analysis, detection, log, retention};
+use pgfo_postgres::{guard, pooler, postgres, rejoin};
+use pgfo_story::story;
+use pgfo_system::{control, control_file, names, os, restore_command, runbook, text};

@@ -1,0 +1,17 @@
+//! Limits the length of the texts in the guard's messages, so that every message fits into a frame.
+
+use crate::prelude::*;
+
+/// The maximum length of a text in a message.
+pub const TEXT_BYTES_MAX: usize = 400;
+
+/// Truncates a text to [`TEXT_BYTES_MAX`], at a character boundary.
+pub fn cut_text(mut text: String) -> String {
+    text.truncate(cut_at(&text, TEXT_BYTES_MAX));
+    text
+}
+
+/// Returns the last character boundary of `text` at or before `len` bytes.
+pub fn cut_at(text: &str, len: usize) -> usize {
+    (0..=len.min(text.len())).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0)
+}

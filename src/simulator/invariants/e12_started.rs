@@ -1,0 +1,104 @@
+//! E12: nobody wins past a member that has more of the same history, and that only had to be started, or was back a moment
+//! later.
+
+use super::{Fact, Invariant, REST, World};
+use crate::core::{Nanos, Quorum};
+use crate::events::{CandidacyKind, Decision, MemberId};
+use crate::simulator::node::Node;
+use crate::simulator::time::SimNanos;
+use std::collections::BTreeMap;
+
+/// A start is ordered two heartbeats after the end, is held up by the fence, and takes some seconds; after one that came to
+/// nothing there is a pause.
+const STARTED_AFTER: Nanos = Nanos::from_millis(15_000);
+
+/// A unit that ran it is left that long to start it, before that.
+const UNIT_HAS: Nanos = Nanos::from_millis(30_000);
+
+/// The invariant: since when each daemon runs, since when nothing of its PostgreSQL does, and when it last heard no quorum.
+#[derive(Default)]
+struct Started {
+    daemon_since: BTreeMap<MemberId, SimNanos>,
+    down_since: BTreeMap<MemberId, SimNanos>,
+    apart_at: BTreeMap<MemberId, SimNanos>,
+}
+
+pub(super) fn invariant() -> Invariant {
+    let mut all = Started::default();
+    let says = "nobody wins past a member with more WAL that only had to be started, or was about to be back";
+    Invariant::new("E12", REST, says, move |world, fact| all.look(world, fact))
+}
+
+impl Started {
+    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+        if !world.scenario.started_by_pgfo {
+            return Ok(());
+        }
+        let now = world.now();
+        for node in &world.nodes {
+            if node.postgres.as_ref().is_some_and(|p| !p.lives() && now >= p.stopped_until) {
+                self.down_since.entry(node.id).or_insert(now);
+            } else {
+                self.down_since.remove(&node.id);
+            }
+            if !hears_quorum(node) {
+                self.apart_at.insert(node.id, now);
+            }
+        }
+        match fact {
+            Fact::DaemonStarted { member, .. } => {
+                self.daemon_since.insert(*member, now);
+            }
+            Fact::Decided {
+                member,
+                decision: Decision::ElectionWon { kind: CandidacyKind::Failover, .. },
+            } => return self.judge(world, *member),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn judge(&self, world: &World, winner: MemberId) -> Result<(), String> {
+        let now = world.now();
+        let node = world.node(winner);
+        let Some(won) = node.postgres.as_ref() else { return Ok(()) };
+        let long = |since: Option<&SimNanos>| since.is_some_and(|at| now.since(*at) >= STARTED_AFTER);
+        // Its clock may run 1 % fast.
+        let patience = Nanos(node.settings.lease_duration.0 / 100 * 98);
+        let reunited = self.apart_at.get(&winner).is_some_and(|at| now.since(*at) < patience);
+        let passed_over = world.nodes.iter().filter(|n| n.id != winner).find(|n| {
+            let Some((daemon, p)) = n.daemon.as_ref().zip(n.postgres.as_ref()) else { return false };
+            let l = daemon.roles.promoter_view();
+            let rests = l.paused.is_some() || l.log_stalled || l.quarantined || l.tenure.is_some();
+            let awake = now.since(n.thawed_at.max(daemon.thawed_at)) >= STARTED_AFTER
+                && now >= n.daemon_frozen_until()
+                && long(self.daemon_since.get(&n.id));
+            let more = p.branch == won.branch && p.lsn > won.lsn;
+            let may = now >= p.full_until && now >= p.orphans_until && !n.guard.fencing;
+            let left_to_unit = if l.unit.is_some() { UNIT_HAS } else { Nanos(0) };
+            let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
+            let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
+            let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
+            let soon_back =
+                reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
+            let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
+            more && may && starts && awake && !rests && (only_down || soon_back)
+        });
+        match passed_over {
+            Some(n) => Err(format!(
+                "m{} won, though m{} has more, and only had to be started or waited for",
+                winner.0, n.id.0
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn hears(node: &Node, other: MemberId) -> bool {
+    node.daemon.as_ref().is_some_and(|d| d.connected[usize::from(other.0)].is_some())
+}
+
+fn hears_quorum(node: &Node) -> bool {
+    let heard = node.settings.ids().filter(|m| node.settings.votes(*m) && (*m == node.id || hears(node, *m)));
+    heard.count() >= Quorum::of(&node.settings).needed()
+}

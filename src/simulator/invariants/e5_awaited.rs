@@ -1,0 +1,84 @@
+//! E5: lag decides. Whoever is about to stand waits, for a lease at most, for a standby that has more WAL and was just
+//! started.
+
+use super::{Fact, Invariant, REST, World};
+use crate::events::{Decision, MemberId, NoElection, Placement, Unelectable};
+use crate::simulator::fault::Fault;
+use crate::simulator::time::SimNanos;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The invariant: since when each member waits, and whom the operator named: his word outweighs positions, and may arrive
+/// long after.
+#[derive(Default)]
+struct BetterAwaited {
+    since: BTreeMap<MemberId, SimNanos>,
+    named: BTreeSet<MemberId>,
+}
+
+pub(super) fn invariant() -> Invariant {
+    let mut all = BetterAwaited::default();
+    let says = "a standby with more WAL that was just started is waited for, a lease and no longer";
+    Invariant::new("E5", REST, says, move |world, fact| all.look(world, fact))
+}
+
+impl BetterAwaited {
+    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+        match fact {
+            Fact::FaultBegan(timed) => {
+                if let Fault::Adopt { member, .. }
+                | Fault::AdoptVouched { member, .. }
+                | Fault::ReplaceHistory { member } = &timed.fault
+                {
+                    self.named.insert(*member);
+                }
+            }
+            Fact::DaemonStarted { member, .. } => {
+                self.since.remove(member);
+            }
+            Fact::Decided { member, decision } => match decision {
+                // One that is learned late, of a winner before the newest, is history.
+                Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
+                    if world.node(*member).view().is_some_and(|l| l.announced_term() == a.term) =>
+                {
+                    self.since.remove(member);
+                }
+                // The primary is back.
+                Decision::VerdictChanged { .. } => {
+                    self.since.remove(member);
+                }
+                Decision::ElectionAbandoned { why: NoElection::BetterStarts { .. }, .. } => {
+                    let since = *self.since.entry(*member).or_insert_with(|| world.now());
+                    let (waited, lease) =
+                        (world.now().since(since), world.node(*member).settings.lease_duration);
+                    // The member's clock may run 1 % slow.
+                    if waited.0 > lease.0 / 100 * 102 {
+                        return Err(format!("m{} waits for a better one for {waited}", member.0));
+                    }
+                }
+                Decision::ElectionPlanned { placements, .. } if !self.named.contains(member) => {
+                    return self.judge(world, *member, placements);
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn judge(&self, world: &World, member: MemberId, placements: &[Placement]) -> Result<(), String> {
+        let own = placements.iter().find(|p| p.member == member).and_then(|p| p.position);
+        let starts = |p: &&Placement| {
+            matches!(p.electable, Err(Unelectable::PostgresDown | Unelectable::Unsettled)) && p.position > own
+        };
+        let Some(better) = placements.iter().find(starts) else { return Ok(()) };
+        let waited = self.since.get(&member).map_or(0, |since| world.now().since(*since).0);
+        // The member's clock may run 1 % fast.
+        if waited >= world.node(member).settings.lease_duration.0 / 100 * 98 {
+            return Ok(());
+        }
+        Err(format!(
+            "m{} is to stand at {own:?}, though m{} stood at {:?} and was just started",
+            member.0, better.member.0, better.position
+        ))
+    }
+}

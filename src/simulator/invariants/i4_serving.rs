@@ -1,0 +1,67 @@
+//! I4: a primary that lives without serving is replaced, if somebody can take its place.
+//!
+//! Counted is the time in which its daemon could act, and knew of a standby and a quorum.
+
+use super::{Hearing, Invariant};
+use crate::core::Nanos;
+use crate::events::MemberId;
+use crate::simulator::node::Node;
+use crate::simulator::serving::NOT_SERVING_MAX;
+use crate::simulator::time::SimNanos;
+use std::collections::BTreeMap;
+
+/// For the probe that sees it, and the fence.
+const SLACK: Nanos = Nanos::from_millis(6_000);
+
+pub(super) fn invariant() -> Invariant {
+    // Since when each member's PostgreSQL fails to serve though it could be replaced.
+    let mut failing: BTreeMap<MemberId, SimNanos> = BTreeMap::new();
+    let says = "a primary that lives without serving is replaced, if somebody can take its place";
+    // Every primary asks for renewals with each heartbeat.
+    Invariant::new("I4", &[Hearing::Renewal, Hearing::Rest], says, move |world, _| {
+        let strikes = |n: &Node| n.postgres.as_ref().is_some_and(|p| p.unserved.is_some());
+        if !world.nodes.iter().any(strikes) {
+            return Ok(());
+        }
+        let now = world.now();
+        for node in &world.nodes {
+            if !fails(node, now) {
+                failing.remove(&node.id);
+                continue;
+            }
+            let lasted = now.since(*failing.entry(node.id).or_insert(now)).0;
+            if lasted > NOT_SERVING_MAX.0 + SLACK.0 {
+                return Err(format!(
+                    "m{} has not served for {} s, and stays",
+                    node.id.0,
+                    lasted / 1_000_000_000
+                ));
+            }
+        }
+        Ok(())
+    })
+}
+
+fn fails(node: &Node, now: SimNanos) -> bool {
+    let Some(p) = node.postgres.as_ref().filter(|p| p.unserving(now).is_some() && now >= p.frozen.until)
+    else {
+        return false;
+    };
+    // What keeps its daemon from seeing it, or from acting.
+    let hampered = [
+        node.daemon_frozen_until(),
+        node.log.full_until,
+        node.log.slow.0,
+        node.log.slow_flush_until,
+        node.slow_answers.1,
+        node.no_descriptors_until,
+        node.stubborn_until,
+        p.crowded_until,
+        p.locked_until,
+        node.losing.iter().map(|(_, _, until)| *until).max().unwrap_or_default(),
+    ];
+    let acts =
+        hampered.into_iter().all(|until| now >= until) && !node.is_poisoned(now) && !node.guard.fencing;
+    let leads = |l: &crate::core::MemberView| l.tenure.is_some() && l.tenure == Some(l.announced_term());
+    acts && node.view().is_some_and(|l| leads(l) && l.can_be_replaced())
+}

@@ -1,0 +1,46 @@
+//! S6: the promoted position is at least that of every voter that elected it.
+//!
+//! A voter that recorded a loss (E7), or had no PostgreSQL running, is left out. What a voter has past a
+//! fork that was announced is lost already; a history that was never announced counts for nothing (E3).
+
+use super::{Fact, Invariant, REST};
+use crate::events::{CandidacyKind, Decision, MemberId, Term};
+use crate::simulator::postgres::BranchId;
+use std::collections::BTreeMap;
+
+pub(super) fn invariant() -> Invariant {
+    // Whether each vote counts a position, and which lines were announced first when.
+    let mut votes: BTreeMap<(MemberId, Term), bool> = BTreeMap::new();
+    let mut announced: BTreeMap<BranchId, Term> = BTreeMap::new();
+    let says = "the promoted position is at least that of every voter that elected it";
+    Invariant::new("S6", REST, says, move |world, fact| {
+        let Fact::Decided { member, decision } = fact else { return Ok(()) };
+        match decision {
+            Decision::VoteGranted { ask, own, loss_bytes, .. } => {
+                votes.insert((*member, ask.term), own.is_some() && *loss_bytes == 0);
+            }
+            Decision::ElectionWon { term, voters, kind: CandidacyKind::Failover, .. } => {
+                let Some(winner) = &world.node(*member).postgres else { return Ok(()) };
+                for voter in voters.iter().filter(|v| *v != member) {
+                    let counts = votes.get(&(*voter, *term)).copied().unwrap_or(false);
+                    let Some(p) = world.node(*voter).postgres.as_ref().filter(|_| counts) else { continue };
+                    let opened = |b| announced.get(&b).copied().unwrap_or_default();
+                    if opened(p.branch) > opened(winner.branch) {
+                        return Err(format!("voter {} is on a newer history", voter.0));
+                    }
+                    if p.branch == winner.branch && p.lsn > winner.lsn {
+                        let won = format!("m{} won with {}", member.0, winner.lsn);
+                        return Err(format!("{won}, but its voter m{} has {}", voter.0, p.lsn));
+                    }
+                }
+            }
+            Decision::PrimaryAnnounced(a) => {
+                if let Some(p) = &world.node(*member).postgres {
+                    announced.entry(p.branch).or_insert(a.term);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,62 @@
+//! V4: no standby is refused whose data is on the primary's line of history, as far as its log can know that. It would be
+//! rebuilt for nothing, and until then there is one copy less.
+
+use super::{Fact, Invariant, REST, World, is_named};
+use crate::core::MemberView;
+use crate::events::{Announcement, Decision, MemberId};
+use crate::simulator::postgres::{Fit, Process};
+use std::collections::BTreeSet;
+
+pub(super) fn invariant() -> Invariant {
+    // Whose log lost something, or every log: it does not know how its data got there.
+    let mut forgot = BTreeSet::new();
+    Invariant::new("V4", REST, "no standby is refused that could follow", move |world, fact| {
+        match fact {
+            Fact::LogLost { member, .. } => {
+                forgot.insert(*member);
+            }
+            Fact::EveryLogLost => forgot.extend(world.nodes.iter().map(|n| n.id)),
+            // Who is promoted by name may not know what it forks off (E10).
+            Fact::Decided { member, decision: Decision::FollowRefused { term, .. } }
+                if !forgot.contains(member) && !is_named(world) =>
+            {
+                // A role that failed on a record knows less than its log.
+                let known = world.node(*member).daemon.as_ref().map(|d| d.roles.promoter_view());
+                if known.is_some_and(|l| knows_its_line(world, l) && streams(world, *member, l)) {
+                    let refuses = format!("m{} refuses to follow the winner of term {}", member.0, term.0);
+                    return Err(format!("{refuses}, but could"));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    })
+}
+
+/// A promotion whose outcome is not known, a fence while it wrote, or winners of whom nobody tells, leave a doubt (E3).
+fn knows_its_line(world: &World, l: &MemberView) -> bool {
+    let whole =
+        |m: MemberId| l.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners());
+    l.lineage.is_some()
+        && !l.strayed
+        && l.promotion_ordered.is_none()
+        && (!l.misses_winners() || l.settings.others().any(whole))
+}
+
+/// Whether PostgreSQL would stream from the announced primary, which accepts writes.
+fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
+    let Some(winner) = view.announced() else { return false };
+    let of = |m: MemberId| world.node(m).postgres.as_ref();
+    let Some((own, primary)) = of(member).zip(of(winner.primary)) else { return false };
+    let writes = primary.process == Process::Up && !primary.in_recovery;
+    let announced = world.histories.get(primary.branch).timeline == winner.lineage.timeline;
+    // Whose line a newer number is on is told only by whom its receiver streams from, and if that one opened it (E3).
+    let timeline = world.histories.get(own.branch).timeline;
+    let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
+    let newer = view.lineage.is_some_and(|mine| mine.timeline < timeline);
+    let told = !newer || view.history.iter().any(opened);
+    writes
+        && announced
+        && told
+        && world.histories.fit(own.branch, own.lsn, primary.branch, primary.lsn) == Fit::Streams
+}

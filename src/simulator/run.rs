@@ -1,0 +1,242 @@
+//! One run: a scenario to its end, under all invariants, and what came of it.
+
+use super::course::Course;
+use super::fact::{Fact, Hearing};
+use super::fault::TimedFault;
+use super::invariants::{Invariant, is_live, registry};
+use super::liveness_bound::settles_at;
+use super::marks::{Marks, of_fact};
+use super::narration::{Telling, Told};
+use super::scenario::Scenario;
+use super::time::SimNanos;
+use super::world::World;
+use crate::core::Nanos;
+#[cfg(feature = "planted-bugs")]
+use crate::core::Planting;
+use crate::events::Record;
+
+/// Time between two looks at what must hold from [`settles_at`] on.
+const LOOKS: Nanos = Nanos::from_millis(1_000);
+
+/// An invariant that did not hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broken {
+    pub id: &'static str,
+    pub says: &'static str,
+    pub how: String,
+    pub at: SimNanos,
+}
+
+/// What came of a run.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The first invariant that broke.
+    pub broken: Option<Broken>,
+    /// The run in a number: equal runs have equal ones.
+    pub trace: u64,
+    pub promotions: u64,
+    /// Batches stepped, of all members.
+    pub batches: u64,
+    /// Events that happened until it ended.
+    pub events: u64,
+    pub end: SimNanos,
+    /// Whether liveness was promised at the end.
+    pub live: bool,
+    /// The rare states that it reached.
+    pub marks: Marks,
+    /// Lines for machines and tests, when asked for.
+    pub story: Vec<String>,
+    /// Lines for people, when asked for.
+    pub told: Vec<Told>,
+}
+
+/// Runs a scenario to its end.
+pub fn run(scenario: &Scenario) -> Outcome {
+    Runner::default().run(scenario)
+}
+
+/// As [`run`], telling every decision and fault as it is.
+pub fn run_with_story(scenario: &Scenario) -> (Outcome, World) {
+    play(World::new(scenario.clone(), &mut Vec::new()), true)
+}
+
+/// As [`run_with_story`], telling it for people, too.
+pub fn run_told(scenario: &Scenario) -> (Outcome, World) {
+    let mut world = World::new(scenario.clone(), &mut Vec::new());
+    world.telling = Some(Telling::new(scenario.members.len()));
+    play(world, true)
+}
+
+/// Runs one scenario after the other, in the same memory.
+#[derive(Default)]
+pub struct Runner {
+    logs: Vec<Vec<Record>>,
+}
+
+impl Runner {
+    /// Runs a scenario to its end.
+    #[must_use]
+    pub fn run(&mut self, scenario: &Scenario) -> Outcome {
+        let (outcome, mut world) = play(World::new(scenario.clone(), &mut self.logs), false);
+        self.take_back(&mut world);
+        outcome
+    }
+
+    /// As [`Runner::run`]; returns with it what the run came to.
+    #[must_use]
+    pub fn run_to_course(&mut self, scenario: &Scenario) -> (Outcome, Course) {
+        let mut world = World::new(scenario.clone(), &mut self.logs);
+        world.course = Some(Course::default());
+        let (outcome, mut world) = play(world, false);
+        self.take_back(&mut world);
+        (outcome, world.course.unwrap_or_default())
+    }
+
+    /// Runs a scenario again, as far as `outcome` came, and returns the trace: equal runs have equal ones. The first
+    /// run was judged; this one only shows that it repeats itself, so nobody is told of anything.
+    #[must_use]
+    pub fn again(&mut self, scenario: &Scenario, outcome: &Outcome) -> u64 {
+        let mut world = World::new(scenario.clone(), &mut self.logs);
+        world.told = false;
+        #[cfg(feature = "planted-bugs")]
+        let _planting = Planting::of(world.scenario.planted);
+        let end = SimNanos::from_millis(world.scenario.end_at_ms);
+        for _ in 0..outcome.events {
+            world.step(end);
+        }
+        self.take_back(&mut world);
+        world.trace.0
+    }
+
+    /// Keeps the memory of the logs for the next run.
+    fn take_back(&mut self, world: &mut World) {
+        self.logs.extend(world.nodes.drain(..).map(|node| {
+            let mut log = node.log.records;
+            log.clear();
+            log
+        }));
+    }
+}
+
+fn play(world: World, story: bool) -> (Outcome, World) {
+    let settles_at = settles_at(&world.scenario);
+    play_settling(world, story, settles_at)
+}
+
+fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcome, World) {
+    #[cfg(feature = "planted-bugs")]
+    let _planting = Planting::of(world.scenario.planted);
+    world.story = story.then(Vec::new);
+    let mut judges = Judges::new();
+    let end = SimNanos::from_millis(world.scenario.end_at_ms);
+    let mut broken = None;
+    let mut facts = Vec::new();
+    let mut marks = Marks::default();
+    let mut events = 0;
+    let mut look_at = settles_at;
+    while broken.is_none() && world.step(end) {
+        events += 1;
+        if world.now() >= look_at {
+            look_at = world.now().plus(LOOKS);
+            broken = judges.look(&world, &Fact::Settled);
+        }
+        if world.facts.is_empty() {
+            continue;
+        }
+        std::mem::swap(&mut facts, &mut world.facts);
+        for fact in facts.drain(..) {
+            if world.course.is_some() && matches!(fact, Fact::WritabilityChanged) {
+                let (now, writers) = (world.now(), world.writers());
+                world.course.iter_mut().for_each(|course| course.writes(now, writers.clone()));
+            }
+            marks.add_all(of_fact(&world, &fact));
+            if broken.is_none() {
+                broken = judges.look(&world, &fact);
+            }
+            if matches!(fact, Fact::EveryLogLost) {
+                judges.begin_anew(&world);
+            }
+        }
+    }
+    let broken = broken.or_else(|| judges.look(&world, &Fact::Settled));
+    let broken = broken.or_else(|| judges.look(&world, &Fact::Ended));
+    marks.add_all(world.noted.reached);
+    let outcome = Outcome {
+        broken,
+        trace: world.trace.0,
+        promotions: world.promotions,
+        batches: world.batches,
+        events,
+        end: world.now(),
+        live: is_live(&world),
+        marks,
+        story: world.story.take().unwrap_or_default(),
+        told: world.telling.take().map(Telling::into_told).unwrap_or_default(),
+    };
+    (outcome, world)
+}
+
+/// The invariants, with those that look at each kind of fact.
+struct Judges {
+    all: Vec<Invariant>,
+    hearers: Vec<Vec<usize>>,
+}
+
+impl Judges {
+    fn new() -> Self {
+        let all = registry();
+        let hearers = |kind| (0..all.len()).filter(|i| all[*i].hears.contains(kind)).collect();
+        Self { hearers: Hearing::ALL.iter().map(hearers).collect(), all }
+    }
+
+    /// Nobody is bound by what was promised before; the causes of what may happen are what they were.
+    fn begin_anew(&mut self, world: &World) {
+        let before = std::mem::replace(self, Self::new());
+        // M6: the members stay.
+        for (now, before) in self.all.iter_mut().zip(before.all).filter(|(now, _)| now.id == "M6") {
+            *now = before;
+        }
+        let began = |f: &&TimedFault| SimNanos::from_millis(f.at_ms) <= world.now();
+        for timed in world.scenario.faults.iter().filter(began) {
+            // No invariant can break by a fault that began.
+            let _held = self.look(world, &Fact::FaultBegan(timed.clone()));
+        }
+    }
+
+    fn look(&mut self, world: &World, fact: &Fact) -> Option<Broken> {
+        let broken = |i: &Invariant, how| Broken { id: i.id, says: i.says, how, at: world.now() };
+        if let Fact::Forbidden { member, why } = fact {
+            let invariant = self.all.iter().find(|i| i.id == why.invariant)?;
+            return Some(broken(invariant, format!("m{}: {}", member.0, why.how)));
+        }
+        self.hearers[fact.hearing() as usize].iter().find_map(|i| {
+            let invariant = &mut self.all[*i];
+            (invariant.look)(world, fact).err().map(|how| broken(invariant, how))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::events::MemberId;
+    use crate::simulator::{Fault, TimedFault};
+
+    /// The primary dies right before everything is mended, and another is promoted some tenths of a second later.
+    #[test]
+    fn a_failover_that_takes_longer_than_its_bound_breaks_v1() {
+        let fault = Fault::StopPostgres { member: MemberId(0), for_ms: 100 };
+        let scenario = Scenario {
+            seed: 7,
+            faults: vec![TimedFault { at_ms: 29_900, fault }],
+            end_at_ms: 120_000,
+            ..Scenario::default()
+        };
+        let world = || World::new(scenario.clone(), &mut Vec::new());
+        assert_eq!(play(world(), false).0.broken, None);
+        let too_soon = SimNanos::from_millis(30_005);
+        let broken = play_settling(world(), false, too_soon).0.broken.unwrap();
+        assert_eq!(broken.id, "V1");
+        assert!((too_soon..too_soon.plus(LOOKS)).contains(&broken.at), "{broken:?}");
+    }
+}
