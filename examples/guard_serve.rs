@@ -1,5 +1,5 @@
-//! Serves a guard with nothing around it: `guard_serve RUN_DIR DATA_DIR RESERVE_MS [unit]`. The tests run it
-//! as the process it is meant to be: a daemon's, or a unit's.
+//! Runs a guard on its own: `guard_serve RUN_DIR DATA_DIR RESERVE_MS [unit]`. The tests use this program to run the guard as a
+//! separate process, as a daemon or a systemd unit starts it.
 
 use pgfo::core::Nanos;
 use pgfo::guard::{ServeOptions, log, serve};
@@ -13,7 +13,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let Ok(reserve_ms) = reserve_ms.parse() else {
-        eprintln!("not a number of milliseconds: {reserve_ms}");
+        eprintln!("invalid number of milliseconds: {reserve_ms}");
         return ExitCode::from(2);
     };
     let options = ServeOptions {

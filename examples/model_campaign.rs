@@ -1,6 +1,6 @@
-//! Explores the larger models of the cluster, with every core, and says what they covered:
-//! `model_campaign [GENERATED_MAX] [MODEL]`. It ends with 1 if an invariant broke, or if a model came to no promotion:
-//! that one shows nothing.
+//! Explores the larger models of the cluster on all CPU cores and prints what they covered: `model_campaign [GENERATED_MAX]
+//! [MODEL]`. The exit code is 1 if an invariant was violated, or if a model never reached a promotion, because such a model
+//! proves nothing.
 
 #[path = "../tests/simulation/model_support/mod.rs"]
 mod model_support;
@@ -10,7 +10,7 @@ use pgfo::simulator::model::{Bounds, ClusterModel, INVARIANTS};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-/// The models, the largest last.
+/// Returns the models, with the largest one last.
 fn models() -> Vec<Bounds> {
     vec![
         log_lost(),
@@ -21,16 +21,16 @@ fn models() -> Vec<Bounds> {
             hasty: true,
             ..voters()
         },
-        Bounds { name: "every member may crash, to the end", hasty: true, ..gone() },
+        Bounds { name: "every member may crash, explored completely", hasty: true, ..gone() },
         Bounds { name: "every member may crash", ..gone() },
         Bounds {
-            name: "writes while it is cut off",
+            name: "writes while the primary is cut off",
             hasty: true,
             writes: 1,
             behind: vec![0, 1, 0],
             ..cut_off()
         },
-        Bounds { name: "two crashes, promotions that go wrong", crashes: 2, promotion_faults: 1, ..killed() },
+        Bounds { name: "two crashes, failing promotions", crashes: 2, promotion_faults: 1, ..killed() },
         Bounds {
             name: "leases: four members, clocks 2 % apart",
             data: 3,
@@ -53,7 +53,7 @@ fn models() -> Vec<Bounds> {
     ]
 }
 
-/// The most memory this process had, in MiB, as Linux tells it.
+/// Returns the peak memory usage of this process in MiB, as Linux reports it.
 fn memory_mib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|l| l.starts_with("VmHWM:"))?;
@@ -66,7 +66,10 @@ fn main() -> ExitCode {
         None => 10_000_000,
         Some(Ok(max)) => max,
         Some(Err(_)) => {
-            eprintln!("usage: model_campaign [GENERATED_MAX] [MODEL]: the number of states, part of a name");
+            eprintln!(
+                "usage: model_campaign [GENERATED_MAX] [MODEL]; GENERATED_MAX is the maximum number of states, MODEL is \
+                 part of a model's name"
+            );
             return ExitCode::from(2);
         }
     };
@@ -81,7 +84,7 @@ fn main() -> ExitCode {
         let reach = Reach { threads, ..Reach::all(max) };
         let found = explore(ClusterModel::new(bounds), &["a standby was promoted"], reach);
         found.tell();
-        println!("  memory {} MiB at most", memory_mib().unwrap_or_default());
+        println!("  peak memory usage {} MiB", memory_mib().unwrap_or_default());
         distinct += found.distinct;
         broken |= found.broken.is_some();
         missed |= !found.missed.is_empty();
@@ -89,8 +92,8 @@ fn main() -> ExitCode {
     println!(
         "{distinct} distinct states; {}",
         match (broken, missed) {
-            (true, _) => "an invariant broke",
-            (false, true) => "every invariant held, but a model never came to a promotion",
+            (true, _) => "an invariant was violated",
+            (false, true) => "every invariant held, but a model never reached a promotion",
             (false, false) => "every invariant held",
         }
     );

@@ -1,19 +1,22 @@
-//! Has glibc give large buffers back to the system. This is the one place with `unsafe`: rustix does not offer the call.
+//! Makes glibc return large buffers to the operating system. This is the only place with `unsafe`, because rustix does not
+//! offer the call.
 //!
-//! Once a large buffer was freed, glibc takes the next ones from its heaps, and keeps what they leave. sled's are aligned, and never fit
-//! the hole of the one before: a daemon would keep megabytes that it does not use.
+//! After a large buffer has been freed, glibc allocates later ones from its heaps and keeps that memory when they are freed.
+//! sled's buffers are aligned and never fit the hole that the previous buffer left, so a daemon would keep megabytes that it
+//! does not use.
 
-/// Makes every large buffer a mapping of its own, from now on; returns whether it does. Call it before any thread starts.
+/// Makes glibc allocate every large buffer as a separate mapping from now on, and returns whether that succeeded. Call this
+/// function before any thread starts.
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 pub fn return_large_buffers() -> bool {
-    /// glibc's own bound at first: once it is set, glibc raises it no more.
+    /// glibc's initial threshold. Once the threshold is set explicitly, glibc no longer raises it.
     const LARGE_BYTES: libc::c_int = 128 * 1024;
-    // SAFETY: it takes two integers, and sets a parameter under the allocator's lock.
+    // SAFETY: `mallopt` takes two integers and sets a parameter under the allocator's lock.
     unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BYTES) == 1 }
 }
 
-/// musl does so anyway.
+/// Does nothing, because musl always returns large buffers to the operating system.
 #[cfg(not(target_env = "gnu"))]
 pub const fn return_large_buffers() -> bool {
     true
@@ -28,7 +31,7 @@ mod tests {
         assert!(super::return_large_buffers());
         drop(black_box(Vec::<u8>::with_capacity(16 << 20)));
         let buffer = black_box(Vec::<u8>::with_capacity(8 << 20));
-        // glibc puts two words before it.
+        // glibc puts a header of two words before the buffer.
         assert_eq!(buffer.as_ptr().addr() % 4096, 2 * size_of::<usize>());
     }
 }

@@ -1,15 +1,16 @@
-//! What `global/pg_control` tells of a PostgreSQL that may not run: whose data it is, and how it was left. The one reader of that
-//! file, which PostgreSQL writes in one piece. It never writes it.
+//! Reads `global/pg_control`, which describes a PostgreSQL instance even when it is not running: which cluster the data belongs
+//! to, and how the instance was shut down. This module is the only reader of that file, which PostgreSQL writes atomically.
+//! pgfo never writes the file.
 
 use crate::events::{Lsn, SystemId};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
-/// Larger than any (`PG_CONTROL_FILE_SIZE`).
+/// Larger than any control file (`PG_CONTROL_FILE_SIZE`).
 const BYTES_MAX: u64 = 64 * 1024;
-// Where the fields of `ControlFileData` lie (PostgreSQL's `catalog/pg_control.h`, since 8.0), in the host's byte order: behind
-// the system identifier two version numbers, `state`, `time`, and `checkPoint`.
+// The offsets of the fields of `ControlFileData` (PostgreSQL's `catalog/pg_control.h`, since 8.0), which are in the host's
+// byte order. The system identifier is followed by two version numbers, `state`, `time` and `checkPoint`.
 const SYSTEM_ID_AT: usize = 0;
 const STATE_AT: usize = 16;
 const CHECKPOINT_AT: usize = 32;
@@ -20,16 +21,16 @@ const BYTES_MIN: usize = REDO_AT + 8;
 const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
 
-/// Its content. Two are equal if nobody has worked on the data in between: a start, a base backup, `pg_rewind`, `pg_resetwal` and
-/// the single-user mode all write it.
+/// The contents of a control file. Two values are equal if nothing has worked on the data in between: a server start, a base
+/// backup, `pg_rewind`, `pg_resetwal` and single-user mode all write the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlFile(Vec<u8>);
 
 impl ControlFile {
-    /// Reads the one in a data directory.
+    /// Reads the control file of a data directory.
     ///
     /// # Errors
-    /// When it can't be read; [`ErrorKind::InvalidData`] when it is none.
+    /// Returns an error if the file cannot be read, and [`ErrorKind::InvalidData`] if it is not a control file.
     pub fn read(data_dir: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
         let file = File::open(data_dir.join("global/pg_control"))?;
@@ -37,7 +38,7 @@ impl ControlFile {
         if bytes.len() < BYTES_MIN || bytes.len() as u64 > BYTES_MAX {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
-                format!("{} bytes are no pg_control", bytes.len()),
+                format!("pg_control has an invalid size of {} bytes", bytes.len()),
             ));
         }
         Ok(Self(bytes))
@@ -47,22 +48,23 @@ impl ControlFile {
         SystemId(u64::from_ne_bytes(self.field(SYSTEM_ID_AT)))
     }
 
-    /// Returns whether the shutdown checkpoint of a primary is written: nothing writes there from then on.
+    /// Returns whether a primary has written its shutdown checkpoint. Nothing writes to the data directory after that.
     pub fn is_shut_down(&self) -> bool {
         self.state() == SHUT_DOWN
     }
 
-    /// Returns whether its PostgreSQL ended in order, as a primary or as a standby; else it runs, was killed, or crashed.
+    /// Returns whether PostgreSQL was shut down cleanly, as a primary or as a standby. Otherwise it is running, was killed, or
+    /// crashed.
     pub fn was_stopped_in_order(&self) -> bool {
         matches!(self.state(), SHUT_DOWN | SHUT_DOWN_IN_RECOVERY)
     }
 
-    /// Returns where the record of its last checkpoint begins.
+    /// Returns the position at which the last checkpoint record begins.
     pub fn checkpoint(&self) -> Lsn {
         Lsn(u64::from_ne_bytes(self.field(CHECKPOINT_AT)))
     }
 
-    /// Returns where recovery from its last checkpoint begins.
+    /// Returns the position at which recovery from the last checkpoint begins.
     pub fn redo(&self) -> Lsn {
         Lsn(u64::from_ne_bytes(self.field(REDO_AT)))
     }
@@ -71,7 +73,7 @@ impl ControlFile {
         u32::from_ne_bytes(self.field(STATE_AT))
     }
 
-    /// All fields lie within what was found to be there.
+    /// Returns a field's bytes. `read` has checked that the file is long enough for all fields.
     fn field<const N: usize>(&self, at: usize) -> [u8; N] {
         self.0.get(at..).and_then(|rest| rest.first_chunk().copied()).unwrap_or([0; N])
     }

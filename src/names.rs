@@ -1,5 +1,5 @@
-//! What host names mean, as they were looked up last: whoever connects uses the addresses known before while the name
-//! server is silent or unwell (I3). It must never hold a connection up for a name that was known.
+//! A cache of the last successful resolution of each host name. Connections use the cached addresses while the name server
+//! fails or does not respond (I3). The cache must never delay a connection to a name that was resolved before.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,25 +10,25 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// A name server that is well answers within this: then a host that was moved is found at once.
+/// A healthy name server responds within this time, so the new address of a host that has moved is used immediately.
 const GRACE: Duration = Duration::from_millis(50);
-/// A name that nobody connects to is looked up anew after this: it may be wanted when no name server answers.
+/// A name that no connection uses is resolved again after this time, because it may be needed when no name server responds.
 const OLD: Duration = Duration::from_secs(60);
 
 static NAMES: Names = Names::new(|name| Ok((name, 0).to_socket_addrs()?.map(|a| a.ip()).collect()));
 
-/// Returns the addresses of `name`: those of this moment, else those that were found last.
+/// Returns the current addresses of `name`, or the cached addresses if it cannot be resolved now.
 pub async fn addresses(name: &str, deadline: Instant) -> Result<Vec<IpAddr>, String> {
     NAMES.addresses(name, deadline).await
 }
 
-/// Looks `name` up in the background, unless that was done lately.
+/// Resolves `name` in the background, unless it was resolved recently.
 pub fn remember(name: &str) {
     NAMES.remember(name);
 }
 
-/// Knows what `file` tells of before, and keeps there what is found from now on: after a power cut the daemons may be up long
-/// before a name server is. `trouble` hears why that can't be done.
+/// Loads the cached addresses from `file`, and stores new results there from now on. After a power failure the daemons may be
+/// up long before a name server is. `trouble` is called with the error if the file cannot be read or written.
 pub fn keep_in(file: PathBuf, trouble: impl Fn(&io::Error) + Send + Sync + 'static) {
     NAMES.keep_in(file, Box::new(trouble));
 }
@@ -36,7 +36,7 @@ pub fn keep_in(file: PathBuf, trouble: impl Fn(&io::Error) + Send + Sync + 'stat
 type Outcome = Option<Result<(), String>>;
 type Trouble = Box<dyn Fn(&io::Error) + Send + Sync>;
 
-/// Where addresses outlive the process.
+/// The file that keeps the addresses across restarts of the process.
 struct Kept {
     file: PathBuf,
     trouble: Trouble,
@@ -53,7 +53,8 @@ struct Names {
 struct Entry {
     known: Vec<IpAddr>,
     found_at: Option<Instant>,
-    /// There is never more than one: each occupies a thread for as long as the name server is silent.
+    /// The lookup in progress. There is at most one per name, because each lookup occupies a thread until the name server
+    /// responds.
     under_way: Option<watch::Receiver<Outcome>>,
 }
 
@@ -69,22 +70,22 @@ impl Names {
         let found = match &mut outcome {
             Ok(under_way) => match timeout_at(patience, under_way.wait_for(Option::is_some)).await {
                 Ok(Ok(outcome)) => outcome.clone().unwrap_or(Ok(())),
-                Ok(Err(_)) => Err("the look-up ended without an answer".to_owned()),
-                Err(_) => Err("the name server is silent".to_owned()),
+                Ok(Err(_)) => Err("the host name lookup ended without a result".to_owned()),
+                Err(_) => Err("the name server did not respond".to_owned()),
             },
             Err(why) => Err(why.clone()),
         };
         match (self.known(name), found) {
             (known, _) if !known.is_empty() => Ok(known),
             (_, Err(why)) => Err(why),
-            (_, Ok(())) => Err("the name has no address".to_owned()),
+            (_, Ok(())) => Err("the host name has no address".to_owned()),
         }
     }
 
     fn remember(&'static self, name: &str) {
         let lately = |e: &Entry| e.found_at.is_some_and(|at| at.elapsed() < OLD);
         if !self.entries.lock().unwrap_or_else(PoisonError::into_inner).get(name).is_some_and(lately) {
-            // Whoever connects is told why it can't be looked up.
+            // A lookup error is reported later, to the caller that connects.
             let _under_way = self.begin(name);
         }
     }
@@ -94,7 +95,7 @@ impl Names {
         entries.get(name).map(|e| e.known.clone()).unwrap_or_default()
     }
 
-    /// Begins a look-up, or joins the one that is under way.
+    /// Starts a lookup, or joins the lookup that is in progress.
     fn begin(&'static self, name: &str) -> io::Result<watch::Receiver<Outcome>> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(name.to_owned()).or_default();
@@ -103,7 +104,7 @@ impl Names {
         }
         let (done, under_way) = watch::channel(None);
         let name = name.to_owned();
-        // Not a runtime's: one that ends would wait for the name server.
+        // This is not a runtime's thread, because a runtime that shuts down would wait for the name server.
         std::thread::Builder::new().name("names".to_owned()).spawn(move || {
             let found = (self.look_up)(&name);
             if self.end(&name, found, &done) {
@@ -114,7 +115,7 @@ impl Names {
         Ok(under_way)
     }
 
-    /// Returns whether the name means something else than before.
+    /// Records the result of a lookup, and returns whether the name's addresses have changed.
     fn end(&self, name: &str, found: io::Result<Vec<IpAddr>>, done: &watch::Sender<Outcome>) -> bool {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(name.to_owned()).or_default();
@@ -122,7 +123,7 @@ impl Names {
         let mut is_new = false;
         let outcome = found.map_err(|e| e.to_string()).map(|addresses| {
             if !addresses.is_empty() {
-                // Name servers turn the order about.
+                // Name servers rotate the order of the addresses.
                 is_new = addresses.len() != entry.known.len()
                     || addresses.iter().any(|a| !entry.known.contains(a));
                 entry.known = addresses;
@@ -147,7 +148,7 @@ impl Names {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => trouble(&e),
         }
-        // The first one counts: there is one daemon in a process.
+        // Only the first call has an effect, because a process runs only one daemon.
         let _kept = self.kept.set(Kept { file, trouble, writing: Mutex::new(()) });
     }
 
@@ -167,7 +168,7 @@ impl Names {
     }
 }
 
-/// A crash leaves the old text or the new one.
+/// Replaces a file atomically: a crash leaves either the old text or the new text.
 fn replace(file: &Path, text: &str) -> io::Result<()> {
     let draft = file.with_extension("new");
     std::fs::write(&draft, text)?;
@@ -179,7 +180,8 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    /// What the name server does: 0 says one address, 1 another, 2 that there is none, 3 nothing for a second.
+    /// The name server's behavior: 0 returns one address, 1 another address, 2 reports an unknown name, and 3 hangs for a
+    /// second.
     static SERVER: AtomicU8 = AtomicU8::new(0);
     static ASKED: AtomicU8 = AtomicU8::new(0);
 
@@ -204,7 +206,11 @@ mod tests {
         let (first, second) = (vec![IpAddr::from([127, 0, 0, 1])], vec![IpAddr::from([127, 0, 0, 2])]);
         assert_eq!(ask("db1", 10_000).await, Ok(first));
         SERVER.store(1, Ordering::Relaxed);
-        assert_eq!(ask("db1", 10_000).await, Ok(second.clone()), "a host that was moved is found at once");
+        assert_eq!(
+            ask("db1", 10_000).await,
+            Ok(second.clone()),
+            "the new address of a host that has moved is used immediately"
+        );
         SERVER.store(2, Ordering::Relaxed);
         assert_eq!(ask("db1", 10_000).await, Ok(second.clone()));
         assert!(ask("db2", 10_000).await.unwrap_err().contains("not known"));
@@ -214,11 +220,11 @@ mod tests {
             assert_eq!(ask("db1", 10_000).await, Ok(second.clone()));
         }
         assert!(begun.elapsed() < Duration::from_millis(900), "{:?}", begun.elapsed());
-        assert_eq!(ASKED.load(Ordering::Relaxed), before + 1, "never two look-ups of one name at once");
-        assert!(ask("db3", 100).await.unwrap_err().contains("silent"));
+        assert_eq!(ASKED.load(Ordering::Relaxed), before + 1, "at most one lookup of a name runs at a time");
+        assert!(ask("db3", 100).await.unwrap_err().contains("did not respond"));
     }
 
-    /// After a power cut, a name server may be up long after the daemons.
+    /// After a power failure, a name server may come up long after the daemons.
     #[tokio::test]
     async fn what_was_known_outlives_the_process() {
         static BEFORE: Names =

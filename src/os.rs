@@ -1,5 +1,5 @@
-//! Clocks, boot identity and processes of this host. The only place that reads a clock for the
-//! daemon; the core never does.
+//! Clocks, boot identity and processes of this host. This is the only place that reads a clock for the daemon; the core never
+//! reads one.
 
 use crate::events::BootId;
 use pgfo_replay::{BootNanos, WallNanos};
@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// What the kernel puts behind the path of a program that another took the place of.
+/// The suffix that the kernel appends to the path of an executable that has been replaced.
 const REPLACED: &str = " (deleted)";
 
-/// Returns `CLOCK_BOOTTIME`, which goes on while the host sleeps.
+/// Returns `CLOCK_BOOTTIME`, which keeps running while the host is suspended.
 pub fn boot_now() -> BootNanos {
     let t = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     let secs = u64::try_from(t.tv_sec).unwrap_or(0);
@@ -24,21 +24,22 @@ pub fn boot_now() -> BootNanos {
     BootNanos(secs * 1_000_000_000 + nanos)
 }
 
-/// Writes a file that has its mode from its first byte on: after a crash it is there whole, or as it was.
+/// Writes a file atomically: after a crash the file is either complete or unchanged. The file has `mode` before its first byte
+/// is written.
 pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     write_whole_for(None, path, bytes, mode)
 }
 
-/// As [`write_whole`], for another user and group.
+/// Like [`write_whole`], but gives the file to another user and group.
 pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = PathBuf::from(beside);
     let mut options = OpenOptions::new();
-    // Whoever owns the directory may have put a link there.
+    // The owner of the directory may have put a symbolic link there.
     if_there(std::fs::remove_file(&beside))?;
     let mut file = options.write(true).create_new(true).mode(mode).open(&beside)?;
-    // What the umask took.
+    // Restores the permission bits that the umask removed.
     file.set_permissions(std::fs::Permissions::from_mode(mode))?;
     if let Some((uid, gid)) = owner {
         std::os::unix::fs::fchown(&file, Some(uid), Some(gid))?;
@@ -49,17 +50,19 @@ pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mod
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
-/// Where this process began: its arguments may be relative to that.
+/// The initial working directory of this process. The arguments may be relative to it.
 static BEGAN_IN: OnceLock<PathBuf> = OnceLock::new();
 
-/// Goes to the root directory: whoever works in a data directory counts as PostgreSQL's, and is killed by a fence.
+/// Changes the working directory to `/`. A process whose working directory is a data directory counts as a PostgreSQL process,
+/// and a fence kills it.
 pub fn go_to_root_directory() -> io::Result<()> {
-    // The first call tells.
+    // Only the first call records the directory.
     let _known = BEGAN_IN.set(std::env::current_dir()?);
     std::env::set_current_dir("/")
 }
 
-/// Becomes the program that lies where this one was started from, with the same arguments. Returns only when that fails, and why.
+/// Replaces this process with the executable that is now at this program's path, with the same arguments. Returns only on
+/// failure, with the error.
 pub fn begin_anew() -> io::Error {
     let exe = match std::env::current_exe() {
         Ok(exe) => exe,
@@ -70,7 +73,8 @@ pub fn begin_anew() -> io::Error {
     Command::new(exe).args(std::env::args_os().skip(1)).current_dir(began_in).exec()
 }
 
-/// Returns a program that runs as another user, whose home is looked up anew: root's has other passwords.
+/// Returns a command that runs `program` as another user. `HOME` is removed so that the user's own home directory is looked up:
+/// root's home has a different password file.
 pub fn as_user(uid: u32, gid: u32, program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     command.arg(format!("--reuid={uid}")).arg(format!("--regid={gid}")).args(["--init-groups", "--"]);
@@ -78,13 +82,14 @@ pub fn as_user(uid: u32, gid: u32, program: &Path) -> Command {
     command
 }
 
-/// Whether the error of a look into `/proc` says that the process has ended. Any other says nothing about it.
+/// Returns whether an error from reading `/proc` means that the process has ended. Any other error says nothing about the
+/// process.
 pub fn is_gone(error: &io::Error) -> bool {
     let raw = error.raw_os_error();
     error.kind() == io::ErrorKind::NotFound || raw == Some(rustix::io::Errno::SRCH.raw_os_error())
 }
 
-/// Returns what was found of a file or a process, or done to it; `None` where there is none.
+/// Returns the result of an operation on a file or a process, or `None` if the file or process does not exist.
 pub fn if_there<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found)),
@@ -93,26 +98,27 @@ pub fn if_there<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Whether an error says that this process or the machine is short of something, and nothing of what was looked at.
+/// Returns whether an error means that this process or the machine is short of a resource. Such an error says nothing about the
+/// object that was examined.
 pub fn is_short(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let short = [Errno::NOMEM, Errno::MFILE, Errno::NFILE, Errno::INTR];
     error.raw_os_error().is_some_and(|raw| short.iter().any(|e| e.raw_os_error() == raw))
 }
 
-/// Returns whether the process behind a pidfd has ended, though its parent may not have asked yet.
+/// Returns whether the process behind a pidfd has ended, even if its parent has not reaped it yet.
 pub fn has_ended(pidfd: impl AsFd) -> io::Result<bool> {
     let mut fds = [PollFd::new(&pidfd, PollFlags::IN)];
     Ok(rustix::io::retry_on_intr(|| poll(&mut fds, Some(&Timespec::default())))? > 0)
 }
 
-/// Whether a process of this name may be a PostgreSQL server; the program is called `postmaster` in older packages.
+/// Returns whether a process with this name may be a PostgreSQL server. Older packages call the program `postmaster`.
 pub fn names_postgres(name: &str) -> bool {
     name.contains("postgres") || name.contains("postmaster")
 }
 
-/// Returns device and inode of the directory that a process works in, as the kernel has them at hand: the file system is
-/// not asked, for one that hangs would not answer, whoever works there.
+/// Returns the device and inode of a process's working directory from the kernel's cache. The file system is not queried,
+/// because a hung file system would block the call for any process that works there.
 pub fn cwd_inode(pid: i32) -> io::Result<(u64, u64)> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
     // statx(2): AT_STATX_DONT_SYNC.
@@ -121,7 +127,7 @@ pub fn cwd_inode(pid: i32) -> io::Result<(u64, u64)> {
     Ok((makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino))
 }
 
-/// Returns the wall clock, for people.
+/// Returns the wall-clock time, for display.
 pub fn wall_now() -> WallNanos {
     let t = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
     WallNanos(t.tv_sec * 1_000_000_000 + t.tv_nsec)

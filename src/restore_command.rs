@@ -1,6 +1,7 @@
-//! What a standby may have from the WAL archive while it is frozen, promoted, or on its way to another primary. The archive
-//! outlives every primary, dead winners too: a promotion has to see their timelines there, and must not take one's number
-//! again; nobody may replay their WAL. It must never change what the operator's own `restore_command` does.
+//! Controls what a standby may restore from the WAL archive while it is frozen, being promoted, or moving to another primary.
+//! The archive outlives every primary, including election winners that died. A promotion must see their timelines there, so
+//! that it does not reuse a timeline ID, but no server may replay their WAL. This module must never change what the operator's
+//! own `restore_command` does.
 
 use crate::events::Timeline;
 use crate::os::if_there;
@@ -8,22 +9,26 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// How each `restore_command` begins that pgfo sets; whoever reads it in PostgreSQL's configuration sees whose it is.
+/// The prefix of every `restore_command` that pgfo sets. It shows a reader of PostgreSQL's configuration where the command came
+/// from.
 const MARK: &str = ": set by pgfo until it follows or leads; case %f in ";
-/// The same in the title of a shell that runs it.
+/// The same prefix as it appears in the title of a shell that runs the command.
 pub const MARK_RUNNING: &str = ": set by pgfo until it follows or leads; case ";
-/// What runs the operator's own command, as one word that follows.
+/// Runs the operator's own command, which follows as one shell word.
 const SHELL: &str = "/bin/sh -c ";
-/// While this is in the data directory, the archive is asked for timeline histories. Each that it has is kept there.
+/// While this directory exists in the data directory, timeline history files are looked up in the archive. Each file that is
+/// found is kept in this directory.
 const ASKING: &str = "pgfo.promoting";
-/// Ends a command that pgfo made of one in another file than `postgresql.auto.conf`, so that a reset brings the original back.
+/// The suffix of a command that pgfo derived from a command in a file other than `postgresql.auto.conf`. A reset restores the
+/// original in that case.
 const OF_OTHER_FILE: &str = " # from another file";
-/// `ALTER SYSTEM` takes no line feed, which another file's command can hold: this stands for one.
+/// Represents a line feed. `ALTER SYSTEM` rejects line feeds, but a command from another file can contain them.
 const LINE_FEED: char = '\u{1}';
 
-/// Returns the command of a standby that is frozen: it brings no WAL. During a promotion it tells which timelines exist. Each
-/// seems empty, so that PostgreSQL takes the next number, but never another's line for its own; a history that is here
-/// already is PostgreSQL's to read. Whether the command ends with 0 proves nothing (`… || true`): only what it brought does.
+/// Returns the command for a frozen standby, which restores no WAL. During a promotion the command reports which timelines
+/// exist. Each history file appears empty, so that PostgreSQL takes the next timeline ID but never adopts another server's
+/// history. PostgreSQL reads a history file that is already in `pg_wal` itself. An exit status of 0 proves nothing (`… ||
+/// true`), so only the fetched file counts.
 pub fn frozen(command: &str) -> String {
     let own = original(command);
     if command.is_empty() || hides_other(command) {
@@ -36,8 +41,9 @@ pub fn frozen(command: &str) -> String {
     )
 }
 
-/// Returns the command of a former primary that was sealed: as frozen, since its next start would look in the archive for a line
-/// to follow. `command` is the one of `postgresql.auto.conf`; that of another file comes back once this is taken away.
+/// Returns the command for a sealed former primary. It is the same as for a frozen standby, because the next start would search
+/// the archive for a timeline to follow. `command` is the value in `postgresql.auto.conf`. A command from another file takes
+/// effect again when this command is removed.
 pub fn sealed(command: Option<&str>) -> String {
     match command {
         Some(command) if !command.is_empty() && !is_of_other_file(command) => frozen(command),
@@ -45,24 +51,26 @@ pub fn sealed(command: Option<&str>) -> String {
     }
 }
 
-/// Returns whether this stands before a command that another file than `postgresql.auto.conf` may have.
+/// Returns whether this command overrides a command that a file other than `postgresql.auto.conf` may have.
 pub fn hides_other(value: &str) -> bool {
     is_pgfos(value) && original(value).is_none()
 }
 
-/// Returns whether pgfo set this command in the place of the operator's.
+/// Returns whether pgfo set this command in place of the operator's.
 pub fn is_pgfos(value: &str) -> bool {
     value.starts_with(MARK)
 }
 
-/// Returns the command of a standby that lacks WAL which its new primary no longer has: it brings that of these lines only.
+/// Returns the command for a standby that lacks WAL which its new primary no longer has. The command restores only the WAL of
+/// these timelines.
 pub fn only_of(lines: &[Timeline], command: &str) -> String {
     let own = as_word(&original(command).unwrap_or_else(|| command.to_owned()));
     let lines: Vec<_> = lines.iter().map(|line| format!("{:08X}????????????????", line.0)).collect();
     format!("{MARK}{}) {SHELL}{own} || false;; *) false;; esac", lines.join("|"))
 }
 
-/// As [`only_of`], for a command that may stay in effect for long, and therefore records where the operator's command came from.
+/// Like [`only_of`], for a command that may stay in effect for a long time, and therefore records where the operator's command
+/// came from.
 pub fn limited_to(lines: &[Timeline], command: &str, of_other_file: bool) -> String {
     only_of(lines, command) + if of_other_file { OF_OTHER_FILE } else { "" }
 }
@@ -72,18 +80,18 @@ pub fn is_limited(value: &str) -> bool {
     value.strip_prefix(MARK).is_some_and(|cases| !cases.starts_with('*'))
 }
 
-/// Returns whether the operator's command comes back when this one is reset.
+/// Returns whether the operator's command takes effect again when this command is reset.
 pub fn is_of_other_file(value: &str) -> bool {
     hides_other(value) || is_pgfos(value) && value.ends_with(OF_OTHER_FILE)
 }
 
-/// Returns whether the process with this title runs the command of a frozen standby, or of a sealed one.
+/// Returns whether the process with this title runs the command of a frozen standby or a sealed server.
 pub fn runs_frozen(title: &str) -> bool {
     let running = title.split_once(MARK_RUNNING).and_then(|(_, rest)| rest.split_once(" in "));
     running.is_some_and(|(_, cases)| cases.starts_with('*'))
 }
 
-/// Returns the operator's own command, where `value` is one that pgfo made of it.
+/// Returns the operator's own command, if `value` is a command that pgfo derived from it.
 pub fn original(value: &str) -> Option<String> {
     let (_, word) = value.strip_prefix(MARK)?.split_once(SHELL)?;
     let mut rest = word.split_once('\'')?.1;
@@ -91,7 +99,7 @@ pub fn original(value: &str) -> Option<String> {
     loop {
         let (part, after) = rest.split_once('\'')?;
         command.push_str(part);
-        // A quote within it ends the word, is said by itself, and begins the word again.
+        // A quote inside the command is written as a closing quote, an escaped quote and an opening quote.
         match after.strip_prefix(r"\''") {
             Some(more) => {
                 command.push('\'');
@@ -102,12 +110,12 @@ pub fn original(value: &str) -> Option<String> {
     }
 }
 
-/// Returns whether this `restore_command` brings no WAL of a foreign line.
+/// Returns whether this `restore_command` restores no WAL of a foreign timeline.
 pub fn is_untied(value: &str) -> bool {
     value.is_empty() || is_pgfos(value)
 }
 
-/// Returns a command as one word of a shell. PostgreSQL puts names in the place of its placeholders first, within quotes, too.
+/// Quotes a command as one shell word. PostgreSQL expands the placeholders first, even inside quotes.
 fn as_word(command: &str) -> String {
     let quoted = format!("'{}'", command.replace('\'', r"'\''"));
     if !command.contains('\n') {
@@ -116,7 +124,7 @@ fn as_word(command: &str) -> String {
     format!(r#""$(printf %%s {} | tr '\001' '\012')""#, quoted.replace('\n', &LINE_FEED.to_string()))
 }
 
-/// Lets a promotion ask the archive which timelines exist.
+/// Lets a promotion look up which timelines exist in the archive.
 pub fn let_ask(data_dir: &Path) -> io::Result<()> {
     match fs::create_dir(data_dir.join(ASKING)) {
         Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(e),
@@ -124,8 +132,8 @@ pub fn let_ask(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// A promotion is over, or came to nothing: the archive is asked no more. The histories that it had are put beside the WAL, where
-/// standbys look for all up to their new primary's. Returns the timelines that were found.
+/// Ends the archive lookups after a promotion has completed or failed. The history files that were found are moved to `pg_wal`,
+/// where standbys expect the files of all timelines up to their new primary's. Returns the timelines that were found.
 pub fn end_asking(data_dir: &Path) -> io::Result<Vec<Timeline>> {
     let dir = data_dir.join(ASKING);
     let Some(entries) = if_there(fs::read_dir(&dir))? else { return Ok(Vec::new()) };
@@ -136,7 +144,7 @@ pub fn end_asking(data_dir: &Path) -> io::Result<Vec<Timeline>> {
         let number = name.to_str().and_then(|name| name.strip_suffix(".history"));
         let number = number.and_then(|number| u32::from_str_radix(number, 16).ok());
         let there = data_dir.join("pg_wal").join(&name);
-        // PostgreSQL keeps an empty one where it looked for a line to follow just then.
+        // PostgreSQL keeps an empty file if it was searching for a timeline to follow at that moment.
         if number.is_some() && fs::metadata(&there).map_or(true, |known| known.len() == 0) {
             fs::rename(entry.path(), there)?;
         } else {
@@ -149,9 +157,10 @@ pub fn end_asking(data_dir: &Path) -> io::Result<Vec<Timeline>> {
     Ok(found)
 }
 
-/// Takes the last, partial segment of the line that was left out of what waits to be archived, where a dead winner has archived
-/// its own under that name: an `archive_command` must refuse to overwrite it, and nothing behind it would ever be archived. All
-/// that it holds up to the fork is in the first segment of the new line, too. Returns those that were taken out.
+/// Removes the last, partial segment of the old timeline from the archive queue, for the case that a winner that died has
+/// archived its own segment under that name. An `archive_command` must refuse to overwrite the file, so no later file would
+/// ever be archived. The segment's WAL up to the fork is also in the first segment of the new timeline. Returns the removed
+/// names.
 pub fn give_up_partials(data_dir: &Path) -> io::Result<Vec<String>> {
     let mut given_up = Vec::new();
     for entry in fs::read_dir(data_dir.join("pg_wal").join("archive_status"))? {
@@ -159,7 +168,7 @@ pub fn give_up_partials(data_dir: &Path) -> io::Result<Vec<String>> {
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
         if let Some(partial) = name.strip_suffix(".ready").filter(|name| name.ends_with(".partial")) {
             let partial = partial.to_owned();
-            // Else it was archived just now.
+            // If the file is gone, it was archived just now.
             if if_there(fs::rename(&path, path.with_extension("done")))?.is_some() {
                 given_up.push(partial);
             }
@@ -168,8 +177,8 @@ pub fn give_up_partials(data_dir: &Path) -> io::Result<Vec<String>> {
     Ok(given_up)
 }
 
-/// Nobody was promoted, or what was is stopped: nothing of what the archive was asked may steer the next start. An empty history
-/// would keep it from starting at all.
+/// Discards the results of the archive lookups when no promotion happened or the promoted server is stopped. They must not
+/// influence the next start, and an empty history file would prevent it altogether.
 pub fn forget_question(data_dir: &Path) -> io::Result<()> {
     if if_there(fs::remove_dir_all(data_dir.join(ASKING)))?.is_none() {
         return Ok(());
@@ -211,7 +220,7 @@ mod tests {
             let some = only_of(&[Timeline(1), Timeline(10)], &made);
             assert!(some.contains("00000001????????????????|0000000A????????????????)"), "{some}");
             assert_eq!(original(&some).as_deref(), Some(command));
-            assert!(!runs_frozen(&title(&some)), "it brings WAL of some lines");
+            assert!(!runs_frozen(&title(&some)), "the command restores WAL of some timelines");
             assert_eq!(frozen(&some), made);
         }
         assert!(frozen("").is_empty() && is_untied(""));
@@ -221,7 +230,7 @@ mod tests {
         assert_eq!(sealed(Some("cp a b")), frozen("cp a b"));
     }
 
-    /// As PostgreSQL does before it calls `system()`.
+    /// Expands the placeholders and runs the command, as PostgreSQL does with `system()`.
     fn run(command: &str, dir: &Path, file: &str, path: &str) -> i32 {
         let line = command.replace("%%", "\u{2}").replace("%f", file).replace("%p", path);
         let line = line.replace('\u{2}', "%");
@@ -241,11 +250,11 @@ mod tests {
         let own = format!("cp \"{0}/%f\" %p 2>/dev/null\ntest -e %p # {0}", archive.display());
         let command = frozen(&own);
         let ask = |file: &str| run(&command, &data, file, "pg_wal/RECOVERYHISTORY");
-        assert_eq!(ask("00000002.history"), 1, "nobody is promoted");
+        assert_eq!(ask("00000002.history"), 1, "no promotion is in progress");
         let_ask(&data).unwrap();
         let_ask(&data).unwrap();
         fs::write(data.join("pg_wal/00000001.history"), "its own").unwrap();
-        assert_eq!(ask("00000001.history"), 1, "PostgreSQL reads the one that is here");
+        assert_eq!(ask("00000001.history"), 1, "PostgreSQL reads the local file");
         assert_eq!(ask("00000002.history"), 0);
         assert_eq!(fs::read(data.join("pg_wal/RECOVERYHISTORY")).unwrap(), b"");
         fs::remove_file(data.join("pg_wal/RECOVERYHISTORY")).unwrap();
@@ -259,7 +268,7 @@ mod tests {
         assert_eq!(end_asking(&data).unwrap(), []);
         assert_eq!(ask("00000003.history"), 1);
 
-        // A promotion that was cut short leaves nothing behind.
+        // An interrupted promotion leaves nothing behind.
         fs::remove_file(data.join("pg_wal/00000002.history")).unwrap();
         let_ask(&data).unwrap();
         assert_eq!(ask("00000002.history"), 0);

@@ -1,9 +1,9 @@
-//! The headings of `docs/runbook.md`, which tells what to do about each kind of fault. Texts of the product point to the page only by
-//! these, so that none leads nowhere; a test compares them with the page.
+//! The headings of `docs/runbook.md`, which explains what to do about each kind of fault. pgfo's messages refer to the runbook
+//! only through these headings, so that no reference is dead. A test compares the headings with the page.
 
 use std::fmt;
 
-/// Where the Debian package has the page.
+/// The path of the runbook in the Debian package.
 pub const PAGE: &str = "/usr/share/doc/pgfo/runbook.md";
 
 macro_rules! headings {
@@ -18,12 +18,12 @@ macro_rules! headings {
             /// All headings, in the order of the page.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Returns the heading as the page has it.
+            /// Returns the heading as it appears in the runbook.
             pub const fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// Returns a word for machines, which stays when the heading is reworded.
+            /// Returns a machine-readable name, which does not change when the heading is reworded.
             pub const fn kind(self) -> &'static str {
                 match self { $(Self::$name => $kind,)* }
             }
@@ -69,7 +69,7 @@ headings! {
     DaemonTrouble = "daemon-trouble", "A part of the daemon fails";
 }
 
-/// `"A member is not heard" in /usr/share/doc/pgfo/runbook.md`.
+/// Formats a reference: the heading in double quotes, followed by `in /usr/share/doc/pgfo/runbook.md`.
 impl fmt::Display for Heading {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\" in {PAGE}", self.text())

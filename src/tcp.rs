@@ -1,4 +1,5 @@
-//! TCP that gets over lost packets within the time of a probe. It must never turn silence into an error: that is for the caller's deadline.
+//! TCP connections that recover from lost packets within the time of a probe. This module must never turn a missing response
+//! into an error. That is the job of the caller's deadline.
 
 use rustix::io::Errno;
 use std::io;
@@ -7,11 +8,12 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// As long as the kernel waits before it resends on a connection that stands.
+/// The same as the kernel's retransmission timeout on an established connection.
 const ATTEMPTS_APART: Duration = Duration::from_millis(200);
 
-/// Connects. The kernel repeats a lost request only after a second, which is all that a probe has; so further attempts begin beside the
-/// first until then. Those that are left over are closed, mostly before the other side has accepted them.
+/// Connects to `address`. The kernel repeats a lost connection request only after a second, which is all the time that a probe
+/// has. Further attempts therefore start in parallel during that second. The remaining attempts are closed, usually before the
+/// peer has accepted them.
 pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     tokio::select! {
         biased;
@@ -26,17 +28,18 @@ pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 async fn connect_later(address: SocketAddr, nth: u32) -> io::Result<TcpStream> {
     tokio::time::sleep(ATTEMPTS_APART * nth).await;
     match TcpStream::connect(address).await {
-        // I3: this host may have no descriptor left, say. The first attempt goes on, and tells what there is to tell.
+        // I3: the error may be local, for example a lack of file descriptors. The first attempt continues and reports the
+        // result.
         Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => std::future::pending().await,
         answer => answer,
     }
 }
 
-/// Has TCP send a lost packet again every 200 ms or so, at first. It would double that pause each time, so that four losses in
-/// a row take most of a lease.
+/// Makes TCP retransmit a lost packet about every 200 ms at first. By default it doubles the interval each time, so that four
+/// consecutive losses take most of a lease.
 pub fn resend_steadily(socket: impl AsFd) -> io::Result<()> {
     match rustix::net::sockopt::set_tcp_thin_linear_timeouts(socket, true) {
-        // A sandbox with a TCP of its own may not have it, and connects all the same.
+        // A sandbox with its own TCP stack may not support the option, but can still connect.
         Err(Errno::NOPROTOOPT | Errno::OPNOTSUPP) => Ok(()),
         set => Ok(set?),
     }
@@ -50,7 +53,7 @@ mod tests {
 
     const WITHIN: Duration = Duration::from_secs(30);
 
-    /// Counts the sockets that have asked this port for a connection, and had no answer.
+    /// Counts the sockets that have sent a connection request to this port and have had no response.
     fn unanswered(port: u16) -> usize {
         let asks = format!(":{port:04X} 02 ");
         std::fs::read_to_string("/proc/net/tcp").unwrap().lines().filter(|line| line.contains(&asks)).count()
@@ -72,7 +75,7 @@ mod tests {
         };
         let (connected, _) = timeout(WITHIN, async { tokio::join!(connect(address), room) }).await.unwrap();
         assert_eq!(connected.unwrap().peer_addr().unwrap(), address);
-        assert_eq!(unanswered(address.port()), 0, "the others are closed");
+        assert_eq!(unanswered(address.port()), 0, "the other attempts are closed");
         drop(listener);
         assert_eq!(connect(address).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
     }

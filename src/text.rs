@@ -1,13 +1,14 @@
-//! Text that people saved: decodes what the file itself marks, and names what looks like plain text and is none. It must never
-//! guess a code page: what is ambiguous is refused, with its place and a remedy. And which word somebody probably meant.
+//! Text files that users saved. This module decodes the encoding that a file itself indicates, identifies characters that only
+//! look like plain text, and suggests the word that a user probably meant. It must never guess a code page: ambiguous input is
+//! rejected, with its position and a remedy.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::fmt;
 
-/// Bytes that are no text, or text in a code page that nothing names.
+/// Bytes that are not text, or text in an unknown code page.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct NotText {
-    /// What could be read before the place.
+    /// The text that could be decoded before the error.
     pub before: String,
     found: Found,
 }
@@ -20,23 +21,23 @@ enum Found {
 }
 
 impl NotText {
-    /// Returns line and column of the place, from 1.
+    /// Returns the line and column of the error, counted from 1.
     pub fn place(&self) -> (usize, usize) {
         let line = self.before.matches('\n').count() + 1;
         let column = self.before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
         (line, column)
     }
 
-    /// Returns what is wrong, without the place.
+    /// Returns the problem, without its position.
     pub const fn problem(&self) -> &'static str {
         match self.found {
             Found::Byte => "is not UTF-8 from here on",
-            Found::Nul => "holds a NUL byte here: this is no text file",
-            Found::BrokenUtf16 => "is marked as UTF-16, and is none",
+            Found::Nul => "contains a NUL byte here, so it is not a text file",
+            Found::BrokenUtf16 => "is marked as UTF-16, but is not valid UTF-16",
         }
     }
 
-    /// Returns what to do about it. Which code page it is, only its author knows.
+    /// Returns the remedy. Only the file's author knows which code page it uses.
     pub const fn remedy(&self) -> &'static str {
         "save the file as UTF-8"
     }
@@ -45,12 +46,12 @@ impl NotText {
 impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (line, column) = self.place();
-        write!(f, "line {line}, column {column}: {}; {}", self.problem(), self.remedy())
+        write!(f, "line {line}, column {column}: the file {}; {}", self.problem(), self.remedy())
     }
 }
 
-/// Returns the text of a file: UTF-8, or UTF-16 with or without its mark; the mark itself is no part of it, and lines end in
-/// `\n`, also where only `\r` ended them.
+/// Returns the text of a file in UTF-8 or UTF-16, with or without a byte order mark. The mark is not part of the result. Lines
+/// end in a line feed, even if only a carriage return ended them in the file.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((unmarked(bytes), 0));
     let bytes = &bytes[mark..];
@@ -73,7 +74,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
-/// What is read here begins with two ASCII characters: the NUL bytes between them tell UTF-16.
+/// Detects UTF-16 without a byte order mark. The files that pgfo reads begin with two ASCII characters, so the NUL bytes
+/// between them identify UTF-16.
 fn unmarked(bytes: &[u8]) -> &'static Encoding {
     match bytes {
         [first, 0, second, 0, ..] if *first != 0 && *second != 0 => UTF_16LE,
@@ -82,7 +84,7 @@ fn unmarked(bytes: &[u8]) -> &'static Encoding {
     }
 }
 
-/// A character that an office or mail programme, or a wiki, puts in the place of a plain one.
+/// A character that a word processor, a mail program or a wiki substitutes for a plain one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LookAlike {
     /// The character.
@@ -97,22 +99,21 @@ impl fmt::Display for LookAlike {
     }
 }
 
-/// Returns what `c` stands in the place of, if it can't be seen to be another character: spaces, and marks without width.
+/// Returns the look-alike for `c` if it is a character that cannot be told apart by sight: a special space or a zero-width
+/// character.
 pub fn invisible(c: char) -> Option<LookAlike> {
     let (name, instead) = match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "a plain space"),
         '\u{2000}'..='\u{2006}' | '\u{2008}'..='\u{200a}' | '\u{3000}' => {
             ("a typographic space", "a plain space")
         }
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
-            ("an invisible character", "nothing there")
-        }
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "nothing"),
         _ => return None,
     };
     Some(LookAlike { found: c, name, instead })
 }
 
-/// Returns what `c` stands in the place of, typographic quotes and dashes included.
+/// Returns the look-alike for `c`, including typographic quotes and dashes.
 pub fn look_alike(c: char) -> Option<LookAlike> {
     let (name, instead) = match c {
         '“' | '”' | '„' | '‟' | '«' | '»' => ("a typographic quote", "a plain \""),
@@ -123,14 +124,14 @@ pub fn look_alike(c: char) -> Option<LookAlike> {
     Some(LookAlike { found: c, name, instead })
 }
 
-/// Returns what an office programme or a wiki made of a plain character in a line, counted from 1.
+/// Returns the first look-alike character in a line. Lines are counted from 1.
 pub fn odd_in_line(text: &str, line: usize) -> Option<LookAlike> {
     text.lines().nth(line.checked_sub(1)?)?.chars().find_map(look_alike)
 }
 
 /// Returns the candidate that `word` was probably meant to be, if one is close enough.
 pub fn closest<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> Option<&'c str> {
-    /// Two edits in a long word, or a transposition, score above it; unrelated words do not.
+    /// Two edits in a long word, or a transposition, score above this limit. Unrelated words do not.
     const SIMILARITY_MIN: f64 = 0.7;
     let word = word.to_ascii_lowercase().replace('-', "_");
     candidates
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(refused.place(), (2, 7));
         assert_eq!(
             refused.to_string(),
-            "line 2, column 7: is not UTF-8 from here on; save the file as UTF-8"
+            "line 2, column 7: the file is not UTF-8 from here on; save the file as UTF-8"
         );
         assert!(decode(b"ab\0").is_err());
         assert!(decode(b"\xff\xfe\x00\xd8").is_err());
@@ -182,6 +183,6 @@ mod tests {
         assert_eq!(look_alike('“').unwrap().instead, "a plain \"");
         assert_eq!(look_alike('\u{a0}').unwrap().to_string(), "a non-breaking space (U+00A0)");
         assert_eq!(look_alike('ö').or(look_alike('"')), None);
-        assert_eq!(invisible('“'), None, "a password may hold it");
+        assert_eq!(invisible('“'), None, "a password may contain it");
     }
 }

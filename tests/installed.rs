@@ -277,9 +277,9 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     let files = "cd /etc/postgresql/15/main && md5sum postgresql.conf pg_hba.conf";
     let before = hosts.run("node1", files);
     let init = "pgfo init --address 10.0.0.1 --yes";
-    refused(&hosts, "node1", "pgfo init --address 10.0.0.2 --yes", 5, "no address of this host");
+    refused(&hosts, "node1", "pgfo init --address 10.0.0.2 --yes", 5, "not an address of this host");
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1", 2, "--yes");
-    refused(&hosts, "node1", "pgfo init --address 10.0.0.1:5432 --yes", 5, "port 5432 is in use");
+    refused(&hosts, "node1", "pgfo init --address 10.0.0.1:5432 --yes", 5, "port 5432 is already in use");
     refused(&hosts, "node1", &format!("{init} --network 10.0.0.0"), 2, "10.0.0.0/24");
     let typo = "/etc/postgresql/15/main/conf.d/typo.conf";
     hosts.run("node1", &format!("echo \"work_mem = '64mb'\" > {typo}"));
@@ -287,7 +287,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node1", &format!("rm {typo}"));
     assert_eq!(hosts.run("node1", files), before);
     hosts.run("node1", init);
-    assert!(hosts.run("node1", init).contains("nothing is lacking"));
+    assert!(hosts.run("node1", init).contains("is already set up: nothing to do"));
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1:99 --yes", 5, "pgfo member set node1 address=");
 
     // Standbys need more than the data.
@@ -305,7 +305,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     carry(&hosts, "node1", "node2");
     let text = hosts.run("node1", "cat node2.invite");
     hosts.run("node3", &format!("cat > node2.invite <<'END'\n{text}\nEND"));
-    refused(&hosts, "node3", "pgfo join node2.invite", 5, "10.0.0.2 is no address of this host");
+    refused(&hosts, "node3", "pgfo join node2.invite", 5, "10.0.0.2 is not an address of this host");
 
     // Nobody's data is replaced.
     hosts.sql("node2", "create table mine as select 1").unwrap();
@@ -316,7 +316,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
                    pkill -KILL 'pgfo|pg_basebackup'";
     hosts.run("node2", copying);
     hosts.run("node2", "pgfo join node2.invite");
-    refused(&hosts, "node2", "pgfo join node2.invite", 5, "has joined main already");
+    refused(&hosts, "node2", "pgfo join node2.invite", 5, "has already joined main");
     assert_eq!(hosts.sql("node2", "select count(*) from t").as_deref(), Some("1000"));
     assert_eq!(hosts.run("node2", "ls /srv/fast | wc -l"), "1", "what the killed one left is gone");
     hosts.run("node2", "grep ' app ' /etc/postgresql/15/main/pg_hba.conf");

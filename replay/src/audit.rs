@@ -1,5 +1,5 @@
-//! The audit: runs `decide` again over a recorded log and compares. It trusts the recorded events
-//! for the state and the derived ones for the verdict, so that it can go on after a difference.
+//! The audit runs `decide` again over a recorded log and compares the results. It builds the state from the recorded events and
+//! uses the derived events only for the comparison, so it can continue after a difference.
 
 use crate::lockstep::Ensemble;
 use crate::machine::Machine;
@@ -11,19 +11,19 @@ use alloc::collections::VecDeque;
 /// A place where the recorded decision and the derived one differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence<E> {
-    /// The record at which they differ; for a missing decision, the record before which it is missing.
+    /// The record at which the decisions differ. For a missing decision, this is the record that it should have preceded.
     pub seq: Seq,
-    /// The record that was answered.
+    /// The record that caused the decision.
     pub cause: Seq,
-    /// What the log holds, with the actor; `None`: the log holds nothing here.
+    /// The recorded decision and its actor, or `None` if the log has no decision here.
     pub recorded: Option<(u8, E)>,
-    /// What the machines decide now, with the actor; `None`: they decide nothing here.
+    /// The decision that the machines make now and its actor, or `None` if they make no decision here.
     pub derived: Option<(u8, E)>,
 }
 
-/// Tells the audit of an event that says "this machine failed on that record".
+/// Lets the audit recognize an event that records a machine's failure on a record.
 pub trait Failures {
-    /// Returns the actor that failed on the record this one answers, if the event says so.
+    /// Returns the actor that failed on the record that caused this event, if this event records a failure.
     fn failed_actor(&self) -> Option<u8>;
 }
 
@@ -39,7 +39,7 @@ where
     M: Machine + ?Sized,
     M::Event: Clone + PartialEq + Failures,
 {
-    /// Makes an auditor over machines in the state before the first record.
+    /// Creates an auditor. The machines must be in their state before the first record.
     pub fn new(ensemble: Ensemble<M>) -> Self {
         Self { ensemble, expected: VecDeque::new(), decisions_checked: 0 }
     }
@@ -49,15 +49,14 @@ where
         self.decisions_checked
     }
 
-    /// Returns the machines as they stand after the last record.
+    /// Returns the machines in their state after the last record.
     pub fn ensemble(&self) -> &Ensemble<M> {
         &self.ensemble
     }
 
-    /// Checks one whole batch: an observation and the decisions on it, and pushes what differs.
+    /// Checks one whole batch, which is an observation and the decisions on it, and appends the differences to `found`.
     ///
-    /// A machine that is recorded to have failed on a record is left out for that record, as it was
-    /// when its state was rebuilt.
+    /// If the log says that a machine failed on a record, the machine skips that record, as it did when its state was rebuilt.
     pub fn check(&mut self, batch: &[Record<M::Event>], found: &mut Vec<Divergence<M::Event>>) {
         self.expected.clear();
         let mut decisions = Vec::new();
@@ -79,7 +78,7 @@ where
                     if let Some(told) = told {
                         self.expected.push_back((actor, record.seq, told.event.clone()));
                     }
-                    // A decision is a fact whoever failed on it: only its answer is missing.
+                    // A recorded decision is a fact even if the machine failed on it. Only the machine's response is missing.
                     if record.cause.is_some() {
                         seat.machine.evolve(record);
                     }

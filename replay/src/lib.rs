@@ -1,8 +1,7 @@
 //! A deterministic engine for event-sourced machines.
 //!
-//! Owns the lock-step loop, the record and its stamps, recovery, audit, and what a simulation is made of.
-//! It must never know what the machines decide about: no PostgreSQL, no network, no clock, no randomness,
-//! no I/O.
+//! This crate contains the lock-step loop, the record and its stamps, recovery, audit, and the building blocks of a simulation.
+//! It must not know what the machines decide about. It uses no PostgreSQL, network, clock, randomness or I/O.
 #![no_std]
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::expect_used, clippy::float_arithmetic))]
 

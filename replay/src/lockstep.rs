@@ -1,20 +1,20 @@
-//! The lock-step loop: one observation, delivered to every machine in a fixed order, then every
-//! decision in turn, until nobody decides anything more. It performs nothing and reads no clock.
+//! The lock-step loop. It delivers one observation to every machine in a fixed order, and then each resulting decision in turn,
+//! until no machine makes another decision. It performs no effects and reads no clock.
 
 use crate::machine::Machine;
 use crate::prelude::*;
 use crate::record::Record;
 use crate::stamp::{BootNanos, Seq, WallNanos};
 
-/// More decisions than this on one observation is a bug: the longest real chain has under ten, and
-/// a member answers at most a few peers in each.
+/// More decisions than this on one observation indicate a bug. The longest real chain has fewer than ten decisions, and a
+/// member answers at most a few peers in each.
 pub const DECISIONS_MAX: usize = 256;
 
-/// One observation and all that is decided on it: the atomic unit of the log.
+/// One observation and all decisions that follow from it. A batch is the atomic unit of the log.
 ///
-/// Deliver [`Batch::current`] to each machine in order, hand their answers to [`Batch::answer`], then
-/// [`Batch::advance`], until there is no current record. The caller may do so at once, or by
-/// messages to actors: the result is the same.
+/// Deliver [`Batch::current`] to each machine in order, pass their decisions to [`Batch::answer`], then call
+/// [`Batch::advance`]. Repeat until there is no current record. The caller may call the machines directly or send messages to
+/// actors; the result is the same.
 #[derive(Clone, Debug)]
 pub struct Batch<E> {
     records: Vec<Record<E>>,
@@ -27,20 +27,20 @@ impl<E> Batch<E> {
         Self::begun(vec![Record { seq, boot, wall, actor, cause: None, event: observation }])
     }
 
-    /// As [`Batch::begin`], with a list that holds the observation already, and nothing else.
+    /// Like [`Batch::begin`], but takes a list that contains only the observation.
     ///
     /// # Panics
-    /// When it does not.
+    /// Panics if the list is not exactly one observation.
     #[inline(always)]
     pub fn begun(records: Vec<Record<E>>) -> Self {
         assert!(
             matches!(&records[..], [only] if only.cause.is_none()),
-            "a batch begins with one observation"
+            "a batch must begin with exactly one observation"
         );
         Self { records, delivered: 0 }
     }
 
-    /// Returns the record to deliver next, `None` when the batch is complete.
+    /// Returns the next record to deliver, or `None` if the batch is complete.
     pub fn current(&self) -> Option<&Record<E>> {
         self.records.get(self.delivered)
     }
@@ -48,8 +48,8 @@ impl<E> Batch<E> {
     /// Adds one machine's decisions on the current record.
     ///
     /// # Panics
-    /// When there is no current record, or when more than [`DECISIONS_MAX`] records pile up: the
-    /// machines answer each other without end, which is a bug that must not reach the log.
+    /// Panics if there is no current record, or if the batch grows beyond [`DECISIONS_MAX`] records. In that case the machines
+    /// respond to each other endlessly, which is a bug that must not reach the log.
     pub fn answer(&mut self, actor: u8, decisions: impl IntoIterator<Item = E>) {
         self.add(decisions.into_iter().map(|event| (actor, event)));
     }
@@ -57,7 +57,7 @@ impl<E> Batch<E> {
     fn add(&mut self, decisions: impl Iterator<Item = (u8, E)>) {
         let (cause, boot, wall) = match self.records.get(self.delivered) {
             Some(r) => (r.seq, r.boot, r.wall),
-            None => panic!("an answer to a batch that is complete"),
+            None => panic!("cannot add a decision to a complete batch"),
         };
         let mut seq = self.records.last().map_or(cause, |r| r.seq);
         self.records.extend(decisions.map(|(actor, event)| {
@@ -83,14 +83,15 @@ impl<E> Batch<E> {
     /// Returns the whole batch.
     ///
     /// # Panics
-    /// When a record was not yet delivered.
+    /// Panics if a record has not been delivered yet.
     pub fn finish(self) -> Vec<Record<E>> {
         assert!(self.delivered == self.records.len(), "a batch was finished before it was complete");
         self.records
     }
 }
 
-/// What was decided on one record, in order, with who decided it. Empty between two steps; kept for its memory.
+/// The decisions on one record, in order, with their actors. It is empty between two steps, and is kept to reuse its
+/// allocations.
 pub struct Answers<E> {
     decisions: Vec<E>,
     actors: Vec<u8>,
@@ -103,7 +104,7 @@ impl<E> Default for Answers<E> {
 }
 
 impl<E> Answers<E> {
-    /// Takes what one actor appends.
+    /// Collects the decisions that one actor appends.
     pub fn of(&mut self, actor: u8, decide: impl FnOnce(&mut Vec<E>)) {
         decide(&mut self.decisions);
         if self.actors.len() < self.decisions.len() {
@@ -112,16 +113,16 @@ impl<E> Answers<E> {
     }
 }
 
-/// The machines of one member, which are delivered to together.
+/// The machines of one member, which all receive each record.
 pub trait Crew {
-    /// What records hold.
+    /// The event type of the records.
     type Event;
 
-    /// Delivers a record to each machine in the order of delivery: it evolves, then it decides.
+    /// Delivers a record to each machine in delivery order. Each machine first evolves and then decides.
     fn deliver(&mut self, record: &Record<Self::Event>, answers: &mut Answers<Self::Event>);
 }
 
-/// Runs one observation to the end and returns the batch.
+/// Processes one observation to completion and returns the batch.
 pub fn step<C: Crew>(
     crew: &mut C,
     answers: &mut Answers<C::Event>,
@@ -140,13 +141,13 @@ pub fn step<C: Crew>(
 /// A machine and the actor number its decisions carry.
 #[derive(Clone)]
 pub struct Seat<M: ?Sized> {
-    /// Number in the records.
+    /// The actor number in the records.
     pub actor: u8,
     /// The machine.
     pub machine: Box<M>,
 }
 
-/// The machines of one member, stepped without actors: for recovery, audit, simulation.
+/// The machines of one member, stepped without actors. Recovery, audit and simulation use it.
 pub struct Ensemble<M: Machine + ?Sized> {
     seats: Vec<Seat<M>>,
     answers: Answers<M::Event>,
@@ -170,7 +171,7 @@ impl<M: Machine + Clone> Clone for Ensemble<M> {
 }
 
 impl<M: Machine + ?Sized> Ensemble<M> {
-    /// Makes an ensemble; the order of the seats is the order of delivery.
+    /// Creates an ensemble. The order of the seats is the delivery order.
     pub fn new(seats: Vec<Seat<M>>) -> Self {
         Self { seats, answers: Answers::default() }
     }
@@ -194,7 +195,7 @@ impl<M: Machine + ?Sized> Ensemble<M> {
         }
     }
 
-    /// Runs one observation to the end and returns the batch.
+    /// Processes one observation to completion and returns the batch.
     #[must_use]
     pub fn step(&mut self, batch: Batch<M::Event>) -> Vec<Record<M::Event>> {
         step(&mut self.seats, &mut self.answers, batch)
@@ -207,7 +208,7 @@ impl<M: Machine + ?Sized> Ensemble<M> {
         all
     }
 
-    /// As [`Ensemble::deadlines`], appended to what is there.
+    /// Like [`Ensemble::deadlines`], but appends the deadlines to `all`.
     pub fn deadlines_into(&self, all: &mut Vec<(M::Deadline, BootNanos)>) {
         for seat in &self.seats {
             seat.machine.deadlines(all);

@@ -1,4 +1,4 @@
-//! The record: one event with its stamps, as it stands in a log.
+//! A record is one event with its stamps, as stored in a log.
 
 use crate::stamp::{BootNanos, Seq, WallNanos};
 use serde::{Deserialize, Serialize};
@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 pub enum RecordKind {
     /// A fact from outside; it starts a batch.
     Observation,
-    /// A role's conclusion; it answers the record named by `cause`.
+    /// A role's conclusion, in response to the record that `cause` names.
     Decision,
 }
 
-/// One event of a member's log, with its place in the order and its clocks.
+/// One event of a member's log, with its sequence number and its timestamps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record<E> {
-    /// Place in the log's total order.
+    /// The position in the log's total order.
     pub seq: Seq,
-    /// Boot-time clock when the observation of this batch was stamped; decisions carry the same.
+    /// The boot-time clock when the observation of this batch was stamped. The batch's decisions carry the same value.
     pub boot: BootNanos,
     /// Wall clock at the same moment.
     pub wall: WallNanos,
-    /// Number of the actor that observed or decided (the vocabulary gives it a name).
+    /// The number of the actor that observed or decided. The application maps the number to a name.
     pub actor: u8,
-    /// The record this one answers; `None` for an observation.
+    /// The record that caused this one, or `None` for an observation.
     pub cause: Option<Seq>,
-    /// What happened.
+    /// The event.
     pub event: E,
 }
 

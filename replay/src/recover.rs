@@ -1,5 +1,5 @@
-//! Recovery: folds a recorded log into one machine with `evolve` only, so that an upgrade can never
-//! change what was decided. It leaves out what the machine is recorded to have failed on.
+//! Recovery folds a recorded log into one machine. It uses only `evolve`, so an upgrade can never change past decisions. It
+//! skips the observations on which the log says the machine failed.
 
 use crate::audit::Failures;
 use crate::machine::Machine;
@@ -33,7 +33,7 @@ where
         self.batch.push(record);
     }
 
-    /// Folds what is left and returns how many records were folded.
+    /// Folds the remaining records and returns the total number of records folded.
     pub fn finish(mut self) -> u64 {
         self.fold();
         self.folded
@@ -45,8 +45,8 @@ where
     }
 }
 
-/// Folds one whole batch into a machine, except what it is recorded to have failed on, and what is
-/// `left_out`; returns how many records were folded.
+/// Folds one whole batch into a machine and returns the number of records folded. It skips an observation if the log says that
+/// the machine failed on it, or if it is in `left_out`.
 pub fn fold_batch<M>(machine: &mut M, actor: u8, batch: &[Record<M::Event>], left_out: &[Seq]) -> u64
 where
     M: Machine + ?Sized,
@@ -56,7 +56,7 @@ where
     for record in batch {
         let failed = left_out.contains(&record.seq)
             || batch.iter().any(|r| r.cause == Some(record.seq) && r.event.failed_actor() == Some(actor));
-        // A decision is a fact whoever failed on it: only its answer is missing.
+        // A recorded decision is a fact even if the machine failed on it. Only the machine's response is missing.
         if !failed || record.cause.is_some() {
             machine.evolve(record);
             folded += 1;

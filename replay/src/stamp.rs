@@ -3,7 +3,7 @@
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// The number of a record in one member's log; the first record is number 1, without holes.
+/// The number of a record in one member's log. The first record is number 1, and there are no gaps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Seq(pub u64);
 
@@ -20,8 +20,8 @@ impl fmt::Display for Seq {
     }
 }
 
-/// Nanoseconds of `CLOCK_BOOTTIME`: since the host booted, counting time asleep. Comparable only
-/// within one boot of one host.
+/// Nanoseconds of `CLOCK_BOOTTIME`: the time since the host booted, including time suspended. Values are comparable only within
+/// one boot of one host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BootNanos(pub u64);
 

@@ -1,5 +1,6 @@
-//! What if: recorded observations are fed to machines of another configuration, beside machines that only
-//! fold what was recorded, up to the first decision of substance that differs, and where its counterpart is.
+//! What-if analysis. Recorded observations are fed to machines with another configuration, while a second set of machines only
+//! folds the recorded events. The analysis finds the first significant decision that differs, and its counterpart on the other
+//! side.
 
 use crate::audit::Failures;
 use crate::lockstep::{Batch, Ensemble};
@@ -9,38 +10,39 @@ use crate::record::Record;
 use crate::stamp::{BootNanos, Seq, WallNanos};
 use alloc::collections::VecDeque;
 
-/// A decision of substance, and when it was, or would have been, made.
+/// A significant decision, with the time at which it was made or would have been made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told<E> {
     /// The instant by the member's boot-time clock.
     pub at: BootNanos,
     /// The wall clock at that instant.
     pub wall: WallNanos,
-    /// Its number in the log; of an altered decision, that of the recorded observation it follows.
+    /// The decision's number in the log. For an altered decision, this is the number of the recorded observation that it
+    /// follows.
     pub seq: Seq,
-    /// Who decided.
+    /// The actor that decided.
     pub actor: u8,
-    /// What.
+    /// The decision.
     pub event: E,
 }
 
-/// The first decision of substance that differs. Observations behind it are no longer those that the
-/// altered machines would have made.
+/// The first significant decision that differs. After it, the recorded observations are no longer those that the altered
+/// machines would have made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference<E> {
-    /// What was decided where the altered machines decide otherwise, later, or not at all.
+    /// The recorded decision that the altered machines make differently, later, or not at all.
     pub recorded: Option<Told<E>>,
-    /// What they decide instead.
+    /// The decision that the altered machines make instead.
     pub altered: Option<Told<E>>,
-    /// Where the record holds the counterpart of what they decide.
+    /// The recorded counterpart of the altered decision.
     pub recorded_counterpart: Option<Told<E>>,
-    /// Where they would decide what was recorded, if all they saw had stayed the same.
+    /// The altered machines' counterpart of the recorded decision, assuming that all their observations had stayed the same.
     pub altered_counterpart: Option<Told<E>>,
 }
 
 impl<E> Difference<E> {
-    /// Returns the time from what would have been decided to when it was, in nanoseconds: positive if the
-    /// altered machines decide earlier. `None`: one side has no counterpart.
+    /// Returns the time from the altered decision to the recorded one, in nanoseconds. It is positive if the altered machines
+    /// decide earlier, and `None` if there is no counterpart.
     pub fn earlier_by_nanos(&self) -> Option<i128> {
         let apart =
             |recorded: &Told<E>, altered: &Told<E>| i128::from(recorded.at.0) - i128::from(altered.at.0);
@@ -54,25 +56,25 @@ impl<E> Difference<E> {
 /// An observation that the altered machines get instead of a recorded one.
 #[derive(Clone, Debug)]
 pub struct Instead<E> {
-    /// How much later than the recorded one, in nanoseconds.
+    /// The delay after the recorded observation, in nanoseconds.
     pub later_nanos: u64,
-    /// Who observed.
+    /// The actor that observed.
     pub actor: u8,
-    /// What.
+    /// The observation.
     pub event: E,
 }
 
-/// What the caller has to say about events that this crate knows nothing of.
+/// The caller's description of its events, which this crate knows nothing about.
 pub struct Terms<E, D> {
-    /// Returns whether a decision is of substance: renewals and heartbeats are not.
+    /// Returns whether a decision is significant. Renewals and heartbeats are not.
     pub is_of_substance: fn(&E) -> bool,
-    /// Returns whether two decisions are the same in substance, whatever their details.
+    /// Returns whether two decisions are essentially the same, ignoring their details.
     pub same: fn(&E, &E) -> bool,
-    /// Returns whether one decision does what the other did, though perhaps in other circumstances.
+    /// Returns whether two decisions have the same purpose, possibly in different circumstances.
     pub counterpart: fn(&E, &E) -> bool,
     /// Returns the observation that a deadline passed, with its actor.
     pub passed: fn(D) -> (u8, E),
-    /// Instants closer than this are the same.
+    /// Instants closer than this are treated as equal.
     pub tolerance_nanos: u64,
 }
 
@@ -89,7 +91,7 @@ pub struct WhatIf<M: Machine + ?Sized> {
     difference: Option<Difference<M::Event>>,
 }
 
-/// Deadlines that are remembered to have been fired: a machine has a finite set of them.
+/// The number of fired deadlines to remember. A machine has a finite set of deadlines.
 const FIRED_MAX: usize = 64;
 
 impl<M> WhatIf<M>
@@ -98,7 +100,7 @@ where
     M::Event: Clone + Failures,
     M::Deadline: Copy + PartialEq,
 {
-    /// Makes both sides from machines in the state before the first record.
+    /// Creates both sides. The machines must be in their state before the first record.
     pub fn new(recorded: Ensemble<M>, altered: Ensemble<M>, terms: Terms<M::Event, M::Deadline>) -> Self {
         let (was, would) = (VecDeque::new(), VecDeque::new());
         Self { recorded, altered, terms, late: Vec::new(), fired: Vec::new(), was, would, difference: None }
@@ -109,7 +111,7 @@ where
         self.difference.as_ref()
     }
 
-    /// Returns whether nothing that is still to be read can add to what is known.
+    /// Returns whether the result is final, so that further records cannot add to it.
     pub fn is_complete(&self) -> bool {
         self.difference.as_ref().is_some_and(|d| {
             (d.altered.is_none() || d.recorded_counterpart.is_some())
@@ -117,7 +119,7 @@ where
         })
     }
 
-    /// Takes one recorded batch, and what the altered machines observe instead of its observation.
+    /// Takes one recorded batch, and the observations that the altered machines get instead of the batch's observation.
     pub fn feed(&mut self, batch: &[Record<M::Event>], instead: Vec<Instead<M::Event>>) {
         let Some(first) = batch.first() else { return };
         let (seq, boot, wall) = (first.seq, first.boot, first.wall);
@@ -141,13 +143,13 @@ where
         self.compare(boot);
     }
 
-    /// Ends the feed: what one side decided last and the other did not is a difference, too.
+    /// Ends the analysis. A final decision that only one side made also counts as a difference.
     pub fn finish(mut self) -> Option<Difference<M::Event>> {
         self.compare(BootNanos(u64::MAX));
         self.difference
     }
 
-    /// Lets pass what the altered machines wait for and the recorded ones did not, up to an instant.
+    /// Fires the deadlines that only the altered machines wait for, and delivers delayed observations, up to the instant `to`.
     fn catch_up(&mut self, seq: Seq, to: BootNanos, wall: WallNanos) {
         loop {
             let known = self.recorded.deadlines();
@@ -283,7 +285,7 @@ mod tests {
         Ensemble::new(vec![Seat { actor: 9, machine: Box::new(machine) }])
     }
 
-    /// A knock every 100 ns, and what the recorded door made of it.
+    /// Knocks every 100 ns, and compares the recorded door's decisions with the altered door's.
     fn ask(recorded: (u64, u64), altered: (u64, u64), late: u64) -> Option<Difference<Event>> {
         let terms = Terms {
             is_of_substance: |e| *e == Event::Opened,
@@ -307,7 +309,7 @@ mod tests {
     #[test]
     fn the_same_machines_do_not_differ() {
         assert_eq!(ask((3, 10_000), (3, 10_000), 0), None);
-        // A difference within the tolerance is none.
+        // A difference within the tolerance is ignored.
         assert_eq!(ask((3, 10_000), (3, 10_000), 4), None);
     }
 

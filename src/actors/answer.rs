@@ -1,9 +1,9 @@
-//! Turns what a PostgreSQL said of itself into the vocabulary of events.
+//! Converts the status that a PostgreSQL instance reported into the types used in events.
 
 use crate::events::Answer;
 use crate::postgres;
 
-/// Turns what a PostgreSQL said of itself into the vocabulary of events.
+/// Converts the result of a status query into an event's `Answer`.
 pub(super) fn answer_of(a: &postgres::Answer) -> Answer {
     Answer {
         system_id: a.system_id,

@@ -1,6 +1,6 @@
-//! Hands batches to the log. One that nothing waits for is held back until the next heartbeat, so that the
-//! log's thread is woken for several at once: in an idle member that is most of its work. It never
-//! reorders, and never holds back what binds this node or has effects that wait for the log (S5).
+//! Passes batches to the event log. A batch that nothing waits for is held back until the next heartbeat, so that the log's
+//! thread wakes once for several batches; in an idle member, those wake-ups are most of the work. The appender never reorders
+//! batches. It never holds back a batch that contains a binding decision or whose effects wait for the log (S5).
 
 use super::emergency::end_at_once;
 #[cfg(feature = "fault-injection")]
@@ -17,29 +17,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a batch is held back at most, where heartbeats are rarer than usual: less than a buffered one may
-/// wait for the disk anyway.
+/// The longest time that a batch is held back when heartbeats are less frequent than usual. This is shorter than the time that
+/// a buffered batch may wait for the disk anyway.
 const HOLD_MAX: Duration = Duration::from_millis(1_250);
-/// Batches held back at most: a busy member gains nothing by holding more.
+/// The maximum number of batches held back. A busy member gains nothing by holding more.
 const HELD_MAX: usize = 64;
 
-/// A batch that was handed over, and what is to be done once it is as durable as it must be.
+/// A batch that was passed to the log, and the effects to perform once it is as durable as required.
 pub(super) struct Waiting {
     pub(super) receipt: Receipt,
     pub(super) effects: Vec<Effect>,
     pub(super) doom: Doom,
 }
 
-/// What is held back, and what ends that if no heartbeat does.
+/// The batches that are held back, and the timer that releases them if no heartbeat does.
 #[derive(Default)]
 struct Held {
     batches: Vec<Vec<Record>>,
-    /// What they take together, as one batch.
+    /// Their total size as a single batch.
     bytes: usize,
     timer: Option<tokio::task::JoinHandle<()>>,
 }
 
-/// The way into the log; cheap to clone.
+/// The handle for appending to the event log. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Appender {
     log: Arc<EventLog<Event>>,
@@ -53,8 +53,9 @@ impl Appender {
         Self { log, waiting, held: Rc::default(), logger }
     }
 
-    /// Appends a batch; `ordered` is done once it is as durable as asked. Ends the process when the log
-    /// takes no more: its order can't be kept any more, and the log restores everything.
+    /// Appends a batch. The `ordered` effects are performed once the batch is as durable as requested. Exits the process if the
+    /// log refuses the batch, because the order of records can no longer be kept; the next process restores its state from the
+    /// log.
     pub(super) fn append(
         &self,
         batch: Vec<Record>,
@@ -94,7 +95,7 @@ impl Appender {
         }
     }
 
-    /// Hands over what is held back.
+    /// Passes the batches that are held back to the log.
     pub(super) fn release(&self) {
         let Held { batches, timer, bytes: _ } = self.held.take();
         if let Some(timer) = timer {
@@ -103,7 +104,7 @@ impl Appender {
         if batches.is_empty() {
             return;
         }
-        // One after the other, they are one batch: the log's thread is woken once.
+        // The batches are concatenated, so that the log's thread wakes only once.
         let receipt = self.hand_over(batches.concat(), Durability::Buffered);
         self.wait_for(Waiting { receipt, effects: Vec::new(), doom: Doom::of(&[]) });
     }
@@ -112,15 +113,15 @@ impl Appender {
         match self.log.append(batch, durability) {
             Ok(receipt) => receipt,
             Err(refused) => {
-                end_at_once(&self.logger, "the log takes no more records", &refused);
+                end_at_once(&self.logger, "the event log does not accept any more records", &refused);
             }
         }
     }
 
     fn wait_for(&self, waiting: Waiting) {
         if self.waiting.try_send(waiting).is_err() {
-            let bound = format!("{} batches wait for the disk", self.waiting.max_capacity());
-            end_at_once(&self.logger, "the queue of effects is full", &bound);
+            let bound = format!("{} batches are waiting for the disk", self.waiting.max_capacity());
+            end_at_once(&self.logger, "the effect queue is full", &bound);
         }
     }
 }
@@ -133,7 +134,7 @@ mod tests {
     use crate::log::LogOptions;
     use pgfo_replay::{BootNanos, Seq, WallNanos};
 
-    /// Each is small enough for a batch, all together are not: a daemon that hears them must not end.
+    /// Each message fits into a batch, but all of them together do not. A daemon that receives them must not exit.
     #[actix::test]
     async fn what_is_held_back_fits_into_one_batch() {
         let dir = tempfile::tempdir().unwrap();

@@ -10,7 +10,7 @@ use actix::prelude::*;
 use slog::warn;
 use tokio::time::Instant;
 
-/// Asks for the standby's `restore_command` to be adjusted. The answer is false if another operation is under way.
+/// Requests an adjustment of the standby's `restore_command`. The result is false if another operation is in progress.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct AdjustArchiveAccess {
@@ -30,9 +30,7 @@ impl Handler<AdjustArchiveAccess> for PostgresController {
             async move {
                 match tools.adjust_archive_access(&request).await {
                     Ok(()) => tools.archive_access.clear(),
-                    Err(why) => {
-                        tools.archive_access.say("restore_command could not be checked or adjusted", &why)
-                    }
+                    Err(why) => tools.archive_access.say("could not check or adjust restore_command", &why),
                 }
             }
         });
@@ -48,7 +46,7 @@ impl Tools {
         }
         let mut own = current.clone();
         if current.has_retry_interval_of_a_freeze() {
-            // An order to follow did not get as far as putting the settings back.
+            // An order to follow was interrupted before it restored the settings.
             own.keep_where_untied(&self.upstream.borrow().clone().unwrap_or_default());
         }
         let command = self.session.lock().await.own_restore_command(&own, self.until(LOOK_TIMEOUT)).await;
@@ -66,7 +64,7 @@ impl Tools {
         let lines = history.iter().map(|(timeline, _)| *timeline).chain([request.timeline]);
         let lines: Vec<Timeline> = lines.filter(|timeline| Some(*timeline) != stray).collect();
         let (mut session, deadline) = (self.session.lock().await, self.until(LOOK_TIMEOUT));
-        // The operator may have changed a setting while the archive was asked.
+        // The operator may have changed a setting while the archive was being queried.
         let now = session.read_upstream_settings(deadline).await.map_err(|why| why.to_string())?;
         if now.restore_command != current.restore_command {
             return Ok(());
@@ -94,8 +92,9 @@ impl Tools {
         Ok(())
     }
 
-    /// Returns a timeline in the archive that PostgreSQL would take for the cluster's: the one after the primary's, or another one
-    /// with the primary's number. A primary without `restore_command` does not avoid the numbers that the archive has.
+    /// Returns a timeline in the archive that PostgreSQL would mistake for the cluster's: the timeline after the primary's, or
+    /// a different timeline with the primary's number. A primary without `restore_command` does not avoid the numbers that are
+    /// in the archive.
     async fn stray_timeline(
         &self,
         command: &str,

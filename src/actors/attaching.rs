@@ -1,5 +1,5 @@
-//! Has the local standby stream from another standby, or from the primary again, while nothing else is done to it. Elections know
-//! nothing of it: whoever is to be frozen, to follow or to be promoted comes first.
+//! Points the local standby at another standby, or back at the primary, while no other operation is in progress on it.
+//! Elections do not depend on this: an order to freeze, follow or promote takes precedence.
 
 use super::controller::PostgresController;
 use super::operations::{LOOK_TIMEOUT, Tools};
@@ -8,7 +8,7 @@ use crate::postgres::ConnInfo;
 use actix::prelude::*;
 use slog::{info, warn};
 
-/// Stream from this member, which follows the primary or is it.
+/// Requests streaming from this member, which is the primary or follows it.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Attach(pub MemberId);
@@ -24,7 +24,7 @@ impl Handler<Attach> for PostgresController {
 impl Tools {
     async fn attach(&self, to: MemberId) {
         let settings = self.session.lock().await.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
-        // A frozen one stays so until it is told whom to follow.
+        // A frozen standby stays frozen until it receives an order to follow.
         if settings.is_none_or(|settings| settings.are_untied()) {
             return;
         }
@@ -40,15 +40,15 @@ impl Tools {
         let slot = self.provide_slot(to).await;
         match self.point_at(to, timeline, &slot, false, self.until(self.config.follow_timeout)).await {
             FollowOutcome::Streaming { .. } => {
-                info!(self.logger, "this standby streams from another upstream"; "upstream" => name);
+                info!(self.logger, "this standby now streams from a different upstream"; "upstream" => name);
                 let slot = self.session.lock().await.slot_name(self.until(LOOK_TIMEOUT)).await.ok().flatten();
                 if let (Some(before), Some(slot)) = (before, slot) {
                     self.drop_slot_at(before, &slot).await;
                 }
             }
-            // The next look has it stream from the primary, if that one can't be had.
+            // If this upstream is unavailable, the next check points the standby at the primary.
             other => {
-                warn!(self.logger, "this standby can't stream from that upstream"; "upstream" => name, "why" => format!("{other:?}"))
+                warn!(self.logger, "this standby cannot stream from the requested upstream"; "upstream" => name, "why" => format!("{other:?}"))
             }
         }
     }

@@ -1,5 +1,6 @@
-//! A promotion whose outcome nobody saw, since it took too long or was cut short. Once nothing of PostgreSQL is left, its data
-//! tells: a promotion begins a timeline, and writes that one's history first. It must never call one failed that may yet happen.
+//! Tracks a promotion whose outcome is unknown because it timed out or was interrupted. Once no PostgreSQL process is left, the
+//! data directory shows the outcome: a promotion starts a timeline and writes its history file first. A promotion that may
+//! still happen must never be reported as failed.
 
 use super::fencing::Fenced;
 use crate::core::BootNanos;
@@ -8,30 +9,31 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-/// A promotion that was ordered, and whose outcome is not known.
+/// A promotion that was ordered and whose outcome is unknown.
 pub(super) struct Attempt {
     pub(super) term: Term,
-    /// The timelines whose history its data had before. All of them: a promotion takes the first free number above its own,
-    /// which another that was left there may exceed.
-    /// `None`: PostgreSQL was not told yet.
+    /// All timelines that had a history file before the promotion. The highest one is not enough: a promotion takes the first
+    /// free number above its own timeline, and a leftover history file may have a higher number. `None` means that the order
+    /// has not been sent to PostgreSQL yet.
     pub(super) known: Option<BTreeSet<Timeline>>,
-    /// When that was noted: a fence that began before says nothing of it.
+    /// When the attempt was recorded. A fence that began earlier proves nothing about the attempt.
     pub(super) at: BootNanos,
 }
 
 impl Attempt {
-    /// Whether a fence leaves nothing of it that may yet happen. A fence is told more than once, and may be told late.
+    /// Whether the fence guarantees that this promotion can no longer happen. A fence is reported more than once, and may be
+    /// reported late.
     pub(super) fn is_ended_by(&self, fence: &Fenced) -> bool {
         fence.outcome.sealed && fence.outcome.nothing_left && self.at < fence.begun
     }
 
-    /// Whether PostgreSQL was not told of that term's order yet.
+    /// Whether the order of this term has not been sent to PostgreSQL yet.
     pub(super) fn is_unsent(&self, term: Term) -> bool {
         self.term == term && self.known.is_none()
     }
 }
 
-/// Returns the timelines whose history lies among the WAL.
+/// Returns the timelines that have a history file in the WAL directory.
 pub(super) fn histories(wal: &Path) -> io::Result<BTreeSet<Timeline>> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(wal)? {
@@ -55,21 +57,22 @@ mod tests {
         write("000000020000000000000003");
         write("xlogtemp.17");
         assert_eq!(histories(wal.path()).unwrap(), BTreeSet::new());
-        // Left by a restore, say: it is not the promotion's, which takes the first free number.
+        // A leftover, for example from a restore. The promotion did not write it, because a promotion takes the first free
+        // number.
         write("0000000A.history");
         let before = histories(wal.path()).unwrap();
         assert_eq!(before, BTreeSet::from([Timeline(10)]));
         write("00000002.history");
         assert_ne!(histories(wal.path()).unwrap(), before);
-        assert!(histories(&wal.path().join("gone")).is_err(), "that says nothing");
+        assert!(histories(&wal.path().join("gone")).is_err(), "a missing directory proves nothing");
     }
 
     #[test]
     fn an_order_is_taken_back_until_postgresql_is_told() {
         let attempt = |known| Attempt { term: Term(2), known, at: BootNanos(100) };
         assert!(attempt(None).is_unsent(Term(2)));
-        assert!(!attempt(None).is_unsent(Term(1)), "another's");
-        assert!(!attempt(Some(BTreeSet::new())).is_unsent(Term(2)), "it may be promoted yet");
+        assert!(!attempt(None).is_unsent(Term(1)), "the order belongs to another term");
+        assert!(!attempt(Some(BTreeSet::new())).is_unsent(Term(2)), "the promotion may still happen");
     }
 
     #[test]
@@ -82,6 +85,6 @@ mod tests {
         };
         assert!(attempt.is_ended_by(&fence(101, true)));
         assert!(!attempt.is_ended_by(&fence(101, false)));
-        assert!(!attempt.is_ended_by(&fence(99, true)), "it was told late");
+        assert!(!attempt.is_ended_by(&fence(99, true)), "the fence was reported late");
     }
 }

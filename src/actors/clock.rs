@@ -1,6 +1,6 @@
-//! The Clock: tells when a heartbeat is due and when a deadline of a role passed. It fires each
-//! (deadline, instant) pair once, never early, and again only while a role still waits for it, because it failed on it;
-//! what that means is the roles' business.
+//! The Clock reports when a heartbeat is due and when a role's deadline has passed. It fires each (deadline, instant) pair
+//! once, and never early. It fires a pair again only if a role failed to handle it and therefore still waits for it. The roles
+//! decide what a deadline means.
 
 use super::observer::Observer;
 use super::prober::{Beat, HeartbeatProber};
@@ -15,18 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The most that one sleep lasts: the boot-time clock goes on while the host sleeps, tokio's does not.
-/// After a host's sleep a deadline is noticed so late at most; the guard's own timer is not late.
+/// The longest single sleep. The boot-time clock advances while the host is suspended, but tokio's clock does not. After a
+/// suspend, a deadline is noticed at most this late. The guard's own timer is not late.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// Where the sequencer leaves what the roles wait for.
+/// The handle through which the sequencer publishes the deadlines that the roles wait for.
 #[derive(Clone)]
 pub struct ClockHandle {
     waits: watch::Sender<Vec<(Deadline, BootNanos)>>,
 }
 
 impl ClockHandle {
-    /// Replaces what is waited for.
+    /// Replaces the set of deadlines.
     pub fn wait_for(&self, deadlines: Vec<(Deadline, BootNanos)>) {
         self.waits.send_if_modified(|now| {
             let changed = *now != deadlines;
@@ -36,12 +36,13 @@ impl ClockHandle {
     }
 }
 
-/// What was fired and is waited for all the same: at which instant it passed, and when it is fired again.
+/// The deadlines that have fired and are still awaited. Each has the instant at which it passed and the time at which it fires
+/// again.
 #[derive(Default)]
 struct Fired(BTreeMap<Deadline, (BootNanos, BootNanos)>);
 
 impl Fired {
-    /// Returns what is to be fired next, and when.
+    /// Returns the next deadline to fire, and when to fire it.
     fn next(&mut self, waits: &[(Deadline, BootNanos)]) -> Option<((Deadline, BootNanos), BootNanos)> {
         self.0.retain(|deadline, (at, _)| waits.contains(&(*deadline, *at)));
         let again = |(deadline, at): &(Deadline, BootNanos)| {
@@ -55,19 +56,19 @@ impl Fired {
     }
 }
 
-/// The actor.
+/// The actor that fires deadlines.
 pub struct Clock {
     waits: watch::Receiver<Vec<(Deadline, BootNanos)>>,
 }
 
 impl Clock {
-    /// Makes a clock and the handle to it.
+    /// Creates a clock and its handle.
     pub fn new() -> (ClockHandle, Self) {
         let (sender, waits) = watch::channel(Vec::new());
         (ClockHandle { waits: sender }, Self { waits })
     }
 
-    /// Fires deadlines for as long as the sequencer lives.
+    /// Fires deadlines for as long as the sequencer runs.
     pub async fn run(mut self, observer: Observer) {
         let mut fired = Fired::default();
         loop {
@@ -93,8 +94,8 @@ impl Clock {
     }
 }
 
-/// Tells every heartbeat, re-armed by hand so that a stall is followed by one tick, not by a burst. The prober
-/// probes at the same instants: an idle member is woken once for both.
+/// Reports each heartbeat. The timer is re-armed manually, so that a stall is followed by one tick rather than a burst. The
+/// prober probes at the same instants, so an idle member wakes once for both.
 pub async fn beat(
     interval: watch::Receiver<Nanos>,
     log: Arc<EventLog<Event>>,
@@ -103,7 +104,7 @@ pub async fn beat(
 ) {
     loop {
         let begun = tokio::time::Instant::now();
-        // A full mailbox is a prober that is behind: it says so itself (D4).
+        // A full mailbox means that the prober is behind. The prober reports that itself (D4).
         let _ = prober.try_send(Beat);
         observer.tell(Observation::HeartbeatDue { flushed: log.flushed() }).await;
         let period = Duration::from_nanos(interval.borrow().0);
@@ -122,7 +123,7 @@ mod tests {
         let mut fired = Fired::default();
         assert_eq!(fired.next(&[STAND]), Some((STAND, BootNanos(5))));
         fired.insert(STAND, BootNanos(7));
-        // Whatever else is waited for comes first.
+        // Any other pending deadline fires first.
         let lease = (Deadline::LeaseEnds, BootNanos(900));
         assert_eq!(fired.next(&[STAND, lease]), Some((lease, BootNanos(900))));
         assert_eq!(fired.next(&[STAND]), Some((STAND, BootNanos(7 + DEADLINE_AGAIN.0))));
@@ -134,6 +135,10 @@ mod tests {
         fired.insert(STAND, BootNanos(7));
         assert_eq!(fired.next(&[]), None);
         let later = (STAND.0, BootNanos(8));
-        assert_eq!(fired.next(&[later]), Some((later, BootNanos(8))), "another instant is another deadline");
+        assert_eq!(
+            fired.next(&[later]),
+            Some((later, BootNanos(8))),
+            "a different instant is a different deadline"
+        );
     }
 }

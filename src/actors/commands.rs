@@ -1,4 +1,4 @@
-//! Runs the commands that the configuration names, and records how they ended. It decides nothing by that.
+//! Runs the commands from the configuration and records how they ended. This module makes no decisions based on the result.
 
 use super::operations::Tools;
 use crate::core::Nanos;
@@ -6,14 +6,19 @@ use crate::events::{CommandRun, MemberId};
 use crate::postgres::{CommandEnd, expand, run_command};
 use tokio::time::Instant;
 
-/// How much of a command's output goes into a record.
+/// The maximum number of characters of a command's output that a record stores.
 const OUTPUT_CHARS_MAX: usize = 1000;
 
 impl Tools {
-    /// Runs a configured command with the placeholders that repmgr's users know: `%n` the number, from 1, of
-    /// the member it is about (the primary to follow, else this one), `%a` its name, `%v` members that can be
-    /// heard now, this one included, `%u` data members other than the failed primary, `%t` all members; and
-    /// `%c` its conninfo without password, `%d` the data directory.
+    /// Runs a configured command, with the placeholders known from repmgr:
+    ///
+    /// - `%n`: the number, from 1, of the member concerned (the primary to follow, otherwise this member)
+    /// - `%a`: the name of that member
+    /// - `%v`: the number of members that are reachable now, including this one
+    /// - `%u`: the number of data members other than the failed primary
+    /// - `%t`: the total number of members
+    ///
+    /// In addition, `%c` is that member's conninfo without the password, and `%d` is the data directory.
     pub(super) async fn command(
         &self,
         name: &str,
@@ -81,7 +86,7 @@ impl Tools {
 
 pub(super) fn ended(run: &CommandRun) -> String {
     let how = match (run.timed_out, run.exit_code, run.signal) {
-        (true, ..) => "was killed at its deadline".to_owned(),
+        (true, ..) => "timed out and was killed".to_owned(),
         (_, Some(code), _) => format!("exited with {code}"),
         (_, _, Some(signal)) => format!("was killed by signal {signal}"),
         _ => "could not be started".to_owned(),

@@ -1,22 +1,22 @@
-//! What is wrong outside, said to people once for each change. It must never fill a journal with one sentence.
+//! Logs an external problem once each time it changes, so that a repeated message never fills the journal.
 
 use slog::{Logger, warn};
 use std::cell::RefCell;
 use std::fmt::Display;
 
-/// Says what is wrong with one thing, and again only when something else is.
+/// Logs the problem with one subject, and logs again only when the problem changes.
 pub(super) struct Complaint {
     logger: Logger,
     said: RefCell<Option<String>>,
 }
 
 impl Complaint {
-    /// Returns one that has said nothing yet.
+    /// Creates a `Complaint` that has not logged anything yet.
     pub(super) fn new(logger: Logger) -> Self {
         Self { logger, said: RefCell::default() }
     }
 
-    /// Says what is wrong and why, unless that was said last.
+    /// Logs the problem and its cause, unless they are the same as last time.
     pub(super) fn say(&self, what: &'static str, why: &impl Display) {
         let why = why.to_string();
         let new = format!("{what}: {why}");
@@ -25,7 +25,7 @@ impl Complaint {
         }
     }
 
-    /// Nothing is wrong any more: what comes next is said, whatever it is.
+    /// Marks the problem as resolved. The next problem is logged even if it is the same one.
     pub(super) fn clear(&self) {
         self.said.take();
     }

@@ -1,5 +1,5 @@
-//! The PostgresController: freezes, promotes, follows and fences the local PostgreSQL as decided, and
-//! says what it observed. It never decides; a call that timed out is unknown.
+//! The PostgresController freezes, promotes, repoints and fences the local PostgreSQL instance as the roles decided, and
+//! reports what it observed. It never makes decisions. A call that timed out has an unknown outcome.
 
 use super::complaint::Complaint;
 use super::controller_config::OperatorConfig;
@@ -35,60 +35,60 @@ use tokio::time::Instant;
 #[rtype(result = "()")]
 pub struct Perform(pub Effect);
 
-/// A guard was reached.
+/// A connection to a guard was established.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct GuardReached(pub GuardClient, pub GuardEvents);
 
-/// New commands and deadlines, from a reload.
+/// New commands and timeouts after a configuration reload.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reconfigure(pub OperatorConfig);
 
-/// What the operator shares with the rest of its process.
+/// The state that the controller shares with the rest of the daemon.
 pub struct Shared {
     pub process: crate::events::Incarnation,
-    /// Told whenever a guard is needed and none is connected.
+    /// Notified whenever a guard is needed and none is connected.
     pub lost_guard: tokio::sync::mpsc::Sender<()>,
-    /// The postmaster that is watched.
+    /// The postmaster that is being watched.
     pub postmaster: Held,
-    /// The term of the last promotion that the log has an order for, and no end that is known.
+    /// The term of the last promotion for which the event log has an order but no known outcome.
     pub promotion_ordered: Option<Term>,
-    /// What it learns of its configuration.
+    /// The controller's findings about its configuration.
     pub notes: Notes,
-    /// Told whether a guard is there.
+    /// Publishes whether a guard is connected.
     pub guard: watch::Sender<GuardSeen>,
     pub poolers: Poolers,
-    /// Of a shadow: whether another member's PostgreSQL accepts writes.
+    /// In shadow mode only: whether another member's PostgreSQL accepts writes.
     pub shadow: Option<watch::Receiver<bool>>,
 }
 
-/// The actor.
+/// The actor that operates the local PostgreSQL instance.
 pub struct PostgresController {
     tools: Tools,
     guard: Option<GuardClient>,
-    /// Counts the connections to guards: what an older one still tells is over.
+    /// Counts the connections to guards. Events from an older connection are ignored.
     connection: Rc<Cell<u64>>,
     process: crate::events::Incarnation,
-    /// Freezing, promoting and following take turns; a new one ends the one under way.
+    /// The freeze, promotion or follow operation in progress. Only one runs at a time: a new operation aborts the current one.
     under_way: Option<JoinHandle<()>>,
     starting: Option<JoinHandle<()>>,
     /// The highest term that the guard was asked to arm for.
     armed: Rc<Cell<Term>>,
-    /// The term of the promotion under way, if that is what is.
+    /// The term of the promotion, if the operation in progress is a promotion.
     promoting: Option<Term>,
-    /// The term of the last order to promote, of this process or the one before.
+    /// The term of the last order to promote, given by this process or the previous one.
     ordered: Option<Term>,
     lost_guard: tokio::sync::mpsc::Sender<()>,
     seen: Rc<watch::Sender<GuardSeen>>,
-    /// What of PostgreSQL is known to live.
+    /// The PostgreSQL processes that are known to be running.
     postmaster: Held,
-    /// It changes nothing, and looks instead; see [`Shared::shadow`].
+    /// In shadow mode the controller only observes and changes nothing; see [`Shared::shadow`].
     shadow: Option<watch::Receiver<bool>>,
 }
 
 impl PostgresController {
-    /// Starts the operator.
+    /// Starts the controller.
     pub fn start(
         config: OperatorConfig,
         winner: Option<Announcement>,
@@ -105,12 +105,13 @@ impl PostgresController {
                 postmaster.answering.led_by(winner, config.me);
             }
             if shadow.is_some() {
-                // Whoever looks after it ends it, also where its directory is gone.
+                // In shadow mode, the tool that manages PostgreSQL is responsible for stopping it, even if its data directory
+                // is gone.
                 postmaster.leased(BootNanos(u64::MAX));
             }
-            // What a freeze before this process untied.
+            // The settings that a freeze removed before this process started.
             let upstream = saved_upstream::load(&config.log_dir).unwrap_or_else(|why| {
-                warn!(logger, "the saved upstream settings can't be read"; "why" => %why);
+                warn!(logger, "could not read the saved upstream settings"; "why" => %why);
                 None
             });
             Self {
@@ -148,13 +149,13 @@ impl PostgresController {
         })
     }
 
-    /// Waits for a promotion from now on, as [`Self::begin`].
+    /// Like [`Self::begin`], and records that the operation is the promotion of `term`.
     pub(super) fn begin_promoting(&mut self, term: Term, operation: impl Future<Output = ()> + 'static) {
         self.begin(operation);
         self.promoting = Some(term);
     }
 
-    /// The term of a promotion that is still waited for.
+    /// Returns the term of a promotion that is still in progress.
     pub(super) fn promotes_still(&self) -> Option<Term> {
         let waits = self.under_way.as_ref().is_some_and(|under_way| !under_way.is_finished());
         self.promoting.filter(|_| waits)
@@ -172,7 +173,7 @@ impl PostgresController {
         self.under_way = Some(actix::spawn(operation));
     }
 
-    /// Begins what may wait for another day: not while anything is done to the standby.
+    /// Begins an operation that can be postponed. Does nothing while another operation on the standby is in progress.
     pub(super) fn begin_if_free<F: Future<Output = ()> + 'static>(
         &mut self,
         operation: impl FnOnce(Tools) -> F,
@@ -213,7 +214,7 @@ impl PostgresController {
                 Some(Observation::GuardReported(match answer {
                     Ok(Reply::Ok) => GuardReport::Armed { term, until },
                     Ok(Reply::Refused(why)) => {
-                        warn!(logger, "the guard refused a deadline"; "why" => %why);
+                        warn!(logger, "the guard refused a lease deadline"; "why" => %why);
                         GuardReport::Refused { term }
                     }
                     Ok(_) | Err(_) => {
@@ -225,7 +226,7 @@ impl PostgresController {
         );
     }
 
-    /// L6: what a guard that is gone can't be told any more is kept for the next one.
+    /// L6: returns a closure that saves a deadline for the next guard, for use when the current guard is gone.
     fn say(&self, term: Term, until: BootNanos) -> impl FnOnce() + use<> {
         let (run_dir, incarnation) = (self.tools.config.run_dir.clone(), self.process);
         let logger = self.tools.logger.clone();
@@ -233,19 +234,19 @@ impl PostgresController {
             // The directory may be on a disk that hangs.
             tokio::task::spawn_blocking(move || {
                 if let Err(why) = kept::say(&run_dir, term, incarnation, until) {
-                    warn!(logger, "the next guard can't be told of the lease"; "why" => %why);
+                    warn!(logger, "could not save the lease deadline for the next guard"; "why" => %why);
                 }
             });
         }
     }
 
     fn release(&mut self, term: Term) {
-        // What the tenure began must not outlive it.
+        // An operation that the tenure started must not outlive the tenure.
         if let Some(old) = self.under_way.take_if(|_| self.promoting == Some(term)) {
             old.abort();
             self.tools.take_back(term);
         }
-        // After a fence the guard keeps the seal; without one PostgreSQL is a standby that goes on.
+        // After a fence, the guard keeps the seal. Without a fence, PostgreSQL is a standby and keeps running.
         let guard = self.guard.clone();
         let armed = self.armed.clone();
         let logger = self.tools.logger.clone();
@@ -262,11 +263,11 @@ impl PostgresController {
             if matches!(released, Err(GuardError::Disconnected { .. })) {
                 return say();
             }
-            // A later term's deadline is not stood down.
+            // The deadline of a later term must not be cancelled.
             if !matches!(released, Ok(Reply::Ok)) && armed.get() <= term {
-                let why = format!("the tenure of term {} ended without a fence", term.0);
+                let why = format!("the primary role of term {} ended without a fence", term.0);
                 if let Err(e) = guard.request(Request::StandDown { why }, GUARD_ANSWER_MAX).await {
-                    warn!(logger, "the guard could not be told that the tenure is over"; "why" => %e);
+                    warn!(logger, "could not notify the guard that the lease was released"; "why" => %e);
                     say();
                 }
             }
@@ -274,7 +275,7 @@ impl PostgresController {
     }
 
     fn stand_down(&self) {
-        let why = "a quorum agreed to pause while the daemon is away".to_owned();
+        let why = "a quorum agreed to pause failover while the daemon is stopped".to_owned();
         let Tools { logger, observer, config, .. } = self.tools.clone();
         let (guard, lost) = (self.guard.clone(), self.lost_guard.clone());
         actix::spawn(async move {
@@ -283,7 +284,7 @@ impl PostgresController {
                 .tell(Observation::GuardReported(match answer {
                     Ok(Reply::Ok) => GuardReport::StoodDown,
                     other => {
-                        error!(logger, "the guard did not stand down"; "answer" => ?other);
+                        error!(logger, "the guard did not cancel its deadline"; "answer" => ?other);
                         GuardReport::Lost
                     }
                 }))
@@ -318,7 +319,7 @@ impl Actor for PostgresController {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(64);
-        // The session is opened ahead, so that a failover needs no new connection. A shadow tidies nothing up.
+        // The session is opened in advance, so that a failover needs no new connection. In shadow mode nothing is cleaned up.
         if self.shadow.is_none() {
             let tools = self.tools.clone();
             actix::spawn(async move { tools.keep_session_open().await });
@@ -341,7 +342,7 @@ impl Handler<GuardReached> for PostgresController {
     type Result = ();
 
     fn handle(&mut self, GuardReached(client, mut events): GuardReached, _: &mut Context<Self>) {
-        // The one before is closed with its last request: a guard takes a few connections, and drops the oldest.
+        // The previous connection closes with its last request. A guard accepts only a few connections and drops the oldest.
         self.guard = Some(client.clone());
         self.seen.send_replace(GuardSeen::Connected(client.clone()));
         let seen = self.seen.clone();
@@ -375,35 +376,39 @@ impl Handler<GuardReached> for PostgresController {
                     }
                 }
                 (hello, status) => {
-                    warn!(logger, "the guard answers oddly"; "hello" => ?hello, "status" => ?status)
+                    warn!(logger, "unexpected response from the guard"; "hello" => ?hello, "status" => ?status)
                 }
             }
             drop(client);
             while let Some(event) = events.recv().await {
                 if connection.get() != number {
-                    return info!(logger, "a connection to the guard that another took the place of is over");
+                    return info!(
+                        logger,
+                        "closed a connection to the guard that a newer connection replaced"
+                    );
                 }
                 match event {
                     GuardEvent::Notice(crate::guard::protocol::Notice::Fenced { outcome }) => {
                         let (dir, held) = (dir.clone(), held.clone());
                         let (tools, logger) = (tools.clone(), logger.clone());
-                        // A fence of the daemon's own may wait for a disk; what the guard says next is heard meanwhile.
+                        // The daemon's own fence may wait for a disk. It runs in a separate task, so that further notices from
+                        // the guard are still received.
                         actix::spawn(async move {
                             tools.tell_fence(judged(&outcome, dir, &held, &logger).await).await;
                         });
                     }
                     GuardEvent::Notice(crate::guard::protocol::Notice::FenceStarted { why }) => {
-                        warn!(logger, "the guard fences: {}", why; "why" => ?why);
+                        warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => ?why);
                         let lease_over = matches!(why, crate::guard::protocol::FenceReason::Deadline { .. });
                         let begun = GuardReport::FenceBegun { lease_over };
                         observer.tell(Observation::GuardReported(begun)).await;
                     }
                     GuardEvent::Notice(notice) => info!(logger, "{}", notice; "what" => ?notice),
                     GuardEvent::Lagged { missed } => {
-                        warn!(logger, "notices of the guard were lost"; "missed" => missed)
+                        warn!(logger, "some notices from the guard were lost"; "missed" => missed)
                     }
                     GuardEvent::Disconnected { why } => {
-                        warn!(logger, "lost the guard"; "why" => why);
+                        warn!(logger, "lost the connection to the guard"; "why" => why);
                         seen.send_replace(GuardSeen::Gone { since: Instant::now() });
                         observer.tell(Observation::GuardReported(GuardReport::Lost)).await;
                         let _ = lost.try_send(());
@@ -440,7 +445,7 @@ impl Handler<Perform> for PostgresController {
                     checked: self.tools.config.guarded,
                     guard: self.guard.clone(),
                 };
-                // Of a repeated order nobody knows where the data stood before the first.
+                // For a repeated order, the state of the data before the first order is unknown.
                 if !order.repeated {
                     tools.begin_attempt(term);
                 }

@@ -1,4 +1,4 @@
-//! How this member's PostgreSQL is operated, as configured.
+//! The configuration for operating this member's PostgreSQL instance.
 
 use crate::events::MemberId;
 use crate::postgres::{ConnInfo, Connector, PgCtl};
@@ -7,37 +7,37 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How this member's PostgreSQL is operated.
+/// The settings for operating this member's PostgreSQL instance.
 #[derive(Clone)]
 pub struct OperatorConfig {
     pub me: MemberId,
-    /// Its name, as `application_name`.
+    /// This member's name, used as `application_name`.
     pub name: String,
     pub data_dir: PathBuf,
     pub bin_dir: PathBuf,
-    /// Where the guard keeps its deadline.
+    /// The directory in which the guard keeps its deadline.
     pub run_dir: PathBuf,
-    /// The log's directory, for what must not be lost.
+    /// The event log's directory, used for files that must not be lost.
     pub log_dir: PathBuf,
     pub local: Connector,
-    /// How standbys reach each member, and its name.
+    /// Each member's name, and the conninfo with which standbys connect to it.
     pub upstreams: BTreeMap<MemberId, (String, ConnInfo)>,
-    /// What `pgfo join` called the replication slots of members that were removed.
+    /// The names that `pgfo join` gave to the replication slots of members that have been removed.
     pub slots_of_removed: Vec<String>,
     /// All other members, witnesses included.
     pub others: Vec<MemberId>,
-    /// How it is started again.
+    /// How PostgreSQL is restarted.
     pub starter: Starter,
-    /// Instead of `pg_promote`.
+    /// Replaces `pg_promote`.
     pub promote_command: Option<String>,
-    /// Instead of `primary_conninfo`.
+    /// Replaces setting `primary_conninfo`.
     pub follow_command: Option<String>,
     pub validation_command: Option<String>,
     pub promote_timeout: Duration,
     pub follow_timeout: Duration,
     pub validation_timeout: Duration,
     pub freeze_timeout: Duration,
-    /// Whether a guard fences at all.
+    /// Whether fencing by a guard is enabled.
     pub guarded: bool,
 }
 
@@ -45,8 +45,8 @@ pub struct OperatorConfig {
 #[derive(Clone)]
 pub struct Starter {
     pub control: PgCtl,
-    /// Whether the operator named the command.
+    /// Whether the operator configured the start command.
     pub configured: bool,
-    /// Decides how it may start, and seals it unless a lease stands (L9); blocks.
+    /// Decides how PostgreSQL may start, and seals it unless a lease is valid (L9). This call blocks.
     pub decide: Arc<dyn Fn() -> Result<String, String> + Send + Sync>,
 }

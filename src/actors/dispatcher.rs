@@ -1,4 +1,4 @@
-//! Which actor performs which effect. It performs nothing itself and reorders nothing.
+//! Routes each effect to the actor that performs it. The dispatcher performs no effects itself and never reorders them.
 
 use super::controller::{Perform, PostgresController};
 use super::emergency::end_at_once;
@@ -14,14 +14,14 @@ use slog::{Logger, debug};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// What the daemon itself has to do.
+/// An effect that the daemon itself has to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DaemonOrder {
     Stop,
     StayRunning,
-    /// Start anew with another incarnation.
+    /// Restart with a new incarnation.
     StartAnew,
-    /// Reach these members from now on (M6).
+    /// Connect to these members from now on (M6).
     ChangeMembers(Option<Arc<ListedRoster>>),
 }
 
@@ -30,10 +30,10 @@ pub enum DaemonOrder {
 pub struct EffectDispatcher {
     pub peers: PeerHandle<Envelope>,
     pub prober: Addr<HeartbeatProber>,
-    /// The local PostgreSQL; `None` on a witness.
+    /// The controller of the local PostgreSQL instance; `None` on a witness.
     pub operator: Option<Addr<PostgresController>>,
     pub daemon: mpsc::Sender<DaemonOrder>,
-    /// Who runs `pgfo rejoin`.
+    /// The task that runs `pgfo rejoin`.
     pub rejoins: mpsc::Sender<rejoin::Wish>,
     /// The automatic rejoins that wait for a verdict.
     pub verdicts: tokio::sync::broadcast::Sender<(rejoin::RunId, DiscardVerdict)>,
@@ -41,8 +41,8 @@ pub struct EffectDispatcher {
 }
 
 impl EffectDispatcher {
-    /// Has an effect performed. Never waits: an actor that does not keep up is a bug that ends the
-    /// process, except for messages, whose loss is normal.
+    /// Passes an effect to its actor without waiting. An actor that cannot keep up is a bug, and the process exits. Messages to
+    /// peers are the exception, because losing them is normal.
     pub fn perform(&self, effect: Effect, sent_by: Seq) {
         let taken = match effect {
             Effect::Send { to, message } => {
@@ -62,9 +62,9 @@ impl EffectDispatcher {
             Effect::StartAnew => self.daemon.try_send(DaemonOrder::StartAnew).is_ok(),
             Effect::ChangeMembers(listed) => self.daemon.try_send(DaemonOrder::ChangeMembers(listed)).is_ok(),
             Effect::Rejoin(wish) => {
-                // As a lost message: the operator hears of no beginning.
+                // This is treated like a lost message: the operator gets no confirmation that the rejoin started.
                 if let Err(why) = self.rejoins.try_send(wish) {
-                    debug!(self.logger, "a rejoin is not begun"; "why" => %why);
+                    debug!(self.logger, "a rejoin request was dropped"; "why" => %why);
                 }
                 true
             }
@@ -77,7 +77,11 @@ impl EffectDispatcher {
             other => self.operate(other),
         };
         if !taken {
-            end_at_once(&self.logger, "an actor does not keep up", &"its queue is full, or it is gone");
+            end_at_once(
+                &self.logger,
+                "an internal actor cannot keep up",
+                &"its queue is full, or it has stopped",
+            );
         }
     }
 

@@ -1,5 +1,6 @@
-//! The end of a process that can't go on: it is started anew, and the log restores it. Whoever is called at three in
-//! the morning must find the reason, so it does not wait for the text log's thread, which ends with the process.
+//! Exits a process that cannot continue. The process is then restarted and restores its state from the event log. The operator
+//! must be able to find the reason, so it is written directly and does not depend on the text log's thread, which ends with the
+//! process.
 
 use slog::{Logger, crit};
 use std::fmt::Display;
@@ -9,8 +10,8 @@ use tokio::task::JoinHandle;
 /// The exit code of an internal failure (`EX_SOFTWARE`).
 const EXIT_INTERNAL: i32 = 70;
 
-/// Runs `work` beside the actors. One that panicked would leave a daemon that looks alive and is deaf on one ear: the process
-/// ends instead.
+/// Runs `work` alongside the actors, and exits the process if it panics. Otherwise the daemon would appear healthy although a
+/// part of it has stopped.
 pub fn spawn_vital(name: &'static str, logger: &Logger, work: impl Future<Output = ()> + 'static) {
     let (task, logger) = (actix::spawn(work), logger.clone());
     actix::spawn(async move {
@@ -20,20 +21,23 @@ pub fn spawn_vital(name: &'static str, logger: &Logger, work: impl Future<Output
     });
 }
 
-/// Returns the words of a task's panic; none of one that ended in order, or with the process.
+/// Returns the message of a task's panic, or `None` if the task finished normally or was cancelled with the process.
 async fn failure_of(task: JoinHandle<()>) -> Option<String> {
     let panic = task.await.err()?.try_into_panic().ok()?;
     let words = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
     Some(
-        words.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "it panicked".to_owned()),
+        words
+            .or_else(|| panic.downcast_ref::<String>().cloned())
+            .unwrap_or_else(|| "the task panicked".to_owned()),
     )
 }
 
-/// Says what is wrong and why, and ends the process at once.
+/// Logs the problem and its cause, and exits the process immediately.
 pub fn end_at_once(logger: &Logger, what: &str, why: &dyn Display) -> ! {
     crit!(logger, "{}", what; "why" => %why);
-    // In one piece, beside whatever the log's thread writes; with a closed standard error there is nobody to tell.
-    let line = format!("pgfo: ending, to be started anew from the log: {what}: {why}\n");
+    // A single write keeps the line intact while the log's thread also writes. If standard error is closed, the error cannot
+    // be reported anywhere.
+    let line = format!("pgfo: exiting, to be restarted and recover from the event log: {what}: {why}\n");
     let _unheard = std::io::stderr().write_all(line.as_bytes());
     std::process::exit(EXIT_INTERNAL);
 }

@@ -1,6 +1,6 @@
-//! One fence of the local PostgreSQL, as the daemon has it made: by the guard, and by the daemon itself where the guard is
-//! gone, hangs, or did not find whom the daemon holds. A fence may be made twice; one that waits for a guard that
-//! hangs lets a primary write past its lease.
+//! Performs one fence of the local PostgreSQL instance on behalf of the daemon. The guard normally does it. The daemon fences
+//! directly if the guard is gone, hangs, or did not find the postmaster that the daemon tracks. Fencing twice is harmless,
+//! whereas waiting for a hung guard would let a primary write after its lease has expired.
 
 use super::guard_link::{FENCE_ANSWER_MAX, ask};
 use super::held::Held;
@@ -14,16 +14,16 @@ use slog::{Logger, error, warn};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A guard that lives says at once that it fences; one that has not said so within this hangs.
+/// A working guard reports immediately that it is fencing. A guard that has not done so within this time is considered hung.
 const GUARD_SILENCE_MAX: Duration = Duration::from_millis(300);
 
-/// What a fence came to, and when it began: what was told to PostgreSQL since then, it says nothing of.
+/// The outcome of a fence and its start time. The outcome proves nothing about commands sent to PostgreSQL after that time.
 pub(super) struct Fenced {
     pub(super) outcome: FenceOutcome,
     pub(super) begun: BootNanos,
 }
 
-/// What a fence needs.
+/// The inputs of a fence.
 pub(super) struct Fence {
     pub(super) guard: Option<GuardClient>,
     pub(super) lost: tokio::sync::mpsc::Sender<()>,
@@ -33,18 +33,18 @@ pub(super) struct Fence {
 }
 
 impl Fence {
-    /// Makes it; returns what it came to.
+    /// Performs the fence and returns its outcome.
     pub(super) async fn make(self, why: String) -> Fenced {
         let Self { guard, lost, dir, held, logger } = self;
         let begun = os::boot_now();
         let hangs = hangs(guard.clone());
-        // Asked in any case: once it goes on, it must know that this tenure is over.
+        // The request is always sent: a guard that resumes later must know that this tenure has ended.
         let answer = tokio::select! {
             biased;
             answer = ask(guard, Request::Fence { why }, FENCE_ANSWER_MAX, &lost) => answer,
             () = hangs => {
-                warn!(logger, "the guard does not answer: the daemon fences by itself");
-                Err("the guard does not answer".to_owned())
+                warn!(logger, "the guard is not responding; the daemon is fencing PostgreSQL itself");
+                Err("the guard is not responding".to_owned())
             }
         };
         match answer {
@@ -54,7 +54,7 @@ impl Fence {
     }
 }
 
-/// Ends when the guard is known to hang; never for one that is gone, or that says that it fences.
+/// Completes when the guard is known to hang. Never completes if the guard is gone or reports that it is fencing.
 async fn hangs(guard: Option<GuardClient>) {
     let Some(guard) = guard else { return std::future::pending().await };
     if !guard.is_silent() {
@@ -65,11 +65,13 @@ async fn hangs(guard: Option<GuardClient>) {
     }
 }
 
-/// What a fence came to; not what is refuted by the postmaster that is held (L7).
+/// Converts the outcome of a fence. The fence counts as incomplete if the tracked postmaster is still running (L7).
 fn outcome_of(o: &crate::guard::protocol::FenceOutcome, held: &Held) -> FenceOutcome {
     let left = (o.left > 0).then(|| format!("{}, {} uninterruptible", o.describe_left(), o.uninterruptible));
     let survivor = held.survivor_of(o.started);
-    let lives = survivor.map(|pid| format!("postmaster {pid} lives on, wherever its data directory is"));
+    let lives = survivor.map(|pid| {
+        format!("postmaster {pid} is still running; its data directory may have been moved or removed")
+    });
     FenceOutcome {
         sealed: o.sealed,
         nothing_left: o.left == 0 && lives.is_none(),
@@ -79,8 +81,8 @@ fn outcome_of(o: &crate::guard::protocol::FenceOutcome, held: &Held) -> FenceOut
     }
 }
 
-/// What the guard's fence came to. Whom it did not find, the daemon fences by itself: the guard would be asked again for
-/// ever. Whom it did find, it goes on with.
+/// Evaluates the guard's fence. If the guard did not find the postmaster, the daemon fences it directly; otherwise the guard
+/// would be asked again forever. The guard itself keeps working on processes that it did find.
 pub(super) async fn judged(
     o: &crate::guard::protocol::FenceOutcome,
     dir: PathBuf,
@@ -90,11 +92,11 @@ pub(super) async fn judged(
     let Some(pid) = held.survivor_of(o.started).filter(|_| o.left == 0) else {
         return Fenced { outcome: outcome_of(o, held), begun: o.started };
     };
-    error!(logger, "the guard's fence left the postmaster alive"; "pid" => pid.0);
+    error!(logger, "the postmaster is still running after the guard's fence"; "pid" => pid.0);
     fence_without_guard(dir, held, o.started, format!("{o:?}")).await
 }
 
-/// The same fence, made by the daemon: nobody else is there to make it.
+/// Performs the same fence in the daemon, because no guard can do it.
 async fn fence_without_guard(dir: PathBuf, held: &Held, begun: BootNanos, why: String) -> Fenced {
     let postmaster = held.to_be_fenced();
     let fenced = tokio::task::spawn_blocking(move || {

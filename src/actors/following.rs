@@ -1,4 +1,5 @@
-//! Points the local standby at a winner, or at another standby that has more WAL (E7). It never decides whom.
+//! Points the local standby at an election winner, or at another standby that has more WAL (E7). This module never chooses the
+//! upstream.
 
 use super::commands::ended;
 use super::operations::{LOOK_TIMEOUT, Tools};
@@ -16,7 +17,7 @@ impl Tools {
     }
 
     async fn follow_now(&self, primary: MemberId, commands: &mut Vec<CommandRun>) -> FollowOutcome {
-        // With an old one, its next start would not get to what the primary writes.
+        // With a leftover recovery target, the standby would not reach the primary's new WAL after its next start.
         self.clear_targets(&mut *self.session.lock().await, true).await;
         let deadline = self.until(self.config.follow_timeout);
         let timeline = self.winner().filter(|w| w.primary == primary).map(|w| w.lineage.timeline);
@@ -73,7 +74,7 @@ impl Tools {
                 FollowOutcome::Streaming { timeline, lsn: receive }
             }
             Ok(Followed::Diverged(hint)) => {
-                // Nothing is wrong with its data: the next start reads another setting, and follows.
+                // The data has not diverged: after the next start PostgreSQL reads a different setting and follows.
                 match session.fixed_timeline(self.until(LOOK_TIMEOUT)).await.ok().flatten() {
                     Some(fixed) => FollowOutcome::Failed { why: Obstacle::FixedTimeline(fixed).to_string() },
                     None => FollowOutcome::Diverged { why: format!("following {name}: {hint:?}") },
@@ -84,8 +85,9 @@ impl Tools {
         }
     }
 
-    /// Returns the `primary_conninfo` that the local standby has or had, and the name under which it streams: its own, since
-    /// `synchronous_standby_names` may list it, or this member's if it never had one.
+    /// Returns the current or former `primary_conninfo` of the local standby, and the name under which it streams. The standby
+    /// keeps its own name, because `synchronous_standby_names` may list it. A standby that never had a name uses this member's
+    /// name.
     pub(super) async fn standby_name(&self) -> (String, String) {
         let mut session = self.session.lock().await;
         let now = session.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
@@ -111,7 +113,7 @@ impl Tools {
             Some(FollowOutcome::Streaming { timeline, lsn: a.received })
         };
         self.await_answer(deadline, streams).await.unwrap_or_else(|| {
-            let why = "follow_command succeeded, but the WAL receiver does not stream on the new timeline";
+            let why = "follow_command succeeded, but the WAL receiver is not streaming on the new timeline";
             FollowOutcome::Unknown { why: why.to_owned() }
         })
     }
@@ -130,7 +132,7 @@ impl Tools {
         }
         self.observer.tell(Observation::CatchUpCompleted { term, outcome }).await;
         if let Slot::Made(name) = slot {
-            // What comes next, such as the promotion, does not wait for it, nor end it.
+            // The next operation, such as the promotion, neither waits for this task nor aborts it.
             let tools = self.clone();
             actix::spawn(async move { tools.drop_slot_at(from, &name).await });
         }
@@ -145,7 +147,9 @@ impl Tools {
         let reached = |a: &Answer| a.lsn().filter(|lsn| *lsn >= until);
         match self.await_answer(deadline, reached).await {
             Some(lsn) => FollowOutcome::Streaming { timeline, lsn: Some(lsn) },
-            None => FollowOutcome::Unknown { why: format!("{until} was not reached in time") },
+            None => FollowOutcome::Unknown {
+                why: format!("the standby did not reach {until} before the timeout"),
+            },
         }
     }
 }

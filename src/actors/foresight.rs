@@ -1,5 +1,5 @@
-//! The actor that looks ahead: once a minute it tries what a failover would need, on this member and from it on every other
-//! one, and tells what would fail. It decides nothing, changes nothing, and rests while a failover is under way.
+//! The actor that runs the readiness checks. Once a minute it tests what a failover would need, on this member and from this
+//! member to every other, and reports what would fail. It decides nothing, changes nothing, and is inactive during a failover.
 
 mod others;
 mod passing;
@@ -22,29 +22,31 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-/// How often everything is looked at.
+/// The interval between full rounds of checks.
 const ROUND: Duration = Duration::from_secs(60);
-/// How often it is asked whether its configuration was read again; and, where something is wrong, looked at again.
+/// The interval for checking whether PostgreSQL has reloaded its configuration, and for repeating the checks while there are
+/// findings.
 const SOON: Duration = Duration::from_secs(10);
-/// How often until everybody was looked at once: whoever sets a cluster up waits for it.
+/// The interval until every member has been checked once. It is short because the operator who sets up a cluster waits for the
+/// result.
 const FIRST: Duration = Duration::from_secs(1);
-/// Who asks for a look again and again gets one this often.
+/// The minimum interval between rounds that clients request.
 const ASKED: Duration = Duration::from_secs(2);
-/// Deadline of a look at the local PostgreSQL.
+/// The timeout for checking the local PostgreSQL instance.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whom to look at, and how.
+/// Which instances to check, and how.
 #[derive(Clone)]
 pub struct ForesightConfig {
     pub names: Vec<String>,
-    /// How each member's PostgreSQL is reached.
+    /// How to connect to each member's PostgreSQL instance.
     pub targets: ProbeTargets,
     /// How the local PostgreSQL is operated; `None` on a witness.
     pub operator: Option<OperatorConfig>,
 }
 
-/// Looks ahead for as long as the daemon runs; at once when `asked`, or when the configuration is another. What is wrong with
-/// the daemon's `own` parts is told with it, and during a failover, too.
+/// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
+/// changes. The findings about the daemon's `own` components are reported together with the results, also during a failover.
 pub async fn look_ahead(
     mut config: watch::Receiver<ForesightConfig>,
     mut own: watch::Receiver<Vec<Foreseen>>,
@@ -58,7 +60,7 @@ pub async fn look_ahead(
     loop {
         let mut ahead = Ahead::new(config.borrow_and_update().clone());
         loop {
-            // The sequencer is gone: the guardian ends the process.
+            // The sequencer has stopped, so the watchdog exits the process.
             let Ok(view) = sequencer.send(GetLedger).await else { return };
             if is_calm(&view) {
                 seen = ahead.round(&view, everything).await;
@@ -87,7 +89,7 @@ pub async fn look_ahead(
     }
 }
 
-/// Whether no failover is under way, as far as this member can tell: the primary answers, or there never was one.
+/// Whether no failover is in progress as far as this member knows: the primary responds, or there has never been a primary.
 fn is_calm(view: &MemberView) -> bool {
     let frozen = view.freeze.as_ref().is_some_and(|f| f.term > view.announced_term());
     let primary = view.primary();
@@ -95,23 +97,24 @@ fn is_calm(view: &MemberView) -> bool {
     !frozen && primary.is_none_or(|p| view.verdict == Verdict::Reachable || leads(p))
 }
 
-/// Returns how a member's PostgreSQL is, by the word of the daemon beside it; `None`: not known.
+/// Returns the state of a member's PostgreSQL instance as reported by that member's daemon, or `None` if it is unknown.
 pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState> {
     if member == view.me() { view.postgres_state() } else { view.heartbeat(member)?.postgres }
 }
 
-/// Makes what was found in the words of one check.
+/// Creates a finding of the given check.
 fn foreseen(check: &str, hint: bool, what: String, remedy: impl Into<String>) -> Foreseen {
     Foreseen { hint, check: check.to_owned(), what, remedy: remedy.into() }
 }
 
-/// What was looked at, under one configuration.
+/// The state of the readiness checks under one configuration.
 struct Ahead {
     config: ForesightConfig,
     local: Option<Looker>,
-    /// What the local PostgreSQL last said, and when everything was looked at.
+    /// The last result from the local PostgreSQL instance, and the time of that full check.
     own: Option<(Look, Instant)>,
-    /// When the local PostgreSQL did not let pgfo in, and whether it answered the prober then, over a session of before.
+    /// When the local PostgreSQL instance refused pgfo's login, and whether it was still answering the prober over an older
+    /// session at that time.
     refused: Option<(Instant, bool)>,
     found: Vec<Foreseen>,
     passing: Passing,
@@ -133,7 +136,7 @@ impl Ahead {
         }
     }
 
-    /// How long until the next round.
+    /// Returns the time until the next round.
     fn pause(&self) -> Duration {
         if self.local.is_some() && self.own.is_none() && self.found.is_empty() || self.others.any_untried() {
             FIRST
@@ -144,7 +147,7 @@ impl Ahead {
 
     async fn round(&mut self, view: &MemberView, everything: bool) -> Foresight {
         self.look_here(view, everything).await;
-        // Another cluster's PostgreSQL says nothing of the others.
+        // An instance that belongs to another cluster is no basis for checking the other members.
         let own = self.own.as_ref().map(|(look, _)| look).filter(|_| view.stranger.is_none());
         let elsewhere = self.others.round(view, own).await;
         let commits = own.and_then(|look| self.commits(view, look));
@@ -159,7 +162,8 @@ impl Ahead {
         self.config.names.get(me).map_or("", String::as_str)
     }
 
-    /// Whether commits would go on if this member led: only where everybody has said under which name he streams.
+    /// Checks whether commits would complete if this member were the primary. The check runs only when all other members have
+    /// reported the names under which they stream.
     fn commits(&self, view: &MemberView, own: &Look) -> Option<Foreseen> {
         let others = view.settings.others().filter(|m| !view.settings.is_witness(*m));
         let name = |m| view.foreseen_by(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
@@ -167,22 +171,25 @@ impl Ahead {
         let Quorum { needed, listed } = postgres::quorum(&own.synchronous_standby_names, &names)?;
         let setting = &own.synchronous_standby_names;
         let names = names.join(", ");
-        // The primary that it takes the place of may be away for long.
+        // The former primary that this member replaces may be down for a long time.
         let leads = view.tenure.is_some();
         let (hint, when) = match listed {
-            _ if listed < needed && leads => (false, "each commit waits"),
-            _ if listed < needed => (false, "if this member led, each commit would wait"),
-            _ if listed == needed && leads => (true, "if another one were away, each commit would wait"),
-            _ if listed == needed => {
-                (true, "if this member led and another one were away, each commit would wait")
+            _ if listed < needed && leads => (false, "every commit waits"),
+            _ if listed < needed => (false, "if this member became the primary, every commit would wait"),
+            _ if listed == needed && leads => {
+                (true, "if one of the other members were down, every commit would wait")
             }
+            _ if listed == needed => (
+                true,
+                "if this member became the primary and another member were down, every commit would wait",
+            ),
             _ => return None,
         };
         let what = format!(
-            "{when} for ever: synchronous_standby_names is \"{setting}\", and the others stream as {names}"
+            "{when} indefinitely: synchronous_standby_names is \"{setting}\", and the other members stream as {names}"
         );
-        let remedy = "list these names, and wait for fewer than there are; or name the standbys as it does, by application_name in \
-            primary_conninfo or by cluster_name";
+        let remedy = "list these names in synchronous_standby_names and require fewer standbys than there are; or give the \
+             standbys the listed names, with application_name in primary_conninfo or with cluster_name";
         Some(foreseen("synchronous", hint, what, remedy))
     }
 
@@ -194,7 +201,7 @@ impl Ahead {
             return;
         }
         let until = || Instant::now() + LOOK_TIMEOUT;
-        // The heartbeat prober tells when it is let in again: more refusals would only fill PostgreSQL's log.
+        // The heartbeat prober shows when logins succeed again. More refused logins would only fill PostgreSQL's log.
         let answers = matches!(view.local.report, Some(ProbeReport::Answered(_)));
         if let Some((at, answered)) = self.refused
             && at.elapsed() < if everything { SOON } else { ROUND }
@@ -203,11 +210,11 @@ impl Ahead {
             return;
         }
         self.refused = None;
-        // A kept session says nothing of whoever comes next.
+        // An existing session does not show whether a new login would succeed.
         if everything || self.own.as_ref().is_none_or(|(_, at)| at.elapsed() >= ROUND) {
             local.close();
         }
-        // While all is well it is only asked whether anything may have changed.
+        // While there are no findings, PostgreSQL is only asked whether anything may have changed.
         if let Some((before, at)) = &self.own
             && !everything
             && self.found.is_empty()
@@ -223,7 +230,7 @@ impl Ahead {
                 let mut found = look.found.clone();
                 found.extend(self.passing.lasting(look.passing.clone(), Instant::now()));
                 let unarchived = || postgres::unarchived(&operator.data_dir);
-                // Nobody recovers along a line that was never announced.
+                // A timeline history that was never announced is never used for recovery.
                 found.extend((look.archives_no_more && !view.diverged()).then(unarchived).flatten());
                 found.extend(postgres::ArchiveGap::finding(&operator.data_dir));
                 found.extend(no_room(&operator.data_dir).await);
@@ -238,20 +245,21 @@ impl Ahead {
                 self.found = match postgres::refused(&error, conninfo) {
                     Refused::ForGood { words, remedy } => {
                         self.refused = Some((Instant::now(), answers));
-                        let what = format!("PostgreSQL does not let pgfo in: {words}");
+                        let what = format!("pgfo cannot log in to PostgreSQL: {words}");
                         vec![foreseen("login", false, what, remedy)]
                     }
                     Refused::NotReached(words) if view.local.runs == Some(true) => {
-                        let what =
-                            format!("PostgreSQL runs, but can't be reached by \"{conninfo}\": {words}");
-                        let remedy = "correct conninfo in [postgres], or listen_addresses, port and \
-                            unix_socket_directories of PostgreSQL";
+                        let what = format!(
+                            "PostgreSQL is running, but cannot be reached with \"{conninfo}\": {words}"
+                        );
+                        let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
                         self.passing.lasting(vec![foreseen("login", false, what, remedy)], Instant::now())
                     }
                     Refused::NotReached(_) => Vec::new(),
                     Refused::NotReady(words) => {
-                        let what = format!("PostgreSQL could not be looked at: {words}");
-                        let remedy = "what a failover would need is not known until it lets pgfo in";
+                        let what = format!("could not run the readiness checks on PostgreSQL: {words}");
+                        let remedy =
+                            "failover readiness is unknown until PostgreSQL accepts connections from pgfo";
                         self.passing.lasting(vec![foreseen("unseen", true, what, remedy)], Instant::now())
                     }
                 };
@@ -260,7 +268,7 @@ impl Ahead {
     }
 }
 
-/// Looks at the certificates of the local PostgreSQL and of this member's connections.
+/// Checks the certificates of the local PostgreSQL instance and of this member's connections.
 fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Foreseen> {
     let conninfos = || targets.connectors.values().map(Connector::conninfo);
     let verified = conninfos().any(|c| c.get("sslmode").is_some_and(|mode| mode.starts_with("verify-")));
@@ -272,7 +280,7 @@ fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Fo
     server.and_then(|file| postgres::servers_certificate(&file, verified)).into_iter().chain(own).collect()
 }
 
-/// A disk that hangs says nothing of its room, and must hold up nobody.
+/// Checks the free disk space. A hung disk yields no finding, and must not block the other checks.
 async fn no_room(data_dir: &Path) -> Option<Foreseen> {
     let dir = data_dir.to_path_buf();
     let look = tokio::task::spawn_blocking(move || postgres::no_room(&dir));

@@ -1,5 +1,5 @@
-//! Freezes the local PostgreSQL, and keeps the settings that the freeze empties (E2). What can't be seen to stand still is
-//! never told as frozen.
+//! Freezes the local PostgreSQL instance, and saves the settings that the freeze clears (E2). An instance is reported as frozen
+//! only if it was observed to have stopped receiving WAL.
 
 use super::operations::Tools;
 use super::saved_upstream;
@@ -21,9 +21,10 @@ impl Tools {
             return FreezeOutcome::NothingRuns;
         }
         let deadline = self.until(self.config.freeze_timeout);
-        // Who has it may wait for a disk.
+        // The holder of the session may be waiting for a disk.
         let Ok(mut session) = timeout_at(deadline, self.session.lock()).await else {
-            return self.not_frozen("the session with it was not free in time".to_owned());
+            return self
+                .not_frozen("timed out waiting for pgfo's PostgreSQL session to become free".to_owned());
         };
         match session.read_upstream_settings(deadline).await {
             Ok(settings) => {
@@ -46,7 +47,7 @@ impl Tools {
                         timeline: frozen.timeline,
                     },
                     None => {
-                        FreezeOutcome::NotObserved { why: "its system identifier can't be read".to_owned() }
+                        FreezeOutcome::NotObserved { why: "could not read the system identifier".to_owned() }
                     }
                 }
             }
@@ -55,27 +56,27 @@ impl Tools {
     }
 
     fn not_frozen(&self, why: String) -> FreezeOutcome {
-        // It may have ended meanwhile: then nothing can be received.
+        // PostgreSQL may have exited in the meantime. In that case it cannot receive anything.
         if self.runs_not() { FreezeOutcome::NothingRuns } else { FreezeOutcome::NotObserved { why } }
     }
 
     async fn system_id(&self, deadline: Instant) -> Option<crate::events::SystemId> {
         if let Some(winner) = self.winner() {
-            // The probes have compared it; the freeze has no time for another connection.
+            // The probes have already compared it, and the freeze has no time for another connection.
             return Some(winner.system_id);
         }
         self.look(deadline).await.ok().map(|a| a.system_id)
     }
 
-    /// E2: the old value is recorded first; it may be the only copy. The record has no password, the
-    /// file beside the log, readable by its owner only, has.
+    /// E2: the old value is recorded first, because it may be the only copy. The record contains no password. The file next to
+    /// the event log does contain it, and is readable only by its owner.
     async fn record_upstream(&self, mut settings: UpstreamSettings) -> Result<(), String> {
         if settings.are_untied() {
-            // Frozen before: what is saved stays the truth.
+            // Already frozen: the saved settings remain the correct ones.
             return Ok(());
         }
         if let Some(saved) = &*self.upstream.borrow() {
-            // A freeze that did not get to its end has untied some of them.
+            // An interrupted freeze has already cleared some of the settings.
             settings.keep_where_untied(saved);
         }
         self.save_upstream(&settings).await?;
@@ -88,11 +89,12 @@ impl Tools {
         Ok(())
     }
 
-    /// Writes the settings beside the log, unless this process has written these very ones.
+    /// Writes the settings to a file next to the event log, unless this process has already written the same settings.
     pub(super) async fn save_upstream(&self, settings: &UpstreamSettings) -> Result<(), String> {
-        // The receiver's timeline is not saved, and goes with the primary: a failover must not wait for the disk over that.
+        // The receiver's timeline is not saved. It changes with the primary, and a failover must not wait for the disk because
+        // of it.
         let settings = &UpstreamSettings { received_timeline: None, ..settings.clone() };
-        // Frozen already, or a primary: what was saved before is the only copy.
+        // If the instance is already frozen or is a primary, the settings saved earlier are the only copy.
         if settings.are_untied() || self.saved.borrow().as_ref() == Some(settings) {
             return Ok(());
         }
@@ -100,7 +102,9 @@ impl Tools {
         let copy = settings.clone();
         let written = tokio::task::spawn_blocking(move || saved_upstream::save(&dir, &copy)).await;
         let written = written.map_err(std::io::Error::other).and_then(|written| written);
-        written.map_err(|e| format!("can't save the upstream in {}: {e}", self.config.log_dir.display()))?;
+        written.map_err(|e| {
+            format!("could not save the upstream settings in {}: {e}", self.config.log_dir.display())
+        })?;
         *self.saved.borrow_mut() = Some(settings.clone());
         Ok(())
     }

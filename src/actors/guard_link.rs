@@ -1,4 +1,4 @@
-//! Asks the guard, and has another looked for where none is connected.
+//! Sends requests to the guard, and triggers the search for a new guard if none is connected.
 
 use crate::guard::protocol::{Reply, Request};
 use crate::guard::{GuardClient, GuardError, place};
@@ -6,15 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A guard that does not answer within this is unknown to have taken a request.
+/// If the guard does not reply within this time, it is unknown whether it accepted the request.
 pub(super) const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How often a guard is looked for that just takes the place of another.
+/// The polling interval while a new guard is replacing the previous one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// A fence keeps trying in the guard; this long its first pass is waited for.
+/// How long to wait for the first pass of a fence. The guard keeps trying after that.
 pub(super) const FENCE_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Asks the guard; without one, or when its connection has ended, another is looked for. One that only takes its time, in a
-/// fence of its own or because this daemon stood still, is still the one that is connected.
+/// Sends a request to the guard. If there is no guard, or its connection has closed, the search for a new one is triggered. A
+/// guard that is only slow, because it is fencing or because this daemon was stalled, remains the connected guard.
 pub(super) async fn ask(
     guard: Option<GuardClient>,
     request: Request,
@@ -26,14 +26,14 @@ pub(super) async fn ask(
         None => Err(GuardError::Disconnected { why: "no guard is connected".to_owned() }),
     };
     if matches!(answer, Err(GuardError::Disconnected { .. })) {
-        // One request to look for a guard is enough.
+        // One pending request to search for a guard is enough.
         let _ = lost.try_send(());
     }
     answer.map_err(|e| e.to_string())
 }
 
-/// Has the guard stand down: the one that is connected, or the one that took its place. Where there is none, the next one is told: a
-/// service manager that ends the daemon and the guard starts neither meanwhile.
+/// Asks the guard to stand down: either the connected guard or its replacement. If there is no guard, the order is saved for
+/// the next one, because a service manager that is stopping the daemon and the guard starts neither in the meantime.
 pub(super) async fn stand_down(
     mut guard: Option<GuardClient>,
     run_dir: &Path,

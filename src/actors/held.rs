@@ -1,4 +1,4 @@
-//! The postmaster that is watched, and what is known of whoever answers in its place.
+//! The watched postmaster, and what is known about any other instance that answers in its place.
 
 use super::stranger::Answering;
 use crate::guard::procs::Watched;
@@ -9,40 +9,41 @@ use pgfo_replay::BootNanos;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// The kernel's clock ticks, in nanoseconds (proc(5): `starttime`, in units of 1/100 s).
+/// The length of a kernel clock tick in nanoseconds (proc(5): `starttime` is in units of 1/100 s).
 const TICK_NANOS: u64 = 10_000_000;
 
-/// The postmaster that is watched, held by a descriptor: it is known to live wherever its data directory has gone.
+/// The watched postmaster, held by a descriptor. The descriptor shows that the process is running even if its data directory
+/// was moved or removed.
 #[derive(Clone, Default)]
 pub struct Held {
     own: Rc<RefCell<Option<Watched>>>,
-    /// Whoever answers, if that is another one.
+    /// The instance that answers on the connection, if it is a different one.
     pub(super) answering: Answering,
-    /// What the last one left, once nothing of it moves.
+    /// The state that the last postmaster left on disk, once that state no longer changes.
     pub(super) left: Rc<RefCell<Option<Remains>>>,
     /// The log of the postmaster that was stopped for a planned restart, until another one answers.
     pub(super) server_log: Rc<RefCell<Option<ServerLog>>>,
-    /// Until when this process held a lease.
+    /// The time until which this process held a lease.
     leased_until: Rc<Cell<BootNanos>>,
 }
 
 impl Held {
-    /// Returns whom a fence has to end, held anew: the postmaster that works in the data directory, or one that took its
-    /// place elsewhere.
+    /// Returns a new handle to the postmaster that a fence has to stop: the one that runs in the data directory, or one that
+    /// replaced it and runs elsewhere.
     pub(super) fn to_be_fenced(&self) -> Option<Watched> {
         self.living().or_else(|| self.answering.to_be_fenced())
     }
 
-    /// Returns the postmaster, held anew, if it lives.
+    /// Returns a new handle to the postmaster if it is running.
     pub(super) fn living(&self) -> Option<Watched> {
         let held = self.own.borrow();
         let held = held.as_ref().filter(|held| !held.has_ended())?;
-        // Without a descriptor to spare it is looked for as if it were not known.
+        // If no file descriptor is available, the fence searches for the postmaster as if it were unknown.
         let pidfd = held.pidfd.try_clone().ok()?;
         Some(Watched { postmaster: held.postmaster, pidfd })
     }
 
-    /// Returns the postmaster that a fence left alive which began at this instant; one that was started since is none.
+    /// Returns the postmaster that survived a fence which began at `begun`. A postmaster that was started later does not count.
     pub(super) fn survivor_of(&self, begun: BootNanos) -> Option<ProcessId> {
         let own = self.own.borrow().as_ref().filter(|held| !held.has_ended()).map(|held| held.postmaster);
         let lives = own.or_else(|| self.answering.lives())?;
@@ -50,12 +51,13 @@ impl Held {
         before.then_some(lives.pid)
     }
 
-    /// The guard is armed until then, for a primary or one that is being promoted.
+    /// Records that the guard is armed until `until`, for a primary or for a standby that is being promoted.
     pub(super) fn leased(&self, until: BootNanos) {
         self.leased_until.set(self.leased_until.get().max(until));
     }
 
-    /// Whether the local PostgreSQL may hold a lease; a daemon that just started has not heard of it yet.
+    /// Whether the local PostgreSQL instance may hold a lease. A daemon that has just started does not know about the lease
+    /// yet.
     pub(super) fn may_lead(&self) -> bool {
         let until = self.leased_until.get();
         os::boot_now() < until || until == BootNanos(0) && self.answering.is_announced()
@@ -65,7 +67,7 @@ impl Held {
         *self.own.borrow_mut() = watched;
     }
 
-    /// Returns what the last postmaster left, while none runs.
+    /// Returns the state that the last postmaster left on disk, while no postmaster is running.
     pub(super) fn left(&self) -> Option<Remains> {
         self.left.borrow().clone()
     }

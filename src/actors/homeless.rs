@@ -1,6 +1,7 @@
-//! Ends a postmaster whose data directory was deleted under it: it serves nobody, and holds the port of the one that is put in its
-//! place. PostgreSQL would notice within a minute by itself. Only one is ended that was seen to work in the configured
-//! directory, and that leads nobody: a primary without its data is a matter of the election (I4).
+//! Stops a postmaster whose data directory was deleted while it was running. Such a postmaster serves no clients, and occupies
+//! the port that its replacement needs. PostgreSQL would notice within a minute by itself. A postmaster is stopped only if it
+//! was seen running in the configured directory and is not the primary. A primary that has lost its data is handled by an
+//! election (I4).
 
 use super::held::Held;
 use crate::guard::protocol::ProcessId;
@@ -12,12 +13,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often it is looked.
+/// The polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// It ends its backends first; whoever has not ended after so many looks is killed.
+/// The postmaster stops its backends first. If it has not exited after this many checks, it is killed.
 const PATIENCE_LOOKS: u32 = 10;
 
-/// Looks for as long as the postmaster that is held lives.
+/// Polls for as long as the held postmaster is running.
 pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
     let mut told = 0;
     loop {
@@ -28,15 +29,16 @@ pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
             continue;
         }
         if told == 0 {
-            warn!(logger, "PostgreSQL runs on in a data directory that was deleted: it is ended"; "pid" => pid.0);
+            warn!(logger, "stopping PostgreSQL because its data directory was deleted"; "pid" => pid.0);
         }
-        // As PostgreSQL does it when it finds its `postmaster.pid` gone: an immediate shutdown.
+        // An immediate shutdown, which is also what PostgreSQL does when it finds that `postmaster.pid` is gone.
         watched.signal(if told < PATIENCE_LOOKS { Signal::QUIT } else { Signal::KILL });
         told += 1;
     }
 }
 
-/// Whether the kernel says that the directory where a process works was deleted. One whose name only ends like that is there.
+/// Whether the kernel reports the working directory of the process as deleted. An existing directory whose name merely ends in
+/// " (deleted)" does not count.
 fn is_homeless(pid: ProcessId) -> bool {
     let Ok(named) = std::fs::read_link(format!("/proc/{pid}/cwd")) else { return false };
     if !named.to_string_lossy().ends_with(" (deleted)") {
@@ -63,13 +65,13 @@ mod tests {
         std::fs::create_dir(&named_so).unwrap();
         let mut child = Command::new("sleep").arg("60").current_dir(&named_so).spawn().unwrap();
         let pid = ProcessId(i32::try_from(child.id()).unwrap());
-        assert!(!is_homeless(pid), "its name ends like that");
+        assert!(!is_homeless(pid), "only its name ends in (deleted)");
         std::fs::rename(&named_so, &moved).unwrap();
         assert!(!is_homeless(pid), "it was moved");
         std::fs::remove_dir(&moved).unwrap();
         assert!(is_homeless(pid));
         std::fs::create_dir(&moved).unwrap();
-        assert!(is_homeless(pid), "another took its place");
+        assert!(is_homeless(pid), "a new directory replaced it");
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(!is_homeless(pid));

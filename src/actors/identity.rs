@@ -1,5 +1,6 @@
-//! Finds out which PostgreSQL it is that answers this member (I1): of each postmaster, before its first answer is told. It
-//! decides nothing; who can't be looked at is unknown, and is looked at again with the next heartbeat.
+//! Identifies the PostgreSQL instance that answers this member (I1). Each postmaster is identified before its first response is
+//! reported. This module decides nothing. An instance that cannot be checked is unknown, and is checked again at the next
+//! heartbeat.
 
 use super::fencing::Fenced;
 use super::held::Held;
@@ -14,27 +15,28 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Deadline of one look, and of the question whether the same session still stands.
+/// The timeout for one identification, and for checking that the same session is still open.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks at each PostgreSQL that answers on this member's connection string.
+/// Identifies each PostgreSQL instance that answers on this member's connection string.
 pub struct IdentityWatch {
     data_dir: PathBuf,
     observer: Observer,
     held: Held,
-    /// The start of the postmaster that was looked at last, and over which session.
+    /// The start time of the postmaster that was checked last, and the backend PID of the session used.
     seen: Cell<Option<(i64, i32)>>,
-    /// What was told last.
+    /// The last result that was reported.
     told: RefCell<Option<(i64, PostgresIdentity)>>,
 }
 
 impl IdentityWatch {
-    /// Returns a watch that tells `observer`, and hands whom it finds elsewhere to `held`.
+    /// Creates a watch that reports to `observer`, and passes a postmaster that runs in another directory to `held`.
     pub fn new(data_dir: PathBuf, observer: Observer, held: Held) -> Self {
         Self { data_dir, observer, held, seen: Cell::new(None), told: RefCell::default() }
     }
 
-    /// Looks who answered over the session that `prober` keeps, unless that is known; told when it changes.
+    /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports the result when
+    /// it changes.
     pub(super) async fn look(&self, prober: &mut Prober, answer: &Answer) {
         let (started, backend) = (answer.postmaster_start.0, answer.backend_pid);
         let known = self
@@ -48,7 +50,7 @@ impl IdentityWatch {
         let settled = !matches!(identity, PostgresIdentity::Unknown { .. });
         self.seen.set(settled.then_some((started, backend)));
         let new = (started, identity);
-        // Of one that is its own after another that was, nothing new is to be said.
+        // There is nothing new to report if both this postmaster and the previous one are the member's own.
         let own = |told: &(i64, PostgresIdentity)| {
             told.1 == PostgresIdentity::Own && new.1 == PostgresIdentity::Own
         };
@@ -60,12 +62,12 @@ impl IdentityWatch {
         self.observer.tell(Observation::PostgresIdentified { postmaster_started, identity }).await;
     }
 
-    /// A first probe was made, whatever came of it.
+    /// Records that a first probe was made, whatever its result.
     pub(super) fn asked(&self) {
         self.held.answering.asked();
     }
 
-    /// What the announced primary answers tells whether the one that answers here is that one's.
+    /// Records the announced primary's response, which shows whether the instance that answers here is the primary's.
     pub(super) fn heard(&self, primary: MemberId, answer: &Answer) {
         self.held.answering.primary_answers(primary, answer.postmaster_start.0);
     }
@@ -77,7 +79,7 @@ impl IdentityWatch {
         let found = match timeout(IDENTIFY_TIMEOUT, looking).await {
             Ok(Ok(found)) => found,
             Ok(Err(e)) => Found::Unknown { why: e.to_string() },
-            Err(_) => Found::Unknown { why: "the disk of the data directory does not answer".to_owned() },
+            Err(_) => Found::Unknown { why: "the disk of the data directory is not responding".to_owned() },
         };
         let started = answer.postmaster_start.0;
         match found {
@@ -86,12 +88,13 @@ impl IdentityWatch {
                 PostgresIdentity::Own
             }
             Found::Elsewhere { postmaster, directory } => {
-                // Beside one in the data directory, it is a neighbour.
+                // If a postmaster also runs in the data directory, the one that answers is an unrelated instance on the same
+                // host.
                 let alone = self.held.living().is_none();
                 self.held.answering.another(Some(postmaster).filter(|_| alone), started, system_id);
                 PostgresIdentity::Elsewhere { directory: directory.display().to_string() }
             }
-            // A session that has just ended leaves no process either.
+            // A session that has just ended also leaves no process.
             Found::OutOfSight { why } => {
                 self.held.answering.another(None, started, system_id);
                 let again = prober.probe(false, Instant::now() + IDENTIFY_TIMEOUT).await;
@@ -99,9 +102,7 @@ impl IdentityWatch {
                     ProbeOutcome::Answered(a) if a.backend_pid == backend => {
                         PostgresIdentity::OutOfSight { why }
                     }
-                    _ => PostgresIdentity::Unknown {
-                        why: "its session ended while it was looked at".to_owned(),
-                    },
+                    _ => PostgresIdentity::Unknown { why: "the session ended during the check".to_owned() },
                 }
             }
             Found::Unknown { why } => {
@@ -113,8 +114,8 @@ impl IdentityWatch {
 }
 
 impl Tools {
-    /// I2: a scan finds nothing of a PostgreSQL that it can't see. Unless this process was shown whom it fences, nothing is
-    /// left only if nobody listens where it answered.
+    /// I2: a scan cannot find a PostgreSQL instance that is invisible to it. Unless this process has verified which instance it
+    /// fences, the fence counts as complete only if nothing listens at the address where PostgreSQL answered.
     pub(super) async fn believed(&self, mut fence: Fenced) -> Fenced {
         let outcome = &mut fence.outcome;
         if !outcome.nothing_left || self.held.answering.is_shown() {
@@ -123,15 +124,16 @@ impl Tools {
         let seen = match self.config.local.open(None, Instant::now() + LOOK_TIMEOUT).await {
             Err(e) if e.outcome == ProbeOutcome::Refused => return fence,
             Err(e) => e.outcome.to_string(),
-            Ok(_) => "it answers".to_owned(),
+            Ok(_) => "it still accepts connections".to_owned(),
         };
-        // One that was started since, behind the seal, is not of this fence.
+        // A postmaster that was started after the fence, with the seal in place, is not this fence's concern.
         if Postmaster::open(&self.config.data_dir).is_ok() {
             return fence;
         }
         outcome.nothing_left = false;
         outcome.trouble = Some(format!(
-            "no process is left in {}, but what listens on the configured connection was not shown to be gone: {seen}",
+            "no process is left in {}, but pgfo could not verify that the server on the configured connection has \
+             stopped: {seen}",
             self.config.data_dir.display()
         ));
         fence

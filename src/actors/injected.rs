@@ -1,37 +1,37 @@
-//! Faults that a test asks for: a process that dies at a step, a role that panics on an event. Only
-//! with the feature `fault-injection`; must never decide anything.
+//! Faults that tests can request: the process dies at a given step, or a role panics on a given event. This module exists only
+//! with the feature `fault-injection`, and must never decide anything.
 //!
-//! `PGFO_DIE=AFTER:VoteGranted:2` kills the process with the second batch that holds such a decision
-//! or observation, `PGFO_PANIC=voter:VoteRequested:9` makes a role panic on the first nine of such
-//! records. A value `@FILE` names a file with the wish, which may come and go while the daemon runs;
-//! the file of a death is removed by it, so that it strikes once.
+//! `PGFO_DIE=AFTER:VoteGranted:2` kills the process at the second batch that contains such a decision or observation.
+//! `PGFO_PANIC=voter:VoteRequested:9` makes a role panic on the first nine such records. A value of the form `@FILE` names a
+//! file that contains the request; the file may be created and removed while the daemon runs. The file for `PGFO_DIE` is
+//! removed when the fault strikes, so that it strikes only once.
 
 use crate::events::{Actor, Event, Record};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// After the effects were handed over: long enough for a message to leave, short against a failover.
+/// The delay after the effects were dispatched. It is long enough for a message to be sent, and short compared with a failover.
 const EFFECTS_MAX: Duration = Duration::from_millis(20);
 
-/// At which moment of a batch the process dies.
+/// The step in the processing of a batch at which the process dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Decided, and nothing of it is stored or done.
+    /// The batch is decided, but nothing is stored or performed.
     Before,
-    /// Handed to the log, perhaps not stored, no ordered effect begun.
+    /// The batch was passed to the log and may not be stored yet. No ordered effect has started.
     Appended,
-    /// As durable as it must be, no ordered effect begun.
+    /// The batch is as durable as required. No ordered effect has started.
     Stored,
     After,
 }
 
-/// The step at which this batch ends the process, if any.
+/// The step at which this batch kills the process, if any.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Doom(Option<Step>);
 
 impl Doom {
-    /// Reads what was wished for this batch.
+    /// Reads the fault that was requested for this batch.
     pub(super) fn of(batch: &[Record]) -> Self {
         static SEEN: AtomicU32 = AtomicU32::new(0);
         let Some(wish) = wish("PGFO_DIE") else { return Self(None) };
@@ -49,12 +49,12 @@ impl Doom {
         Self((found && SEEN.fetch_add(1, Ordering::Relaxed) + 1 == nth).then_some(step))
     }
 
-    /// Returns whether this batch ends the process at some step.
+    /// Returns whether this batch kills the process at some step.
     pub(super) const fn is_wished(self) -> bool {
         self.0.is_some()
     }
 
-    /// Ends the process if this is the step.
+    /// Kills the process if this is the requested step.
     pub(super) fn strike(self, step: Step) {
         if self.0 != Some(step) {
             return;
@@ -70,7 +70,7 @@ impl Doom {
     }
 }
 
-/// Makes a role panic, if that was wished for this record.
+/// Makes a role panic if that was requested for this record.
 pub(super) fn panic_if_wished(role: Actor, record: &Record) {
     static DONE: Mutex<(String, u32)> = Mutex::new((String::new(), 0));
     let Some(wish) = wish("PGFO_PANIC") else { return };
@@ -81,7 +81,7 @@ pub(super) fn panic_if_wished(role: Actor, record: &Record) {
     if !wanted {
         return;
     }
-    // Another wish counts anew.
+    // A different request restarts the count.
     let mut done = DONE.lock().unwrap_or_else(PoisonError::into_inner);
     if done.0 != wish {
         *done = (wish.clone(), 0);
@@ -112,7 +112,7 @@ fn die() {
     if let Ok(value) = std::env::var("PGFO_DIE")
         && let Some(file) = value.strip_prefix('@')
     {
-        // A file that stays would only kill the next process, too.
+        // A leftover file would only kill the next process too.
         let _removed = std::fs::remove_file(file);
     }
     // The signal takes effect before the call returns.

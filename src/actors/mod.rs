@@ -1,5 +1,5 @@
-//! Shells: the sequencer, the roles as supervised actors, the I/O actors. No failover policy here: an `if`
-//! about who is promoted belongs into `crate::core`.
+//! The shells around the core: the sequencer, the roles as supervised actors, and the I/O actors. There is no failover policy
+//! here. Any condition about which member is promoted belongs in `crate::core`.
 
 mod answer;
 mod appender;

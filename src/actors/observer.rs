@@ -1,9 +1,9 @@
-//! How actors tell what they observed.
+//! How actors report their observations.
 
 use crate::events::{Actor as ActorName, Observation};
 use actix::{Message, Recipient};
 
-/// Something was observed.
+/// An observation by an actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Observe {
@@ -19,17 +19,17 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Makes an observer that signs as `actor`.
+    /// Creates an observer that reports under the name `actor`.
     pub fn new(actor: ActorName, sequencer: Recipient<Observe>) -> Self {
         Self { actor, sequencer }
     }
 
-    /// Hands an observation over, and waits until it was decided upon. Every actor waits for its own,
-    /// which bounds the queue.
+    /// Sends an observation and waits until the roles have processed it. Every actor waits for its own observations, which
+    /// bounds the queue.
     pub async fn tell(&self, observation: Observation) {
         let message = Observe { actor: self.actor, observation };
         if self.sequencer.send(message).await.is_err() {
-            // The sequencer is gone: the guardian ends the process.
+            // The sequencer has stopped, so the watchdog exits the process.
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What the PostgresController's operations work with: to freeze, to promote, to follow, to catch up. Each observes its own
-//! outcome and tells it; none decides, and a call that timed out is unknown.
+//! The state shared by the PostgresController's operations: freeze, promote, follow and catch up. Each operation observes and
+//! reports its own outcome. No operation makes decisions, and a call that timed out has an unknown outcome.
 
 use super::answer::answer_of;
 use super::attempt::Attempt;
@@ -24,39 +24,39 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How often PostgreSQL is looked at while something is waited for.
+/// The interval at which PostgreSQL is polled while an operation waits.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// Deadline of one look.
+/// The timeout for one query.
 pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-/// What a member learned of its own configuration by using it, by the key that it is about.
+/// The problems that a member found in its own configuration while using it, by configuration key.
 pub type Notes = Rc<RefCell<BTreeMap<&'static str, String>>>;
 
-/// What an operation works with; shared by operations that follow each other.
+/// The state that an operation needs. Consecutive operations share it.
 #[derive(Clone)]
 pub(super) struct Tools {
     pub(super) config: OperatorConfig,
     pub(super) session: Rc<Mutex<Session>>,
     pub(super) upstream: Rc<RefCell<Option<UpstreamSettings>>>,
-    /// What is saved beside the log, as far as this process wrote it.
+    /// The settings that this process has saved next to the event log.
     pub(super) saved: Rc<RefCell<Option<UpstreamSettings>>>,
-    /// Shared, so that what goes on for long knows the newest winner.
+    /// Shared, so that a long-running operation knows the newest winner.
     pub(super) watch: Rc<RefCell<Watch>>,
-    /// The promotion whose outcome was not seen.
+    /// The promotion whose outcome is unknown.
     pub(super) attempt: Rc<RefCell<Option<Attempt>>>,
     pub(super) observer: Observer,
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
-    /// How far what was received counts.
+    /// Determines how much of the received WAL counts.
     pub(super) records: Rc<WholeRecords>,
-    /// What is wrong with what the operator configured, for whoever looks at the status.
+    /// Problems with the operator's configuration, shown in the status.
     pub(super) notes: Notes,
-    /// Why leftover recovery targets can't be looked for.
+    /// Why the check for leftover recovery targets fails.
     pub(super) unseen_targets: Rc<Complaint>,
-    /// Why `restore_command` can't be checked or adjusted.
+    /// Why `restore_command` cannot be checked or adjusted.
     pub(super) archive_access: Rc<Complaint>,
-    /// Which replication slots are left over that can't be dropped.
+    /// The leftover replication slots that cannot be dropped.
     pub(super) left_slots: Rc<Complaint>,
-    /// What of PostgreSQL is known to live.
+    /// The PostgreSQL processes that are known to be running.
     pub(super) held: Held,
     pub(super) logger: Logger,
 }
@@ -71,21 +71,22 @@ impl Tools {
         self.watch.borrow().winner().copied()
     }
 
-    /// Whether it is certain that no postmaster runs: not being able to look is no evidence.
+    /// Whether it is certain that no postmaster is running. A failed check is not evidence.
     pub(super) fn runs_not(&self) -> bool {
         let runs_not =
             matches!(Postmaster::open(&self.config.data_dir), Err(PostmasterError::NotRunning { .. }));
-        // I2: one that answers without being seen may well run.
+        // I2: an instance that answers may be running even though its processes are not visible.
         runs_not && !self.held.answering.is_another()
     }
 
-    /// What the local PostgreSQL says of itself, over the session that stands: its clients may take every other connection.
+    /// Queries the status of the local PostgreSQL instance. The existing session is used, because clients may have taken all
+    /// other connections.
     pub(super) async fn look(&self, deadline: Instant) -> Result<Answer, String> {
         let answer = self.session.lock().await.ask(deadline).await;
         answer.map(|answer| answer_of(&answer)).map_err(|why| why.to_string())
     }
 
-    /// Looks until it says what is waited for; `None`: it did not until the deadline.
+    /// Polls PostgreSQL until `found` accepts the response. Returns `None` if that does not happen before the deadline.
     pub(super) async fn await_answer<T>(
         &self,
         deadline: Instant,
@@ -102,7 +103,7 @@ impl Tools {
         }
     }
 
-    /// With fencing off nothing that runs is stopped; what a dead postmaster left behind is.
+    /// With fencing off, a running instance is never stopped. Only the processes that a dead postmaster left behind are killed.
     pub(super) async fn sweep_only(&self, why: FenceReason) {
         let begun = os::boot_now();
         let dead =
@@ -114,13 +115,13 @@ impl Tools {
             match tokio::task::spawn_blocking(move || kill_leftovers(&dir, until)).await {
                 Ok(Sweep::Gone { killed, .. }) => (true, killed, None),
                 Ok(Sweep::Remains { killed, left }) => {
-                    (false, killed, Some(format!("{} processes left", left.len())))
+                    (false, killed, Some(format!("{} processes are still running", left.len())))
                 }
                 Ok(Sweep::Unknown(e)) => (false, 0, Some(e.to_string())),
                 Err(e) => (false, 0, Some(e.to_string())),
             }
         } else {
-            (false, 0, Some("fencing is off: PostgreSQL goes on".to_owned()))
+            (false, 0, Some("fencing is off, so PostgreSQL keeps running".to_owned()))
         };
         let took = Nanos(os::boot_now().nanos_since(begun));
         let outcome = FenceOutcome { sealed: false, nothing_left, killed, took, trouble };

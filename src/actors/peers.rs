@@ -1,4 +1,4 @@
-//! The PeerLink actor: what the link tells becomes observations.
+//! The PeerLink actor, which converts the link's events into observations.
 
 use super::observer::Observer;
 use crate::events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc;
 
-/// A message with the number of the sender's record that sent it: what orders several logs by cause.
+/// A message together with the number of the sender's record that sent it. The number allows several event logs to be ordered
+/// causally.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The last record of the batch that sent it.
@@ -16,7 +17,7 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Turns a handshake into the identity that decisions know.
+/// Converts a handshake into the process identity that decisions use.
 fn identity(hello: &Hello) -> ProcessIdentity {
     ProcessIdentity {
         incarnation: Incarnation(hello.incarnation.0),
@@ -25,7 +26,7 @@ fn identity(hello: &Hello) -> ProcessIdentity {
     }
 }
 
-/// Tells what peers do and say, for as long as the link lives.
+/// Reports the connections and messages of peers for as long as the link runs.
 pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
@@ -40,7 +41,7 @@ pub async fn listen_to_peers(
             }
             PeerEvent::Disconnected { member, why } => {
                 if let DisconnectReason::Frame(_) = why {
-                    warn!(logger, "ended the connection to a peer that said what no member says: is it another release?";
+                    warn!(logger, "closed the connection to a peer that sent an invalid message; it may run a different pgfo release";
                         "peer" => name(member), "why" => %why);
                 } else {
                     info!(logger, "lost the connection to a peer"; "peer" => name(member), "why" => %why);
@@ -102,7 +103,7 @@ mod tests {
         frame::encode(&said, FRAME_BYTES_MAX).unwrap();
     }
 
-    /// A member that says too much must not end those that hear it: they record what they hear.
+    /// An oversized message must not crash its receivers, which record every message that they receive.
     #[test]
     fn the_log_takes_the_largest_message_that_a_peer_can_send() {
         let said = |members: usize| {

@@ -1,5 +1,5 @@
-//! Drives the connection poolers: while this member leads, each leads to it. They share nothing, so that a dead one holds up no other,
-//! and nothing here can hold up a decision.
+//! Drives the connection poolers: while this member is the primary, every pooler points to it. The drivers share nothing, so a
+//! dead pooler does not delay the others. Nothing here can delay a decision.
 
 use super::observer::Observer;
 use super::poolers::{Order, Poolers};
@@ -17,25 +17,26 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How often a pooler is looked at.
+/// The interval at which a pooler is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while something is wrong with it, or another member leads: who waits here waits for clients.
+/// The interval while a pooler has a problem or another member is the primary. It is shorter because any delay here also delays
+/// clients.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// Clients may be waiting for the first new try.
+/// The delay before the first retry. It is short because clients may be waiting.
 const TRY_AGAIN: Duration = Duration::from_millis(300);
-/// Between being asked whether it answers and the order to pause.
+/// The longest time between checking that a pooler responds and the order to pause it.
 const PREPARED_MAX: Duration = Duration::from_secs(3);
-/// However long a switchover takes, nobody waits longer for it while this member holds the lease.
+/// The longest time that clients wait for a switchover while this member holds the lease, however long the switchover takes.
 const PAUSED_MAX: Duration = Duration::from_secs(60);
-/// A connection to the former primary that is still in use after this leads to a host that is gone.
+/// A connection to the former primary that is still in use after this time leads to a host that is gone.
 const LEFT_MAX: Duration = Duration::from_secs(10);
-/// Clients wait no longer than this for a pooler that does not load the file.
+/// The longest time that clients wait for a pooler that does not load the file.
 const LOADED_MAX: Duration = Duration::from_secs(10);
 
-/// What is known of the poolers while this member leads, by address: what is wrong with each, if anything is.
+/// The state of the poolers while this member is the primary: for each address, the pooler's problem, if it has one.
 pub type PoolersSeen = BTreeMap<String, Option<Trouble>>;
 
-/// What the drivers work with.
+/// The state that the drivers share.
 #[derive(Clone)]
 pub struct PoolerDrivers {
     pub poolers: Poolers,
@@ -46,7 +47,7 @@ pub struct PoolerDrivers {
 }
 
 impl PoolerDrivers {
-    /// Drives whichever poolers are configured, for as long as the daemon runs.
+    /// Drives the configured poolers for as long as the daemon runs.
     pub async fn run(self, mut config: watch::Receiver<Vec<Pooler>>) {
         loop {
             let mut drivers = JoinSet::new();
@@ -63,8 +64,8 @@ impl PoolerDrivers {
             tokio::select! {
                 changed = config.changed() => if changed.is_err() { return },
                 Some(ended) = drivers.join_next() => {
-                    // PostgreSQL is not to end for that.
-                    error!(self.logger, "a driver of poolers failed; all are started again"; "why" => ?ended.err());
+                    // This failure must not cause PostgreSQL to be stopped.
+                    error!(self.logger, "a pooler driver failed; restarting all pooler drivers"; "why" => ?ended.err());
                     sleep(LOOK_INTERVAL).await;
                 }
             }
@@ -77,11 +78,11 @@ struct Driver {
     pooler: Pooler,
     shared: PoolerDrivers,
     console: Option<Console>,
-    /// When it was led here, and for how long it may remember failed logins from before.
+    /// When the pooler was pointed at this member, and for how long it may remember earlier failed logins.
     moved: Option<(Instant, Duration)>,
-    /// Since when its clients wait though this member leads.
+    /// Since when the pooler's clients have been waiting although this member is the primary.
     waiting: Option<Instant>,
-    /// What was last told to be wrong.
+    /// The last problem that was reported.
     trouble: Option<Trouble>,
     next_look: Instant,
 }
@@ -109,11 +110,11 @@ impl Driver {
         }
     }
 
-    /// Returns until when this member may drive poolers; `None`: another leads, or nobody.
+    /// Returns until when this member may drive the poolers, or `None` if this member is not the primary.
     async fn mandate(&self) -> Option<Mandate> {
-        // Asked for first: the view may be of before.
+        // Fetched first, because the view may be out of date by the time it arrives.
         let revoked = self.shared.poolers.revoked();
-        // Without an answer the sequencer is gone, and the guardian ends the process.
+        // No response means that the sequencer has stopped, and the watchdog exits the process.
         let until = leads_until(&self.shared.sequencer.send(GetLedger).await.ok()?)?;
         Some(Mandate { until, revoked })
     }
@@ -154,12 +155,12 @@ impl Driver {
         }
     }
 
-    /// Sees to it that the pooler leads here. Returns whether clients had waited, if it had to be led.
+    /// Ensures that the pooler points to this member. If it had to be repointed, returns whether clients had been waiting.
     async fn lead(&mut self, mandate: &Mandate) -> Result<Option<bool>, Trouble> {
         let console = open(&mut self.console, &self.pooler).await?;
         let sight = Sight::of(console, &self.pooler).await?;
         let elsewhere = sight.elsewhere(&self.pooler);
-        // Whoever told it the file may have been cut off before it was loaded.
+        // The member that set the file may have been cut off before the pooler loaded it.
         let is_begun = sight.mark == Mark::Moving && self.moved.is_none() && elsewhere.is_some();
         let waiting = self.waiting.filter(|_| sight.mark == Mark::Paused).unwrap_or_else(Instant::now);
         self.waiting = (sight.mark == Mark::Paused).then_some(waiting);
@@ -191,7 +192,7 @@ impl Driver {
     }
 
     async fn prepare(&mut self, done: oneshot::Sender<()>) {
-        // One that was dead a moment ago is not waited for.
+        // Do not wait for a pooler that was unresponsive a moment ago.
         if !self.trouble.as_ref().is_some_and(Trouble::is_deaf) {
             let asked = async { Sight::of(open(&mut self.console, &self.pooler).await?, &self.pooler).await };
             if let Err(trouble) = asked.await {
@@ -200,7 +201,7 @@ impl Driver {
             }
         }
         self.next_look = Instant::now() + PREPARED_MAX;
-        // Who asked may have gone on.
+        // The requester may have stopped waiting.
         let _late = done.send(());
     }
 
@@ -208,7 +209,7 @@ impl Driver {
         let begun = Instant::now();
         self.next_look = begun + LOOK_AGAIN;
         let mandate = self.mandate().await;
-        // Held up, the order would come when PostgreSQL is stopping already.
+        // A delayed order would take effect when PostgreSQL is already stopping.
         if done.is_closed() || begun >= until {
             return;
         }
@@ -216,7 +217,7 @@ impl Driver {
             (Some(console), Some(mandate)) => pause(console, &self.pooler, mandate, until).await,
             (_, None) => Err(Trouble::NotLeading),
             (None, _) => {
-                Err(self.trouble.clone().unwrap_or_else(|| Trouble::TimedOut("no answer".to_owned())))
+                Err(self.trouble.clone().unwrap_or_else(|| Trouble::TimedOut("no response".to_owned())))
             }
         };
         let deed = match paused {
@@ -225,7 +226,7 @@ impl Driver {
                 PoolerDeed::Paused { all: done == Paused::All }
             }
             Ok(Paused::ByOthers) => {
-                PoolerDeed::NotPaused { why: "an administrator paused it before".to_owned() }
+                PoolerDeed::NotPaused { why: "an administrator had already paused it".to_owned() }
             }
             Err(trouble) => {
                 self.part_after(&trouble);
@@ -250,7 +251,7 @@ impl Driver {
     }
 }
 
-/// Returns the console that is open, or opens it.
+/// Returns the open console, and opens one if necessary.
 async fn open<'c>(held: &'c mut Option<Console>, pooler: &Pooler) -> Result<&'c mut Console, Trouble> {
     let console = match held.take().filter(|console| !console.is_closed()) {
         Some(console) => console,
@@ -259,10 +260,10 @@ async fn open<'c>(held: &'c mut Option<Console>, pooler: &Pooler) -> Result<&'c 
     Ok(held.insert(console))
 }
 
-/// Returns until when it is certain that this member's PostgreSQL is the primary that takes writes; `None`: it is not.
+/// Returns until when this member's PostgreSQL is certain to be the writable primary, or `None` if it is not the primary.
 fn leads_until(view: &MemberView) -> Option<BootNanos> {
     let leads = view.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
-    // Without leases, an old primary that is cut off learns of no other.
+    // Without leases, an isolated former primary does not learn about its successor.
     let is_bound = if view.leases() { view.lease_stands() } else { view.hears_quorum() };
     let stands = leads && is_bound && view.is_writable() && !view.is_unshown();
     let until = view.lease.filter(|_| view.leases()).map_or(BootNanos(u64::MAX), |lease| lease.until);

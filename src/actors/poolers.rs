@@ -1,4 +1,4 @@
-//! Orders to those that drive the connection poolers. Whoever gives one goes on after a bounded time, whatever the poolers do.
+//! Orders to the drivers of the connection poolers. The caller continues after a bounded time, whatever the poolers do.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -6,26 +6,26 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-/// Clients don't wait yet while it is found out which poolers answer.
+/// The time allowed for finding out which poolers respond. Clients are not waiting yet during this time.
 const ANSWERS_MAX: Duration = Duration::from_millis(1500);
-/// Clients wait while the last transactions end: what is left was drained before.
+/// The time that clients wait for the last transactions to end. Earlier transactions have been drained before.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// What a pooler's driver is to do.
+/// An order to a pooler's driver.
 pub(super) enum Order {
-    /// Who leads may have changed.
+    /// The primary may have changed.
     Look,
-    /// Say so once it is known whether it answers: a pause follows, and nobody is to wait for a dead one then.
+    /// Reply once it is known whether the pooler responds. A pause follows, and must not wait for a dead pooler.
     Prepare(oneshot::Sender<()>),
-    /// Have its clients wait, and say so once no transaction is left, or at that time.
+    /// Make the pooler's clients wait. Reply once no transaction is left, or at the given time.
     Pause(Instant, oneshot::Sender<()>),
 }
 
-/// All poolers of the configuration; none without any.
+/// All configured poolers. The set is empty if none is configured.
 #[derive(Clone, Default)]
 pub struct Poolers {
     drivers: Rc<RefCell<Vec<mpsc::UnboundedSender<Order>>>>,
-    /// Shared with every mandate that was given since the last one was revoked.
+    /// Shared with every mandate that was issued since the last revocation.
     revoked: Rc<RefCell<Rc<Cell<bool>>>>,
 }
 
@@ -34,26 +34,27 @@ impl Poolers {
         *self.drivers.borrow_mut() = drivers;
     }
 
-    /// Returns what says whether a mandate of now still stands.
+    /// Returns the flag that shows whether a mandate issued now has been revoked.
     pub(super) fn revoked(&self) -> Rc<Cell<bool>> {
         self.revoked.borrow().clone()
     }
 
-    /// Lets no command be given any more by whoever took this member for the primary so far.
+    /// Revokes the mandates, so that no driver that considered this member the primary sends any more commands.
     pub(super) fn revoke(&self) {
         self.revoked.take().set(true);
     }
 
-    /// Has each look at once who leads, and lead its pooler there if it is this member.
+    /// Makes each driver check immediately which member is the primary, and point its pooler here if it is this member.
     pub(super) fn look(&self) {
         self.revoke();
         for driver in self.drivers.borrow().iter() {
-            // One that is gone is replaced, and looks then.
+            // A driver that has stopped is replaced, and its replacement runs the check.
             let _gone = driver.send(Order::Look);
         }
     }
 
-    /// Has clients wait instead of failing while PostgreSQL stops. [`Poolers::look`] ends that, here or on the next primary.
+    /// Makes clients wait instead of failing while PostgreSQL stops. [`Poolers::look`] ends the pause, here or on the next
+    /// primary.
     pub(super) async fn pause(&self) {
         self.all(Instant::now() + ANSWERS_MAX, Order::Prepare).await;
         let until = Instant::now() + PAUSE_MAX;
@@ -67,7 +68,7 @@ impl Poolers {
         };
         let answers: Vec<_> = self.drivers.borrow().iter().filter_map(ask).collect();
         for answer in answers {
-            // Each driver tells its own result.
+            // Each driver reports its own result.
             let _late = timeout_at(until, answer).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Watches the local postmaster by pidfd: its death is known within a millisecond.
+//! Watches the local postmaster through a pidfd, so that its exit is detected within a millisecond.
 
 use super::complaint::Complaint;
 use super::held::Held;
@@ -14,11 +14,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How often to look for a postmaster while there is none.
+/// The interval for searching for a postmaster while none is running.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Tells of each postmaster's appearance and death, of the unit that runs it, where that is another than `unit`, and of what it
-/// left, for as long as the process lives.
+/// Runs for as long as the process does. Reports when each postmaster appears and exits, the systemd unit that runs it if that
+/// differs from `unit`, and the state that it left on disk.
 pub async fn watch_postmaster(
     data_dir: PathBuf,
     mut unit: Option<String>,
@@ -43,21 +43,22 @@ pub async fn watch_postmaster(
                     observer.tell(Observation::PostmasterUnit { unit: found }).await;
                 }
                 Ok(_) => unseen.clear(),
-                Err(why) => unseen.say("can't tell which unit runs PostgreSQL", &why),
+                Err(why) => unseen.say("could not determine which systemd unit runs PostgreSQL", &why),
             }
             let died = tokio::select! {
                 died = watch.died() => died,
                 never = end_homeless(&held, &logger) => match never {},
             };
             if let Err(why) = died {
-                complaint.say("can't wait for the postmaster's end", &why);
+                complaint.say("could not wait for the postmaster to exit", &why);
             }
             (told_gone, told_left) = (false, false);
             held.take(None);
         }
-        // Not being able to look is no evidence.
+        // A failed check is not evidence.
         let gone = matches!(Postmaster::open(&data_dir), Err(PostmasterError::NotRunning { .. }));
-        // I2: one that runs elsewhere, or out of sight, is not gone. So whoever answers is looked at first.
+        // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
+        // identified first.
         let known = watched_any || held.answering.is_nobody();
         if !told_gone && gone && known {
             observer.tell(Observation::PostmasterGone { sealed: sealed() }).await;
@@ -69,11 +70,11 @@ pub async fn watch_postmaster(
     }
 }
 
-/// Tells how PostgreSQL was left, once two looks find the same: what outlives a postmaster may write for a moment. Returns
-/// whether that is done. Where there is none, whoever puts one there starts it.
+/// Reports the state that PostgreSQL left on disk, once two checks agree: processes that outlive a postmaster may still write
+/// for a moment. Returns whether it has been reported. If there is no data, the operator who creates it also starts PostgreSQL.
 async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint: &Complaint) -> bool {
     let dir = data_dir.to_path_buf();
-    // Its disk may hang.
+    // The disk may hang.
     let looked = tokio::task::spawn_blocking(move || Remains::look(&dir)).await;
     let found = match looked.map_err(io::Error::other).and_then(|looked| looked) {
         Ok(Some(found)) => found,
@@ -83,7 +84,7 @@ async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint:
             return true;
         }
         Err(why) => {
-            complaint.say("can't tell how PostgreSQL was left", &why);
+            complaint.say("could not determine how PostgreSQL was stopped", &why);
             return false;
         }
     };
@@ -95,15 +96,15 @@ async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint:
     let dir = data_dir.to_path_buf();
     let read = tokio::task::spawn_blocking(move || end_of_wal(&dir, checkpoint)).await;
     let end = read.map_err(io::Error::other).and_then(|read| read).unwrap_or_else(|why| {
-        complaint.say("can't tell where its WAL ends", &why);
+        complaint.say("could not determine where the local WAL ends", &why);
         None
     });
     observer.tell(Observation::PostgresLeft { in_order, end }).await;
     true
 }
 
-/// Returns a watch over the postmaster that runs in `data_dir`, and a hold on it; `None` if none does, or it can't be
-/// watched, which is said.
+/// Returns a watch on the postmaster that runs in `data_dir`, and a handle to it. Returns `None` if no postmaster is running or
+/// it cannot be watched; the latter is logged.
 fn find(data_dir: &Path, complaint: &Complaint) -> Option<(DeathWatch, Watched)> {
     let found = Postmaster::open(data_dir).map(|postmaster| {
         let (pid, start) = (ProcessId(postmaster.pid()), StartTicks(postmaster.start_ticks()));
@@ -117,8 +118,8 @@ fn find(data_dir: &Path, complaint: &Complaint) -> Option<(DeathWatch, Watched)>
             return Some(found);
         }
         Err(PostmasterError::NotRunning { .. }) => complaint.clear(),
-        Ok(Err(why)) => complaint.say("can't watch the postmaster", &why),
-        Err(why) => complaint.say("can't look for the postmaster", &why),
+        Ok(Err(why)) => complaint.say("could not watch the postmaster", &why),
+        Err(why) => complaint.say("could not check whether a postmaster is running", &why),
     }
     None
 }
@@ -130,7 +131,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Counts what is said.
+    /// Counts log messages.
     struct Count(Arc<AtomicUsize>);
 
     impl Drain for Count {
@@ -155,15 +156,15 @@ mod tests {
             said.load(Ordering::Relaxed)
         };
         let file = dir.path().join("postmaster.pid");
-        assert_eq!(look(3), 0, "nothing runs, nothing is wrong");
+        assert_eq!(look(3), 0, "no postmaster is not an error");
         std::fs::write(&file, "\n").unwrap();
         assert_eq!(look(5), 1);
         std::fs::remove_file(&file).unwrap();
         std::fs::create_dir(&file).unwrap();
-        assert_eq!(look(5), 2, "something else is wrong");
+        assert_eq!(look(5), 2, "the problem is a different one");
         std::fs::remove_dir(&file).unwrap();
         assert_eq!(look(5), 2);
         std::fs::write(&file, "\n").unwrap();
-        assert_eq!(look(5), 3, "it was well in between");
+        assert_eq!(look(5), 3, "the problem was resolved in between");
     }
 }

@@ -1,5 +1,5 @@
-//! The HeartbeatProber: probes the local PostgreSQL and the primary's with every heartbeat, and makes
-//! heart massages over fresh connections. It has no opinion about what it sees.
+//! The HeartbeatProber probes the local PostgreSQL instance and the primary at every heartbeat, and performs heart massages
+//! over new connections. It reports the results without judging them.
 
 use super::complaint::Complaint;
 use super::identity::IdentityWatch;
@@ -20,44 +20,44 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Massages that may be under way at once; the configuration allows fewer attempts.
+/// The maximum number of concurrent massages. The configuration allows fewer attempts than this.
 const MASSAGES_MAX: usize = 64;
 
-/// How each member's PostgreSQL is reached, and how patiently.
+/// How to connect to each member's PostgreSQL instance, and the timeouts to use.
 #[derive(Clone)]
 pub struct ProbeTargets {
     pub me: MemberId,
-    /// Connectors by member; the local one for this member.
+    /// The connectors by member. This member's entry is the local connector.
     pub connectors: BTreeMap<MemberId, Connector>,
     pub interval: Duration,
     pub timeout: Duration,
     pub massage_timeout: Duration,
-    /// Age at which the kept connection is renewed.
+    /// The age at which the persistent connection is renewed.
     pub renew_after: Duration,
-    /// What the local PostgreSQL may take as a primary; `None` on a witness.
+    /// The time limits for the local PostgreSQL instance while it is the primary; `None` on a witness.
     pub service: Option<ServiceLimits>,
 }
 
-/// A heart massage is wanted.
+/// Requests a heart massage.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Massage {
     pub target: MemberId,
-    /// Number, from 1.
+    /// The number of the attempt, starting at 1.
     pub attempt: u8,
 }
 
-/// This winner was announced: the newest is the primary to probe from now on.
+/// Announces an election winner. The newest winner is the primary to probe from now on.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct WatchPrimary(pub Announcement);
 
-/// New timing, from a reload.
+/// New timing after a configuration reload.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Retime(pub ProbeTargets);
 
-/// A heartbeat is due: probe.
+/// A heartbeat is due, so the probes should run.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Beat;
@@ -66,16 +66,16 @@ pub struct Beat;
 #[rtype(result = "()")]
 struct Distrust(MemberId);
 
-/// Whom the local WAL receiver streams from, in which run of its postmaster, and its process number.
+/// The start time of the local postmaster, the PID of its WAL receiver, and the member from which that receiver streams.
 type Sender = (i64, i32, Option<MemberId>);
 
 struct Target {
     prober: Arc<Mutex<Prober>>,
-    /// A probe over a fresh connection failed: what a kept one says is not believed.
+    /// A probe over a new connection failed, so responses over the persistent connection are not trusted.
     distrusted: bool,
 }
 
-/// The actor.
+/// The actor that probes PostgreSQL instances.
 pub struct HeartbeatProber {
     targets: ProbeTargets,
     observer: Observer,
@@ -83,21 +83,21 @@ pub struct HeartbeatProber {
     kept: BTreeMap<MemberId, Target>,
     massages: usize,
     due: Instant,
-    /// What was told last.
+    /// The last sender that was reported.
     sender_told: Rc<Cell<Option<Sender>>>,
-    /// None where there is no local PostgreSQL.
+    /// `None` if there is no local PostgreSQL instance.
     receivers: Option<Rc<ReceiverWatch>>,
     service: Option<Rc<ServiceWatch>>,
-    /// None where there is no local PostgreSQL.
+    /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
     logger: Logger,
-    /// Why a member could not be asked.
+    /// For each member, why it could not be probed.
     complaints: BTreeMap<MemberId, Rc<Complaint>>,
 }
 
 impl HeartbeatProber {
-    /// Starts the prober, which hands each WAL receiver that it finds to `receivers`, and has `identities` look at each
-    /// PostgreSQL that answers here.
+    /// Starts the prober. It passes each WAL receiver that it finds to `receivers`, and has `identities` identify each
+    /// PostgreSQL instance that answers locally.
     pub fn start(
         targets: ProbeTargets,
         winner: Option<Announcement>,
@@ -122,8 +122,8 @@ impl HeartbeatProber {
         })
     }
 
-    /// Whose PostgreSQL the local WAL receiver is connected to, if there is one; told once for each change, and for each
-    /// receiver: what one that ended streamed says nothing of the next.
+    /// Returns the member to which the local WAL receiver is connected, if there is a receiver. This is reported once for each
+    /// change and once for each new receiver, because the upstream of an earlier receiver says nothing about the next one.
     fn sender_of(targets: &ProbeTargets, outcome: &ProbeOutcome) -> Option<Sender> {
         let ProbeOutcome::Answered(answer) = outcome else { return None };
         let receiver = answer.receiver.as_ref()?;
@@ -158,7 +158,7 @@ impl HeartbeatProber {
         let service = self.service.clone().filter(|_| own);
         let held = prober.clone();
         let identities = self.identities.clone();
-        // One outstanding probe a target: while one is under way, this heartbeat is left out.
+        // Only one probe per target is outstanding. While one is in progress, this heartbeat is skipped.
         let Ok(mut prober) = prober.try_lock_owned() else { return };
         actix::spawn(async move {
             let mut probe = prober.probe(fresh, deadline).await;
@@ -169,10 +169,11 @@ impl HeartbeatProber {
             let report = reported(&probe, &asked, &complaint);
             if is_evidence(&report) {
                 prober.disconnect();
-                // Lost when the prober is gone, and with it the trust.
+                // The message is lost only if the prober has stopped, and its trust in the connection ends with it.
                 let _ = me.try_send(Distrust(target));
             }
-            // I1: before its answer is told, while the session stands whose process is looked at.
+            // I1: identify the instance before its response is reported, while the session whose backend is inspected is still
+            // open.
             if let (Some(identities), ProbeOutcome::Answered(answer)) = (&identities, &probe.outcome) {
                 match own {
                     true => identities.look(&mut prober, answer).await,
@@ -195,7 +196,7 @@ impl HeartbeatProber {
             if let Some(service) = service {
                 service.seen(&probe, &held);
             }
-            // Its end is told after what this probe saw of it.
+            // The receiver's exit must be reported after this probe's view of it.
             if let (Some(receivers), Some(pid)) = (receivers, receiver_of(&probe.outcome)) {
                 receivers.found(pid);
             }
@@ -221,11 +222,11 @@ impl Handler<Beat> for HeartbeatProber {
     fn handle(&mut self, _: Beat, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let late = now.saturating_duration_since(self.due);
-        // D4: a prober that ran late by a whole interval says so.
+        // D4: a prober that is late by a whole interval reports the stall.
         let stalled = if late >= self.targets.interval { late } else { Duration::ZERO };
         let stalled = Nanos(u64::try_from(stalled.as_nanos()).unwrap_or(u64::MAX));
         let me = self.targets.me;
-        // Any of them may be the primary when no name server answers.
+        // Any member may be the primary at a time when no name server responds.
         self.targets.connectors.values().for_each(Connector::remember_names);
         self.heartbeat(me, stalled, ctx);
         if let Some(primary) = self.watch.primary().filter(|p| *p != me) {
@@ -279,7 +280,7 @@ impl Handler<Distrust> for HeartbeatProber {
             kept.distrusted = true;
             if let Ok(mut prober) = kept.prober.try_lock() {
                 prober.disconnect();
-                // The next one is fresh by itself, and what it says is believed.
+                // The next connection is new anyway, so its response is trusted.
                 kept.distrusted = false;
             }
         }
@@ -320,7 +321,7 @@ fn service_of(targets: &ProbeTargets, observer: &Observer, logger: &Logger) -> O
     Some(ServiceWatch::new(limits, local, observer.clone(), logger.clone()))
 }
 
-/// Returns the process number of the WAL receiver that a probe saw.
+/// Returns the PID of the WAL receiver that a probe saw.
 fn receiver_of(outcome: &ProbeOutcome) -> Option<i32> {
     match outcome {
         ProbeOutcome::Answered(answer) => answer.receiver.as_ref().map(|r| r.pid),
@@ -328,29 +329,31 @@ fn receiver_of(outcome: &ProbeOutcome) -> Option<i32> {
     }
 }
 
-/// Whether a report speaks against what a kept connection says.
+/// Whether a report is a reason to distrust the persistent connection.
 const fn is_evidence(report: &ProbeReport) -> bool {
     matches!(report, ProbeReport::Failed(failure) if !matches!(failure, ProbeFailure::NotAsked))
 }
 
-/// Returns what a probe is reported as. That one could not be made, and that a password file can't be read any more, is said
-/// to people.
+/// Returns the report for a probe. Also logs a warning if the probe could not be made, or if a password file can no longer be
+/// read.
 fn reported(probe: &Probe, asked: &Connector, complaint: &Complaint) -> ProbeReport {
     let report = report_of(&probe.outcome);
     match (&report, asked.password_trouble()) {
         (ProbeReport::Failed(ProbeFailure::NotAsked), _) => {
             complaint
-                .say("a member's PostgreSQL can't be asked", &probe.detail.as_deref().unwrap_or_default());
+                .say("could not probe a member's PostgreSQL", &probe.detail.as_deref().unwrap_or_default());
         }
-        (_, Some(why)) => complaint.say("the last password that was read is used", &why),
-        // Nothing changes until somebody mends a rule, a password or a certificate, and only these words tell which.
+        (_, Some(why)) => {
+            complaint.say("could not read the password file; using the last password that was read", &why)
+        }
+        // Nothing changes until the operator fixes a rule, a password or a certificate, and only this message shows which one.
         (
             ProbeReport::Alive(
                 SignOfLife::AuthenticationFailed | SignOfLife::TlsFailed | SignOfLife::ServerError(_),
             ),
             _,
         ) => complaint.say(
-            "a member's PostgreSQL lives, and does not let this daemon in",
+            "a member's PostgreSQL is running but rejects connections from this daemon",
             &probe.detail.as_deref().unwrap_or_default(),
         ),
         _ => complaint.clear(),
@@ -358,7 +361,7 @@ fn reported(probe: &Probe, asked: &Connector, complaint: &Complaint) -> ProbeRep
     report
 }
 
-/// Turns what the PostgreSQL module saw into the vocabulary of events.
+/// Converts a probe outcome from the PostgreSQL module into the type used in events.
 fn report_of(outcome: &ProbeOutcome) -> ProbeReport {
     match outcome {
         ProbeOutcome::NotAsked => ProbeReport::Failed(ProbeFailure::NotAsked),

@@ -1,4 +1,4 @@
-//! Promotes the local standby (E8). A promotion of which no outcome was seen is unknown, never failed.
+//! Promotes the local standby (E8). A promotion whose outcome was not observed is reported as unknown, never as failed.
 
 use super::commands::ended;
 use super::guard_link::GUARD_ANSWER_MAX;
@@ -18,30 +18,30 @@ use std::sync::mpsc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What is said of those that are ended for a promotion.
-const HELD_UP: &str = "ended sessions on the standby that held up its promotion";
-/// What is said where the archive could not be asked.
-const ARCHIVE_SILENT: &str = "the WAL archive did not say in time which timelines exist: it may hold another \
-    winner's under the same number, which archive_command refuses to overwrite then";
-/// What is said of a `promote_command` that promotes nobody.
-const NO_PROMOTION: &str = "promote_command ended with 0, and PostgreSQL was not promoted: the daemon promotes it itself. \
-    promote_command takes the place of the promotion; have it run \"pg_ctl promote\" before whatever else it does";
-/// What becomes of one that failed.
-const COMMAND_FAILED: &str = "PostgreSQL is stopped for that, also where it was promoted, and another takes over if one can. \
-    Have promote_command end with 0 once PostgreSQL is promoted";
-/// What becomes of one that the shell could not run.
+/// The message logged when sessions are terminated for a promotion.
+const HELD_UP: &str = "terminated sessions on the standby that were blocking its promotion";
+/// The message logged when the archive could not be queried.
+const ARCHIVE_SILENT: &str = "timed out checking which timelines exist in the WAL archive: the archive may contain another primary's timeline \
+     with the same number, which archive_command will then refuse to overwrite";
+/// The message for a `promote_command` that does not promote PostgreSQL.
+const NO_PROMOTION: &str = "promote_command exited with 0, but PostgreSQL was not promoted, so the daemon promotes it itself. promote_command \
+     replaces pgfo's own promotion; make it run \"pg_ctl promote\" before anything else";
+/// The consequence of a `promote_command` that failed.
+const COMMAND_FAILED: &str = "pgfo therefore stops PostgreSQL, even if it was promoted, and another member takes over if possible. Make \
+     promote_command exit with 0 once PostgreSQL is promoted";
+/// The consequence of a `promote_command` that the shell could not run.
 const COMMAND_NOT_RUN: &str =
-    "it can't be run, and the daemon promotes PostgreSQL itself. Correct promote_command";
-/// How long after its command PostgreSQL may still be about to hear of its promotion.
+    "the command cannot be run, so the daemon promotes PostgreSQL itself. Correct promote_command";
+/// How long after `promote_command` has exited PostgreSQL may still take to react to it.
 const COMMAND_GRACE: Duration = Duration::from_secs(1);
 
 /// An order to promote.
 pub(super) struct Order {
     pub(super) term: Term,
-    /// When the postmaster started that is meant; `None`: whichever runs.
+    /// The start time of the postmaster to promote. `None` means whichever postmaster is running.
     pub(super) named: Option<i64>,
-    /// It was given before, by this process or the one before (E11): that PostgreSQL can't be promoted now does not
-    /// mean that it was not then.
+    /// The order was given before, by this process or the previous one (E11). If PostgreSQL cannot be promoted now, it may
+    /// still have been promoted then.
     pub(super) repeated: bool,
     /// Whether a guard must hold the term's deadline.
     pub(super) checked: bool,
@@ -53,13 +53,17 @@ impl Tools {
         let mut commands = Vec::new();
         let mut outcome = self.promote_now(&order, &mut commands).await;
         if order.repeated {
-            outcome = doubted(self.unless_promoted(outcome, &order).await, "it was ordered before");
+            outcome = doubted(
+                self.unless_promoted(outcome, &order).await,
+                "an earlier order to promote may have taken effect",
+            );
         }
         let restore = matches!(outcome, PromotionOutcome::Promoted { .. });
         match outcome {
-            // Before others hear of it: they ask this one for every history up to its own.
+            // This must happen before the other members learn of the promotion, because they ask this member for every history
+            // file up to its own timeline.
             PromotionOutcome::Promoted { .. } => self.end_asking().await,
-            // It may happen yet, and is fenced: the seal ends the question.
+            // The promotion may still happen, so PostgreSQL is fenced. The seal then cancels the archive query.
             PromotionOutcome::Unknown { .. } => {}
             _ => self.forget_question().await,
         }
@@ -73,29 +77,29 @@ impl Tools {
         }
     }
 
-    /// Helps the promotion that is about to begin with its disk, until what is returned is dropped.
+    /// Flushes the new timeline's first WAL segment to speed up the upcoming promotion, until the returned sender is dropped.
     fn flush_first_segment(&self) -> mpsc::Sender<()> {
         let (promoting, over) = mpsc::channel();
         let (dir, logger) = (self.config.data_dir.clone(), self.logger.clone());
         tokio::task::spawn_blocking(move || {
             match FirstSegment::watch(&dir).and_then(|segment| segment.flush_while(&over)) {
                 Ok(bytes) => {
-                    debug!(logger, "flushed the new timeline's first segment ahead"; "bytes" => bytes)
+                    debug!(logger, "flushed the new timeline's first WAL segment in advance"; "bytes" => bytes)
                 }
                 Err(why) => {
-                    warn!(logger, "the new timeline's first segment was not flushed ahead"; "why" => %why)
+                    warn!(logger, "could not flush the new timeline's first WAL segment in advance"; "why" => %why)
                 }
             }
         });
         promoting
     }
 
-    /// The archive may tell the promotion that is about to begin which timelines exist.
+    /// Allows the upcoming promotion to query the archive for existing timelines.
     async fn let_ask(&self) {
         let dir = self.config.data_dir.clone();
         let made = tokio::task::spawn_blocking(move || let_ask(&dir)).await;
         if let Err(why) = made.map_err(std::io::Error::other).and_then(|made| made) {
-            warn!(self.logger, "the archive can't be asked which timelines exist"; "why" => %why);
+            warn!(self.logger, "could not query the WAL archive for existing timelines"; "why" => %why);
         }
     }
 
@@ -103,7 +107,7 @@ impl Tools {
         let dir = self.config.data_dir.clone();
         let forgotten = tokio::task::spawn_blocking(move || forget_question(&dir)).await;
         if let Err(why) = forgotten.map_err(std::io::Error::other).and_then(|forgotten| forgotten) {
-            warn!(self.logger, "what the archive was asked for a promotion is still there"; "why" => %why);
+            warn!(self.logger, "could not remove the files of the promotion's WAL archive query"; "why" => %why);
         }
     }
 
@@ -117,23 +121,25 @@ impl Tools {
         match ended.await.map_err(std::io::Error::other).and_then(|ended| ended) {
             Ok((taken, _)) if taken.is_empty() => {}
             Ok((taken, given_up)) => {
-                info!(self.logger, "the WAL archive has timelines of winners before this one; their numbers are not used again";
+                info!(self.logger, "the WAL archive has timelines of earlier primaries; their numbers are not reused";
                     "timelines" => ?taken.iter().map(|timeline| timeline.0).collect::<Vec<_>>(),
                     "not archived, since one of them has archived its own" => given_up.join(" "));
             }
             Err(why) => {
-                warn!(self.logger, "the histories of other winners' timelines were not put beside the WAL"; "why" => %why);
+                warn!(self.logger, "could not copy the history files of earlier primaries' timelines to pg_wal"; "why" => %why);
             }
         }
     }
 
-    /// Puts back what a freeze changed besides `primary_conninfo`.
+    /// Restores the settings, other than `primary_conninfo`, that a freeze changed.
     pub(super) async fn restore_settings(&self) {
         let Some(old) = self.upstream.borrow().clone() else { return };
         let mut session = self.session.lock().await;
         match session.restore_recovery_settings(&old, self.until(LOOK_TIMEOUT)).await {
             Ok(()) => self.forget_upstream(),
-            Err(why) => warn!(self.logger, "settings of the freeze were not put back"; "why" => %why),
+            Err(why) => {
+                warn!(self.logger, "could not restore the settings that were changed to stop the WAL receiver"; "why" => %why)
+            }
         }
     }
 
@@ -141,12 +147,12 @@ impl Tools {
         *self.upstream.borrow_mut() = None;
         *self.saved.borrow_mut() = None;
         if let Err(why) = saved_upstream::forget(&self.config.log_dir) {
-            warn!(self.logger, "the saved upstream settings were not removed"; "why" => %why);
+            warn!(self.logger, "could not remove the saved upstream settings"; "why" => %why);
         }
     }
 
-    /// E8: the guard holds the deadline of this very term, with time left: asked last before PostgreSQL is
-    /// told, because the order may have waited behind a slow disk or a slow command.
+    /// E8: checks that the guard holds the deadline of exactly this term and that the deadline has not passed. This is the last
+    /// step before the order is sent to PostgreSQL, because a slow disk or a slow command may have delayed the order.
     async fn still_guarded(&self, order: &Order) -> Result<(), PromotionOutcome> {
         if !order.checked {
             return Ok(());
@@ -163,20 +169,21 @@ impl Tools {
                     }
                     other => format!("the guard is not armed for term {term}: {other:?}"),
                 },
-                Ok(other) => format!("the guard answers oddly: {other:?}"),
+                Ok(other) => format!("unexpected response from the guard: {other:?}"),
                 Err(e) => e.to_string(),
             },
         };
         Err(PromotionOutcome::Failed { why })
     }
 
-    /// Of a repeated order: what PostgreSQL was told before may have taken effect only now, and a veto, or a command that
-    /// failed over it, says nothing against that.
+    /// For a repeated order: the earlier order may have taken effect only now. Neither a veto nor a command that failed because
+    /// of it proves the opposite.
     async fn unless_promoted(&self, outcome: PromotionOutcome, order: &Order) -> PromotionOutcome {
         if matches!(outcome, PromotionOutcome::Promoted { .. }) {
             return outcome;
         }
-        // PostgreSQL removes `standby.signal` as it ends its recovery, which `recovery_end_command` may hold up after that.
+        // PostgreSQL removes `standby.signal` when it ends recovery, but `recovery_end_command` may delay the promotion after
+        // that.
         if matches!(seal::is_sealed(&self.config.data_dir), Ok(false)) {
             self.await_promotion(self.until(self.config.promote_timeout)).await;
         }
@@ -191,27 +198,28 @@ impl Tools {
     }
 
     async fn promote_now(&self, order: &Order, commands: &mut Vec<CommandRun>) -> PromotionOutcome {
-        // A new primary's clients may have every connection: that it can't be asked yet does not speak against it.
+        // The clients of a new primary may have taken every connection, so a failed query does not count against it yet.
         let limit = self.until(self.config.promote_timeout);
         if order.repeated && self.await_answer(limit, |_| Some(())).await.is_none() {
-            return PromotionOutcome::Unknown { why: "PostgreSQL does not answer".to_owned() };
+            return PromotionOutcome::Unknown { why: "PostgreSQL is not responding".to_owned() };
         }
         let obstacle = {
             let mut session = self.session.lock().await;
             let deadline = self.until(self.config.promote_timeout);
-            // One that is out of recovery has been promoted: nothing speaks against that any more, and a command would fail.
+            // An instance that is out of recovery has already been promoted. A veto no longer applies, and a command would
+            // fail.
             if matches!(session.ask(deadline).await, Ok(seen) if !seen.in_recovery) {
                 self.forget_unsent(order.term);
                 let answer = session.promote(order.named.map(PostmasterStart), deadline).await;
-                return doubted(told(answer, order), "it was seen out of recovery");
+                return doubted(told(answer, order), "PostgreSQL has already left recovery");
             }
-            // PostgreSQL reads them at its start only: what is not there now will not be when it is told.
+            // PostgreSQL reads these settings only at startup, so no obstacle can appear between now and the promotion.
             self.obstacle(&mut session, deadline).await
         };
         match obstacle {
             Ok(None) => {}
             Ok(Some(why)) => return PromotionOutcome::Vetoed { why },
-            // It could not be looked at, and nothing was done yet.
+            // The check failed, and nothing has been changed yet.
             Err(why) => return PromotionOutcome::Vetoed { why: why.to_string() },
         }
         if let Some(template) = &self.config.validation_command {
@@ -240,7 +248,7 @@ impl Tools {
     }
 
     async fn promote_by_sql(&self, order: &Order, deadline: Instant) -> PromotionOutcome {
-        // The lock may be waited for, and a command may have taken its time: the guard is asked behind both.
+        // Waiting for the lock and running a command both take time, so the guard is checked after both.
         let mut session = self.session.lock().await;
         if let Err(outcome) = self.still_guarded(order).await {
             return outcome;
@@ -257,9 +265,9 @@ impl Tools {
         told(answer, order)
     }
 
-    /// Runs `promote_command`, and waits a moment until PostgreSQL is out of recovery. However the command ended, it may have
-    /// told PostgreSQL, which goes on by itself. One that succeeded and told it nothing was taken for a hook: what it leaves
-    /// undone is done next, since the order stands.
+    /// Runs `promote_command`, and waits briefly for PostgreSQL to leave recovery. However the command ended, it may have
+    /// signalled PostgreSQL, which then continues on its own. A command that succeeded without promoting was probably mistaken
+    /// for a hook. The order is still valid, so the caller then promotes PostgreSQL itself.
     async fn promote_by_command(
         &self,
         template: &str,
@@ -302,7 +310,7 @@ impl Tools {
         }
         match end {
             CommandEnd::Exited(0) => Ok(()),
-            // Nothing spoke against the promotion, and a mistake in the command would keep everybody from it.
+            // Nothing vetoed the promotion, and a typo in the command would prevent every member from being promoted.
             _ if was_not_run(&end) => Ok(()),
             CommandEnd::NotStarted(_) => Err(PromotionOutcome::Failed { why: ended(&run) }),
             CommandEnd::Exited(_) | CommandEnd::Signalled(_) | CommandEnd::TimedOut => {
@@ -312,7 +320,7 @@ impl Tools {
         }
     }
 
-    /// Whether PostgreSQL is out of recovery by now decides what becomes of a command that failed.
+    /// Reports whether PostgreSQL has left recovery by now, which decides what happens after a failed command.
     async fn tell_own(&self) {
         let began = Instant::now();
         if let Ok(answer) = self.look(self.until(LOOK_TIMEOUT)).await {
@@ -325,19 +333,19 @@ impl Tools {
         }
     }
 
-    /// A command promotes whatever runs, so the daemon looks directly before that it is the postmaster that was
-    /// asked for.
+    /// A command promotes whichever instance is running, so the daemon checks immediately beforehand that it is the postmaster
+    /// named in the order.
     async fn still_run_by(&self, asked: i64) -> Result<(), PromotionOutcome> {
         match self.look(self.until(LOOK_TIMEOUT)).await {
             Ok(a) if a.postmaster_started == asked => Ok(()),
             Ok(a) => Err(PromotionOutcome::Refused { asked, found: a.postmaster_started }),
-            Err(why) => {
-                Err(PromotionOutcome::Vetoed { why: format!("not seen before promote_command: {why}") })
-            }
+            Err(why) => Err(PromotionOutcome::Vetoed {
+                why: format!("could not query PostgreSQL before running promote_command: {why}"),
+            }),
         }
     }
 
-    /// Ends the sessions that replay waits for while a command promotes, as [`Session::promote`] does by itself.
+    /// Terminates the sessions that block replay while a command promotes, as [`Session::promote`] does itself.
     async fn keep_replay_going(&self, deadline: Instant) -> Infallible {
         loop {
             tokio::time::sleep(CONFLICT_GRACE).await;
@@ -345,34 +353,36 @@ impl Tools {
                 Ok(ended) if ended.is_empty() => {}
                 Ok(ended) => warn!(self.logger, "{}", HELD_UP; "sessions" => ended.len()),
                 Err(why) => {
-                    warn!(self.logger, "sessions that may hold up the promotion were not ended"; "why" => %why);
+                    warn!(self.logger, "could not terminate sessions that may block the promotion"; "why" => %why);
                 }
             }
             match self.session.lock().await.end_question() {
                 Ok(false) => {}
                 Ok(true) => warn!(self.logger, "{}", ARCHIVE_SILENT),
-                Err(why) => warn!(self.logger, "can't look for a question to the archive"; "why" => %why),
+                Err(why) => {
+                    warn!(self.logger, "could not check for a pending WAL archive query"; "why" => %why)
+                }
             }
         }
     }
 
-    /// A command that succeeded said so; whether PostgreSQL left recovery is looked at.
+    /// Waits until PostgreSQL has left recovery. The exit code of a command is not taken as proof.
     async fn await_promotion(&self, deadline: Instant) -> bool {
         self.await_answer(deadline, |a| (!a.in_recovery).then_some(())).await.is_some()
     }
 }
 
-/// Whether the shell found no such program, or none that it may run.
+/// Whether the shell could not find the program or was not permitted to run it.
 const fn was_not_run(end: &CommandEnd) -> bool {
     matches!(end, CommandEnd::Exited(126 | 127))
 }
 
-/// What PostgreSQL's own answer to the order means.
+/// Converts PostgreSQL's response to the order into an outcome.
 fn told(answer: Outcome<Promotion>, order: &Order) -> PromotionOutcome {
     match answer {
         Ok(Promotion::Promoted(done)) => PromotionOutcome::Promoted {
             timeline: done.timeline,
-            // An unknown fork is before everything: nobody follows over it by mistake.
+            // An unknown fork point counts as the lowest position, so that no standby follows across it by mistake.
             switched_at: done.switch_lsn.unwrap_or_default(),
             system_id: done.system_id,
         },
@@ -384,11 +394,11 @@ fn told(answer: Outcome<Promotion>, order: &Order) -> PromotionOutcome {
     }
 }
 
-/// Where PostgreSQL may have been promoted before, that it was not now is told as unknown, never as failed.
+/// Turns a failure into an unknown outcome, for cases in which PostgreSQL may have been promoted earlier.
 fn doubted(outcome: PromotionOutcome, since: &str) -> PromotionOutcome {
     let why = match outcome {
         PromotionOutcome::Failed { why } | PromotionOutcome::Vetoed { why } => why,
-        PromotionOutcome::Refused { .. } => "another postmaster runs".to_owned(),
+        PromotionOutcome::Refused { .. } => "a different postmaster is running".to_owned(),
         known @ (PromotionOutcome::Promoted { .. } | PromotionOutcome::Unknown { .. }) => return known,
     };
     PromotionOutcome::Unknown { why: format!("{since}: {why}") }

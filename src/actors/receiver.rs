@@ -1,5 +1,5 @@
-//! Watches the local WAL receiver by pidfd: its end is known within a millisecond (D1). It must never tell an end that
-//! the kernel did not tell, nor one twice.
+//! Watches the local WAL receiver through a pidfd, so that its exit is detected within a millisecond (D1). An exit is reported
+//! only if the kernel reported it, and never twice.
 
 use super::complaint::Complaint;
 use super::observer::Observer;
@@ -20,9 +20,9 @@ pub struct ReceiverWatch {
     data_dir: PathBuf,
     observer: Observer,
     complaint: Complaint,
-    /// How far what it received counts.
+    /// Determines how much of the received WAL counts.
     pub(super) records: WholeRecords,
-    /// Whom a task waits for.
+    /// The PID of the receiver that a task is waiting for.
     watched: Cell<Option<i32>>,
 }
 
@@ -30,7 +30,7 @@ pub struct ReceiverWatch {
 type Held = (Receiver, Postmaster);
 
 impl ReceiverWatch {
-    /// Returns a watch over the WAL receivers of the PostgreSQL in `data_dir`.
+    /// Creates a watch on the WAL receivers of the PostgreSQL instance in `data_dir`.
     pub fn new(data_dir: PathBuf, observer: Observer, logger: Logger) -> Rc<Self> {
         let records = WholeRecords::new(data_dir.clone(), logger.clone());
         Rc::new(Self {
@@ -52,18 +52,18 @@ impl ReceiverWatch {
             .max(answer.timeline.max(answer.recovery_end_timeline).unwrap_or_default());
         let dir = self.data_dir.clone();
         let read = tokio::task::spawn_blocking(move || newer_timeline_in_wal(&dir, known));
-        // A freeze reads it again, and does not count if that fails.
+        // A freeze reads the timeline again, and does not count if that read fails.
         let why = match timeout_at(deadline, read).await {
             Ok(Ok(Ok(newer))) => return newer.or(Some(known)),
             Ok(Ok(Err(why))) => why.to_string(),
             Ok(Err(why)) => why.to_string(),
-            Err(_) => "the disk did not answer in time".to_owned(),
+            Err(_) => "the disk did not respond in time".to_owned(),
         };
-        self.complaint.say("the standby's timeline can't be read from pg_wal", &why);
+        self.complaint.say("could not read the standby's timeline from pg_wal", &why);
         answer.timeline
     }
 
-    /// Notes that PostgreSQL displays the receiver `pid`, and tells when it ends.
+    /// Records that PostgreSQL shows the receiver `pid`, and reports when that process exits.
     pub(super) fn found(self: &Rc<Self>, pid: i32) {
         if self.watched.replace(Some(pid)) != Some(pid) {
             let this = self.clone();
@@ -73,7 +73,7 @@ impl ReceiverWatch {
 
     async fn watch(&self, pid: i32) {
         let ended = self.await_end(pid).await;
-        // The probe found the next one before the kernel told the end of this: what it said since is newer.
+        // The probe found the next receiver before the kernel reported this one's exit. The probe's information is newer.
         if self.watched.get() != Some(pid) {
             return;
         }
@@ -85,15 +85,16 @@ impl ReceiverWatch {
                     self.observer.tell(Observation::ReceiverEnded).await;
                 }
             }
-            Err(why) => self.complaint.say("can't watch the WAL receiver", &why),
+            Err(why) => self.complaint.say("could not watch the WAL receiver", &why),
         }
     }
 
-    /// Waits for the receiver's end; returns whether it says that the stream was lost. One that was gone before it could be
-    /// looked at was not seen to end, and one whose postmaster died says nothing of its upstream.
+    /// Waits for the receiver to exit, and returns whether that means the stream was lost. It does not if the receiver was gone
+    /// before it could be opened, because its exit was not observed. It also does not if the postmaster died, which says
+    /// nothing about the upstream.
     async fn await_end(&self, pid: i32) -> io::Result<bool> {
         let data_dir = self.data_dir.clone();
-        // A file system that hangs must not hold up the probes.
+        // A hung file system must not delay the probes.
         let held =
             tokio::task::spawn_blocking(move || open(&data_dir, pid)).await.map_err(io::Error::other)?;
         let Some((receiver, postmaster)) = held? else { return Ok(false) };

@@ -11,26 +11,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long PostgreSQL may take to say which postmaster runs.
+/// The timeout for asking PostgreSQL which postmaster is running.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// A fast shutdown that makes no progress for so long hangs.
+/// A fast shutdown that makes no progress for this long is considered hung.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
-/// Only the archiver is left, and it continues after the next start.
+/// The time allowed when only the archiver is left. The archiver continues after the next start.
 const ARCHIVER_MAX: Duration = Duration::from_millis(500);
 /// A process that computes or waits for the disk shows no progress. An immediate shutdown would only add crash recovery to that wait.
 const SYNC_MAX: Duration = Duration::from_secs(60);
 /// How long processes may take to exit after SIGQUIT or SIGKILL.
 const EXIT_MAX: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// Keepalive messages are no progress.
+/// Keepalive messages do not count as progress.
 const WORK_LEAST: u64 = 64 * 1024;
-/// A postmaster exists by then, whether pgfo or a unit starts it.
+/// A postmaster should exist after this time, whether pgfo or a systemd unit starts it.
 const POSTMASTER_EXPECTED: Duration = Duration::from_secs(10);
 /// How long a start is watched; crash recovery takes minutes.
 const WATCH_MAX: Duration = Duration::from_secs(600);
 
 impl Tools {
-    /// The watch on the postmaster reports that PostgreSQL has ended.
+    /// Stops PostgreSQL for a restart. The postmaster watch reports that PostgreSQL has exited.
     pub(super) async fn restart(&self, postmaster_started: i64) {
         let stopped = async {
             let answer = self.look(self.until(ANSWER_MAX)).await?;
@@ -48,7 +48,7 @@ impl Tools {
                 self.watch_start().await;
             }
             Ok(None) => {}
-            Err(why) => slog::warn!(self.logger, "PostgreSQL was not stopped for the restart: {}", why),
+            Err(why) => slog::warn!(self.logger, "could not stop PostgreSQL for the restart: {}", why),
         }
     }
 
@@ -94,7 +94,7 @@ impl Tools {
                     pace.idle(seen, seen_at)
                         >= if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER }
                 }
-                // A failed check is no evidence, but the outage must end.
+                // A failed check is not evidence, but the outage must end.
                 Ok(Err(_)) | Err(_) => seen_at.elapsed() >= SYNC_MAX,
             };
             if hangs {
@@ -115,8 +115,9 @@ impl Tools {
                     return;
                 }
             } else if stopped.elapsed() >= POSTMASTER_EXPECTED {
-                let unexplained =
-                    || "no postmaster runs; see PostgreSQL's log and the journal of its unit".to_owned();
+                let unexplained = || {
+                    "no postmaster is running; see PostgreSQL's log and the journal of its unit".to_owned()
+                };
                 return self.report_failed_start(self.start_error().await.unwrap_or_else(unexplained)).await;
             }
         }

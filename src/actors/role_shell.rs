@@ -1,8 +1,8 @@
-//! The generic shell of a role: one guarded way in, and a restart that rebuilds from the log.
+//! The generic shell of a role. It provides a single entry point that catches panics, and a restart that rebuilds the role from
+//! the event log.
 //!
-//! actix's supervisor does not restart an actor that panicked, so a panic is caught here, the actor is
-//! stopped, and `restarting` drops the half-mutated machine; the sequencer then has it rebuilt. The
-//! shell holds no policy.
+//! actix's supervisor does not restart an actor that panicked. So the panic is caught here, the actor is stopped, and
+//! `restarting` drops the partly mutated state machine. The sequencer then has the role rebuilt. The shell contains no policy.
 
 use crate::core::{RestartBudget, Role, States, catch_panics};
 use crate::events::{Actor as ActorName, Deadline, Event, Record, Settings};
@@ -20,27 +20,27 @@ pub struct Deliver(pub Arc<Record>);
 /// The role's answer to one record.
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// What it decided, or that it failed.
+    /// The role's decisions, or the record of its failure.
     pub decisions: Vec<Event>,
-    /// What it waits for now.
+    /// The deadlines that the role now waits for.
     pub deadlines: Vec<(Deadline, BootNanos)>,
     /// Whether it failed and must be rebuilt before the next record.
     pub failed: bool,
 }
 
-/// Rebuild the role from the log and the records of the batch that is under way.
+/// Rebuild the role from the event log and the records of the current batch.
 #[derive(Message)]
 #[rtype(result = "Result<u64, String>")]
 pub struct Rebuild {
     /// The log; everything appended must be readable.
     pub log: Arc<EventLog<Event>>,
-    /// The batch under way, up to the record last delivered.
+    /// The current batch, up to the last record delivered.
     pub batch: Vec<Record>,
     /// The records of that batch that the role failed on.
     pub failed: Vec<Seq>,
 }
 
-/// Are you there?
+/// A liveness check.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Ping;
@@ -54,7 +54,7 @@ pub struct RoleShell {
 }
 
 impl RoleShell {
-    /// Starts a role in the state that was recovered, supervised.
+    /// Starts a supervised role in its recovered state.
     pub fn start(name: ActorName, settings: Settings, recovered: &States) -> Addr<Self> {
         let machine = recovered.role(name);
         Supervisor::start(move |_| Self { name, settings, machine, budget: RestartBudget::default() })
@@ -92,7 +92,7 @@ impl Actor for RoleShell {
 
 impl Supervised for RoleShell {
     fn restarting(&mut self, _: &mut Context<Self>) {
-        // Never repaired, always rebuilt: the sequencer asks for it.
+        // A state machine is never repaired. The sequencer requests a rebuild.
         self.machine = None;
     }
 }
@@ -103,7 +103,7 @@ impl Handler<Deliver> for RoleShell {
     fn handle(&mut self, Deliver(record): Deliver, ctx: &mut Context<Self>) -> Self::Result {
         let answer = match catch_panics(|| self.step(&record)) {
             Ok(Some(answer)) => answer,
-            // Could not be rebuilt: it stays silent, which is safe, and the failure was recorded.
+            // The role could not be rebuilt. It makes no decisions, which is safe, and the failure has been recorded.
             Ok(None) => Answer::default(),
             Err(why) => {
                 let answer = self.fail(record.boot, &why);

@@ -1,12 +1,13 @@
-//! What a freeze unties, kept beside the log until it is tied again: after a restart of the daemon it is
-//! the only copy (E2). It may hold a password: only its owner can read it, and nothing here shows it.
+//! The settings that a freeze clears, kept in a file next to the event log until they are restored. After a restart of the
+//! daemon, this file is the only copy (E2). It may contain a password, so only its owner can read it, and this module never
+//! displays its content.
 
 use crate::os::{if_there, write_whole};
 use crate::postgres::UpstreamSettings;
 use std::io;
 use std::path::Path;
 
-/// The file's name, below the log's directory.
+/// The file's name in the event log's directory.
 const NAME: &str = "upstream.saved";
 
 /// Writes and flushes the settings.
@@ -14,15 +15,16 @@ pub(super) fn save(dir: &Path, settings: &UpstreamSettings) -> io::Result<()> {
     write_whole(&dir.join(NAME), &serde_json::to_vec_pretty(settings)?, 0o600)
 }
 
-/// Reads what was saved; `None` if nothing is.
+/// Reads the saved settings. Returns `None` if there are none.
 pub(super) fn load(dir: &Path) -> io::Result<Option<UpstreamSettings>> {
     let Some(text) = if_there(std::fs::read(dir.join(NAME)))? else { return Ok(None) };
-    // The parser's own words would quote a value.
-    let bad = |_| io::Error::new(io::ErrorKind::InvalidData, "not what a freeze writes");
+    // The parser's own error message would quote a value.
+    let bad =
+        |_| io::Error::new(io::ErrorKind::InvalidData, "the file does not contain valid saved settings");
     serde_json::from_slice(&text).map(Some).map_err(bad)
 }
 
-/// Forgets what was saved, once it is tied again.
+/// Removes the saved settings once they have been restored.
 pub(super) fn forget(dir: &Path) -> io::Result<()> {
     if_there(std::fs::remove_file(dir.join(NAME))).map(drop)
 }

@@ -1,5 +1,5 @@
-//! The Sequencer: stamps observations, delivers them to every role in lock-step, appends each batch
-//! to the log, and lets the I/O actors act once it is as durable as it must be (S5). It decides nothing.
+//! The Sequencer stamps observations, delivers them to every role in lock-step, and appends each batch to the event log. It
+//! lets the I/O actors act once the batch is as durable as required (S5). It decides nothing.
 
 use super::appender::{Appender, Waiting};
 use super::clock::ClockHandle;
@@ -21,52 +21,52 @@ use slog::{Logger, error};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// Batches whose effects wait for the disk. A stalled disk holds them back, for as long as the log's own queue
-/// has room.
+/// The maximum number of batches whose effects wait for the disk. A stalled disk holds them back for as long as the log's own
+/// queue has room.
 const WAITING_MAX: usize = crate::log::QUEUE_BATCHES_MAX;
 
-/// Tells records to people.
+/// Writes records to the text log.
 pub type Teller = Box<dyn FnMut(&Record, &Settings)>;
 
-/// What does this member know?
+/// Requests this member's current view.
 #[derive(Message)]
 #[rtype(result = "MemberView")]
 pub struct GetLedger;
 
-/// The log, to read from.
+/// Requests the event log, for reading.
 #[derive(Message)]
 #[rtype(result = "Arc<EventLog<Event>>")]
 pub struct GetLog;
 
-/// What the sequencer works with.
+/// The sequencer's dependencies and initial state.
 pub struct SequencerConfig {
     pub log: Arc<EventLog<Event>>,
     /// The number of the next record.
     pub next: Seq,
     /// The roles, in the order of delivery.
     pub roles: Vec<(ActorName, Addr<RoleShell>)>,
-    /// What this member knows, folded from the log.
+    /// This member's view, folded from the event log.
     pub view: MemberView,
     pub clock: ClockHandle,
     pub logger: Logger,
-    /// Tells each record to people.
+    /// Writes each record to the text log.
     pub teller: Teller,
 }
 
-/// The actor.
+/// The actor that orders all records.
 pub struct Sequencer {
     with: SequencerConfig,
     dispatcher: EffectDispatcher,
     appender: Appender,
     stored: watch::Receiver<Seq>,
-    /// A first grant whose flush is awaited: until then no renewal overtakes it (L5).
+    /// A first grant that is waiting for its flush. No renewal may overtake it until then (L5).
     grant_pending: Option<Seq>,
-    /// The last batch whose effects had to wait until it is stored.
+    /// The last batch whose effects had to wait until it was stored.
     last_ordered: Seq,
 }
 
 impl Sequencer {
-    /// Starts the sequencer; `dispatcher` are told afterwards, since they need its address.
+    /// Starts the sequencer. `dispatcher` is called afterwards, because the I/O actors need the sequencer's address.
     pub fn start(
         with: SequencerConfig,
         dispatcher: impl FnOnce(Addr<Self>) -> EffectDispatcher,
@@ -77,12 +77,12 @@ impl Sequencer {
             let (stored_in, stored) = watch::channel(Seq(with.next.0 - 1));
             let appender = Appender::new(with.log.clone(), waiting, with.logger.clone());
             let performing = perform_in_order(queue, stored_in, dispatcher.clone(), with.logger.clone());
-            spawn_vital("queue of effects", &with.logger, performing);
+            spawn_vital("effect queue", &with.logger, performing);
             Self { with, dispatcher, appender, stored, grant_pending: None, last_ordered: Seq(0) }
         })
     }
 
-    /// Appends a batch and arranges its effects.
+    /// Appends a batch and schedules its effects.
     fn commit(&mut self, batch: Vec<Record>) {
         let Some(last) = batch.last().map(|r| r.seq) else { return };
         self.with.next = last.next();
@@ -111,7 +111,7 @@ impl Sequencer {
                 self.grant_pending = Some(last);
             }
         }
-        // A fence is safe whether it is remembered or not (E11): a stalled disk must not delay it.
+        // A fence is safe whether or not its record is stored (E11), so a stalled disk must not delay it.
         let none_waits = *self.stored.borrow() >= self.last_ordered;
         if self.with.view.log_stalled || none_waits && batch.iter().any(|record| is_sweep(&batch, record)) {
             let (fences, rest) = ordered.into_iter().partition(|e| matches!(e, Effect::Fence { .. }));
@@ -135,13 +135,14 @@ impl Sequencer {
         doom.strike(Step::Appended);
     }
 
-    /// Nothing of a batch is stored or done that holds a decision which no code may make: the process ends, and the log
-    /// restores it as it was before. Whoever is a primary then is fenced at its lease's end, at the latest.
+    /// Exits the process if the record is a decision that no code may make. Nothing in that batch is stored or performed, and
+    /// the next process restores the previous state from the log. If this member is the primary, it is fenced when its lease
+    /// expires at the latest.
     fn assert_allowed(&self, record: &Record) {
         if let Event::Decided(decision) = &record.event
             && let Err(why) = assert_allowed(&self.with.view, decision)
         {
-            let what = "a decision breaks an invariant, and nothing of it is done";
+            let what = "a decision violates an invariant and was not carried out";
             end_at_once(&self.with.logger, what, &format_args!("{why}: {decision:?}"));
         }
     }
@@ -155,7 +156,7 @@ impl Sequencer {
     }
 }
 
-/// Performs effects in order, each batch's once it is as durable as it must be.
+/// Performs effects in order. The effects of each batch are performed once the batch is as durable as required.
 async fn perform_in_order(
     mut queue: mpsc::Receiver<Waiting>,
     stored: watch::Sender<Seq>,
@@ -166,7 +167,7 @@ async fn perform_in_order(
         match receipt.await {
             Ok(seq) => {
                 doom.strike(Step::Stored);
-                // Nobody listens at shutdown.
+                // There is no receiver during shutdown.
                 let _ = stored.send(seq);
                 for effect in effects {
                     dispatcher.perform(effect, seq);
@@ -174,11 +175,11 @@ async fn perform_in_order(
                 doom.strike(Step::After);
             }
             Err(AppendError::Closed) => {
-                error!(logger, "the log is closed; effects are not performed any more")
+                error!(logger, "the event log is closed; no further actions are performed")
             }
             Err(why) => {
-                // Everything after it would fail as well, unseen: the log restores what is stored.
-                end_at_once(&logger, "a batch can't be stored", &why);
+                // All later batches would fail too, unnoticed. The next process restores the stored state from the log.
+                end_at_once(&logger, "could not write a batch to the event log", &why);
             }
         }
     }
@@ -203,7 +204,7 @@ impl Handler<Observe> for Sequencer {
     }
 }
 
-/// Delivers a batch to every role in a fixed order, until nobody decides anything more.
+/// Delivers a batch to every role in a fixed order, until no role makes any further decision.
 async fn deliver(
     mut batch: Batch<Event>,
     roles: Vec<(ActorName, Addr<RoleShell>)>,
@@ -219,8 +220,8 @@ async fn deliver(
             let answer = match addr.send(Deliver(record.clone())).await {
                 Ok(answer) => answer,
                 Err(gone) => {
-                    // The guardian notices, too; a member without this role must not go on.
-                    end_at_once(&logger, &format!("the {} is gone", name.name()), &gone);
+                    // The watchdog also detects this. A member must not continue without one of its roles.
+                    end_at_once(&logger, &format!("the {} has stopped", name.name()), &gone);
                 }
             };
             let Answer { decisions, deadlines: waits, failed } = answer;
@@ -245,21 +246,26 @@ async fn rebuild(
     logger: &Logger,
 ) {
     if let Err(why) = log.shown().await {
-        end_at_once(logger, &format!("the {} can't be rebuilt", name.name()), &why);
+        end_at_once(logger, &format!("could not rebuild the {} from the event log", name.name()), &why);
     }
     let Remedy::Rebuild { records, failed } = remedy(batch.records(), name, without) else {
-        end_at_once(logger, &format!("the {} failed", name.name()), &"on the start of the process");
+        end_at_once(
+            logger,
+            &format!("the {} failed", name.name()),
+            &"the failure occurred while the process was starting",
+        );
     };
     let rebuilt = addr.send(Rebuild { log: log.clone(), batch: records.to_vec(), failed }).await;
     match rebuilt {
-        Ok(Ok(folded)) => slog::warn!(logger, "a role failed and was rebuilt from the log";
+        Ok(Ok(folded)) => slog::warn!(logger, "a role failed and was rebuilt from the event log";
             "role" => name.name(), "record" => without.0, "folded" => folded),
-        // A silent role would not be seen in the log: the process ends, to be started anew from it.
+        // A role that makes no decisions would not show up in the log. The process exits, so that it is restarted and recovers
+        // from the log.
         Ok(Err(why)) => {
-            end_at_once(logger, &format!("the {} can't be rebuilt", name.name()), &why);
+            end_at_once(logger, &format!("could not rebuild the {} from the event log", name.name()), &why);
         }
         Err(gone) => {
-            end_at_once(logger, &format!("the {} is gone", name.name()), &gone);
+            end_at_once(logger, &format!("the {} has stopped", name.name()), &gone);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Asks the local primary for the service that clients need (I4): seldom while all is well, at once when something is odd.
-//! It has no opinion about what it sees, and says nothing of a PostgreSQL that it could not ask.
+//! Checks that the local primary provides the service that clients need (I4). The check runs rarely while all is well, and
+//! immediately when a probe looks abnormal. This module does not judge the results, and reports nothing about an instance that
+//! it could not query.
 
 use super::complaint::Complaint;
 use super::observer::Observer;
@@ -19,47 +20,49 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A probe that takes longer is odd.
+/// A probe that takes longer than this is abnormal.
 const SLOW: Nanos = Nanos::from_millis(300);
-/// How long a new session may take. One that hangs is for the heart massages, which the others make, too.
+/// The timeout for opening a session. A connection attempt that hangs is left to the heart massages, which the other members
+/// also perform.
 const SESSION_MAX: Duration = Duration::from_secs(2);
-/// A commit that takes longer is told, and waited for.
+/// A commit that takes longer than this is reported, and the check keeps waiting for it.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 /// How often PostgreSQL is asked whether its WAL is stalled.
 const STALL_INTERVAL: Duration = Duration::from_millis(1_500);
-/// How long the storage has hung when a heartbeat notices it.
+/// How long the storage has already been hanging when a heartbeat detects it.
 const HANG_NOTICED_AFTER: Nanos = Nanos::from_millis(2_000);
-/// How often the end of a shutdown is looked for, and how long in one go.
+/// The interval for checking whether a shutdown has finished. `LOOKS` is the number of checks in one round.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const LOOKS: usize = 8;
-/// WAL senders that do less in that time keep a connection, and send nothing, in bytes and clock ticks.
+/// WAL senders that do less work than this, in bytes and clock ticks, are only keeping a connection open and send nothing.
 const SENT_LEAST: u64 = 256 * 1024;
-/// How long a PostgreSQL that is shut down may go on with WAL senders that send nothing: a standby that is lost would hold it up.
+/// How long an instance that has shut down may keep WAL senders that send nothing. Without this limit, a lost standby would
+/// block the shutdown.
 const SENDERS_MAX: Duration = Duration::from_secs(10);
-/// How long it may archive: what is left then stays marked for it.
+/// How long the instance may keep archiving. Any remaining segments stay marked for archiving.
 const ARCHIVER_MAX: Duration = Duration::from_secs(2);
 
-/// What the local PostgreSQL may take.
+/// The time limits for the local PostgreSQL instance.
 #[derive(Clone)]
 pub struct ServiceLimits {
     pub data_dir: PathBuf,
-    /// Between two proofs while all is well.
+    /// The interval between test commits while all is well.
     pub proof_interval: Duration,
-    /// How long it may serve nobody.
+    /// How long PostgreSQL may fail to serve any client.
     pub not_serving_max: Nanos,
-    /// How long it may recover from a crash, while it gets on.
+    /// How long crash recovery may take while it makes progress.
     pub recovery_max: Nanos,
-    /// How long it may take to shut down, or recover without getting on.
+    /// How long a shutdown may take, or a recovery that makes no progress.
     pub sign_of_life_max: Nanos,
 }
 
-/// Watches over the service of the local PostgreSQL.
+/// Monitors whether the local PostgreSQL instance serves clients.
 pub(super) struct ServiceWatch {
     limits: ServiceLimits,
     connector: Connector,
     observer: Observer,
     complaint: Complaint,
-    /// Whether a look is under way: one commit that hangs is enough.
+    /// Whether a check is in progress. One hanging commit is enough.
     looks: Cell<bool>,
     standby: Cell<bool>,
     next: Cell<Option<Instant>>,
@@ -67,9 +70,10 @@ pub(super) struct ServiceWatch {
     told: Cell<Option<Service>>,
     /// When the current failure was first reported.
     failing_since: Cell<Option<Instant>>,
-    /// Since when it is known to be shut down, or to send no more WAL; and how much its WAL senders had done then.
+    /// Since when PostgreSQL is known to have shut down or to send no more WAL, and how much work its WAL senders had done at
+    /// that time.
     shut_down: Cell<Option<Pace>>,
-    /// What recovery had done when it was last seen to get on.
+    /// The work that recovery had done when it was last seen to make progress, and that time.
     recovery: Cell<Option<(u64, Instant)>>,
     storage: StorageWatch,
     /// When PostgreSQL is next asked whether its WAL is stalled.
@@ -104,7 +108,7 @@ impl ServiceWatch {
         })
     }
 
-    /// Takes note of what a heartbeat saw, and looks closer if that is odd, or the next proof is due.
+    /// Records the result of a heartbeat probe. Runs a closer check if the result is abnormal or the next test commit is due.
     pub(super) fn seen(self: &Rc<Self>, probe: &Probe, kept: &Arc<Mutex<Prober>>) {
         self.watch_storage(&probe.outcome);
         let odd = match &probe.outcome {
@@ -119,7 +123,7 @@ impl ServiceWatch {
             | ProbeOutcome::OtherServerError(_)
             | ProbeOutcome::Reset
             | ProbeOutcome::Closed => true,
-            // Nobody is there, or nobody was asked; or it is the role of pgfo that is not let in.
+            // No server is listening, the probe could not be made, or only pgfo's own role is refused.
             _ => return,
         };
         let is_due = |at: &Cell<Option<Instant>>| at.get().is_none_or(|at| Instant::now() >= at);
@@ -166,11 +170,11 @@ impl ServiceWatch {
     async fn look(&self, kept: &Mutex<Prober>) {
         let seen = match self.connector.open(None, Instant::now() + SESSION_MAX).await {
             Ok(link) => self.committed(link.commit()).await,
-            // Clients hold all others: it serves whom it has.
+            // Clients hold all other connections, so PostgreSQL is serving the clients that it has.
             Err(e) if e.outcome == ProbeOutcome::TooManyClients => {
                 let kept = kept.lock().await;
                 let commit = async {
-                    let nobody = || LinkError::unasked("no connection is left to ask over");
+                    let nobody = || LinkError::unasked("no connection is available for the check");
                     kept.commit_kept().await.unwrap_or_else(|| Err(nobody()))
                 };
                 self.committed(commit).await
@@ -184,7 +188,7 @@ impl ServiceWatch {
         }
     }
 
-    /// Waits for a commit, however long it takes, and tells that it does.
+    /// Waits for a commit however long it takes, and reports while it is waiting.
     async fn committed(&self, commit: impl Future<Output = Result<Proven, LinkError>>) -> Option<Service> {
         let mut commit = std::pin::pin!(commit);
         let begun = Instant::now();
@@ -193,7 +197,7 @@ impl ServiceWatch {
         let done = loop {
             match timeout(COMMIT_PATIENCE, &mut commit).await {
                 Ok(done) => break done,
-                // All clients are back at once after a recovery: its time is not that of this commit.
+                // After a recovery, all clients reconnect at once. The recovery time is not counted against this commit.
                 Err(_) if recovered && begun.elapsed() < bound => {}
                 Err(_) => self.tell(Service::NoCommit).await,
             }
@@ -203,7 +207,7 @@ impl ServiceWatch {
                 self.proven.set(proven);
                 Some(Service::Given)
             }
-            // It ended all its sessions over this commit, as for want of room for WAL.
+            // PostgreSQL terminated all sessions because of this commit, for example because it has no space for WAL.
             Err(e) if matches!(e.outcome, ProbeOutcome::Closed | ProbeOutcome::Reset) => {
                 Some(Service::NoCommit)
             }
@@ -211,8 +215,8 @@ impl ServiceWatch {
         }
     }
 
-    /// PostgreSQL has one SQLSTATE for a role that lacks a right and for files that the system keeps from it: the daemon, which
-    /// runs as the same user, looks at those itself.
+    /// PostgreSQL uses the same SQLSTATE for a role that lacks a privilege and for files that the operating system denies it
+    /// access to. The daemon runs as the same user, so it checks those files itself.
     async fn failure(&self, error: &LinkError) -> Option<Service> {
         match error.outcome {
             ProbeOutcome::OtherServerError(state) if state.0 == *b"42501" => {
@@ -224,8 +228,8 @@ impl ServiceWatch {
         }
     }
 
-    /// PostgreSQL ends its sessions, writes a checkpoint, sends the rest to the standbys, archives, and exits. Once the
-    /// checkpoint is written, nothing that is left can write; it is given the time that it mostly needs.
+    /// PostgreSQL terminates its sessions, writes a checkpoint, sends the remaining WAL to the standbys, archives, and exits.
+    /// Once the checkpoint is written, no remaining process can write. PostgreSQL is then given the time that it usually needs.
     async fn stopping(&self) -> Service {
         for _ in 0..LOOKS {
             match Stopping::look(&self.limits.data_dir).await {
@@ -239,7 +243,9 @@ impl ServiceWatch {
                         return Service::Stopped;
                     }
                 }
-                Err(why) => self.complaint.say("can't tell how far PostgreSQL has shut down", &why),
+                Err(why) => {
+                    self.complaint.say("could not determine the progress of PostgreSQL's shutdown", &why)
+                }
             }
             sleep(LOOK_INTERVAL).await;
         }
@@ -249,7 +255,8 @@ impl ServiceWatch {
     async fn tell(&self, service: Service) {
         let hung_for = self.storage.hung_for();
         let is_hung = hung_for.is_some();
-        // A commit does not refute a probe that has hung since before the report. A later probe means that the storage is only slow.
+        // A commit does not refute a storage probe that has been hanging since before the report. If the hanging probe began
+        // later, the storage is only slow.
         let since = self.failing_since.get();
         if service == Service::Given
             && hung_for.is_some_and(|hung| since.is_none_or(|at| hung >= at.elapsed()))
@@ -258,7 +265,7 @@ impl ServiceWatch {
         }
         self.failing_since.set((service != Service::Given).then(|| since.unwrap_or_else(Instant::now)));
         let before = self.told.replace(Some(service));
-        // Of a watch that just began, what the one before told may still stand.
+        // A watch that has just started always reports, because the previous watch's report may still be in effect.
         if service == Service::Given && before == Some(Service::Given) {
             return;
         }
@@ -267,7 +274,7 @@ impl ServiceWatch {
             Service::Refused(SignOfLife::ShuttingDown) => self.limits.sign_of_life_max,
             Service::Refused(SignOfLife::StartingUp) if self.recovers().await => self.limits.recovery_max,
             Service::Refused(SignOfLife::StartingUp) => self.limits.sign_of_life_max,
-            // The storage had hung for about so long when that was first reported.
+            // The storage had already been hanging for about this long when the hang was first reported.
             Service::NoCommit if is_hung => {
                 Nanos(self.limits.not_serving_max.0.saturating_sub(HANG_NOTICED_AFTER.0))
             }
@@ -276,7 +283,7 @@ impl ServiceWatch {
         self.observer.tell(Observation::ServiceSeen { service, allowed }).await;
     }
 
-    /// Whether recovery got on lately. What can't be looked at does not stand still.
+    /// Whether recovery has made progress recently. A recovery that cannot be checked is not considered stalled.
     async fn recovers(&self) -> bool {
         let dir = self.limits.data_dir.clone();
         let Ok(Ok(work)) = tokio::task::spawn_blocking(move || recovery_work(&dir)).await else {
@@ -289,7 +296,7 @@ impl ServiceWatch {
     }
 }
 
-/// What a server's refusal says of its service: nothing, if it is about pgfo's role, or about what was asked.
+/// Returns what a server error means for the service. An error about pgfo's role or about the query itself means nothing.
 fn failure(error: &LinkError) -> Option<Service> {
     match error.outcome {
         ProbeOutcome::StartingUp => Some(Service::Refused(SignOfLife::StartingUp)),
@@ -301,13 +308,15 @@ fn failure(error: &LinkError) -> Option<Service> {
     }
 }
 
-/// Whether the system keeps this user from reading or writing the data, as after `chmod`, or when the disk was made read-only.
+/// Whether the operating system denies this user read or write access to the data, for example after `chmod` or a read-only
+/// remount.
 fn is_barred(data_dir: &Path) -> bool {
     let control = OpenOptions::new().read(true).write(true).open(data_dir.join("global/pg_control"));
     control.is_err_and(|e| matches!(e.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem))
 }
 
-/// PostgreSQL's classes of errors: out of resources, of the system around it, and of its own, damaged data among them.
+/// Whether the error is in one of PostgreSQL's classes for insufficient resources, system errors or internal errors, which
+/// include data corruption.
 fn is_grave(state: SqlState) -> bool {
     [b"53", b"58", b"XX"].iter().any(|class| state.0.starts_with(*class))
 }

@@ -1,5 +1,5 @@
-//! What a shadow does in place of each deed: it looks. What can be seen of a PostgreSQL that somebody else looks after is told as the
-//! outcome, so that the roles go on as they would.
+//! Shadow mode replaces each action with an observation. Another tool manages PostgreSQL, and its observed state is reported as
+//! the action's outcome, so that the roles continue as they normally would.
 
 use super::PostgresController;
 use super::operations::Tools;
@@ -13,15 +13,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// How often to look whether somebody else has promoted a standby.
+/// The interval for checking whether the other tool has promoted a standby.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// So often another is seen to accept writes until that is no news of the time before.
+/// Another member must be seen accepting writes this many times in a row, to rule out stale information.
 const LOOKS_MIN: u32 = 3;
-/// What is told where nothing was done.
-const NOTHING_DONE: &str = "a shadow changes nothing";
+/// The reason reported for an action that was not performed.
+const NOTHING_DONE: &str = "shadow mode makes no changes";
 
 impl PostgresController {
-    /// Looks, and tells as outcome what is seen. `taken`: whether another member's PostgreSQL accepts writes.
+    /// Observes PostgreSQL instead of performing the effect, and reports the observation as the outcome. `taken` shows whether
+    /// another member's PostgreSQL accepts writes.
     pub(super) fn look_instead(&mut self, effect: Effect, taken: watch::Receiver<bool>) {
         let tools = self.shared_tools();
         let ends_waiting =
@@ -73,7 +74,7 @@ impl PostgresController {
 }
 
 impl Tools {
-    /// Where it stands, though it may receive more.
+    /// Reports the current position, although the standby may still receive more WAL.
     async fn see_position(&self, term: Term) {
         let deadline = self.until(self.config.freeze_timeout);
         let outcome = if self.runs_not() {
@@ -101,7 +102,7 @@ impl Tools {
         self.observer.tell(Observation::FreezeCompleted { term, outcome }).await;
     }
 
-    /// Waits until somebody has promoted it, or another.
+    /// Waits until the other tool has promoted this standby or another one.
     async fn see_promotion(&self, term: Term, mut taken: watch::Receiver<bool>) {
         taken.mark_unchanged();
         let mut seen_to_write = 0;
@@ -133,13 +134,14 @@ impl Tools {
             Some(FollowOutcome::Streaming { timeline, lsn: a.received })
         };
         let seen = self.await_answer(self.until(self.config.follow_timeout), streams).await;
-        let outcome = seen
-            .unwrap_or_else(|| FollowOutcome::Unknown { why: "nobody had it follow the primary".to_owned() });
+        let outcome = seen.unwrap_or_else(|| FollowOutcome::Unknown {
+            why: "no other tool pointed this standby at the primary".to_owned(),
+        });
         self.observer.tell(Observation::FollowCompleted { term, outcome, commands: Vec::new() }).await;
     }
 
-    /// Supposes that it was stopped, and tells at once that it runs, if it does: as if somebody had started it again. One that writes on
-    /// without a lease is left to the daemon, which takes it for a primary anew.
+    /// Reports PostgreSQL as stopped, and immediately afterwards as running if it is, as if it had been restarted. An instance
+    /// that keeps writing without a lease is left to the daemon, which treats it as a primary again.
     async fn see_end(&self, why: &FenceReason) {
         let living = self.held.living();
         let ended = *why != FenceReason::NoLease || living.is_none();
@@ -147,14 +149,14 @@ impl Tools {
         let outcome = FenceOutcome { sealed: ended, nothing_left: ended, killed: 0, took: Nanos(0), trouble };
         self.observer.tell(Observation::FenceCompleted(outcome)).await;
         if let Some(pid) = living.and_then(|watched| u32::try_from(watched.postmaster.pid.0).ok()) {
-            // A seal that can't be looked at protects nothing here.
+            // A seal that cannot be checked protects nothing here.
             let sealed = seal::is_sealed(&self.config.data_dir).unwrap_or_default();
             self.observer.tell(Observation::PostmasterSeen { pid, sealed }).await;
         }
     }
 }
 
-/// What is told of a promotion that somebody else did not make.
+/// Returns the observation for a promotion that the other tool did not perform.
 pub fn not_promoted(term: Term) -> Observation {
     let outcome = PromotionOutcome::Vetoed { why: NOTHING_DONE.to_owned() };
     Observation::PromotionCompleted { term, outcome, commands: Vec::new() }

@@ -1,5 +1,6 @@
-//! Starts the local PostgreSQL again, as ordered: by the configured command, or as `pgfo postgres start` does, and never
-//! unsealed where no lease stands (L9). It starts nothing that somebody has worked on since it ended.
+//! Restarts the local PostgreSQL instance when ordered to, either with the configured command or in the same way as `pgfo
+//! postgres start`. PostgreSQL is never started unsealed without a valid lease (L9). It is not started if its data has been
+//! changed since it stopped.
 
 use super::controller_config::Starter;
 use super::held::Held;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 /// Crash recovery takes minutes.
 const START_MAX: Duration = Duration::from_secs(600);
-/// So much of what PostgreSQL said is told, in characters.
+/// The maximum number of characters of PostgreSQL's error message that are reported.
 const WORDS_MAX: usize = 700;
 
 impl Tools {
@@ -36,9 +37,13 @@ impl Tools {
         }
         let dir = self.config.data_dir.clone();
         let looked = tokio::task::spawn_blocking(move || Remains::look(&dir)).await;
-        let now = looked.map_err(|e| e.to_string())?.map_err(|e| format!("its data can't be read: {e}"))?;
+        let now = looked
+            .map_err(|e| e.to_string())?
+            .map_err(|e| format!("could not read the data directory: {e}"))?;
         if now.is_none() || now != held.left() {
-            let why = "its data was changed since it ended; start it when that is done".to_owned();
+            let why =
+                "its data has been changed since it stopped; start it manually when that work is finished"
+                    .to_owned();
             return Ok(StartOutcome::Touched { why });
         }
         let Starter { control, configured, decide } = self.config.starter.clone();
@@ -46,7 +51,7 @@ impl Tools {
             return Err(match self.start_error().await {
                 Some(why) => format!("{unit} cannot start it: {why}"),
                 None => format!(
-                    "it belongs to {unit}, which did not start it; start that unit, and set Restart=always in it"
+                    "it is managed by {unit}, which did not start it; start that unit, and set Restart=always in it"
                 ),
             });
         }
@@ -57,7 +62,7 @@ impl Tools {
         let log =
             tokio::task::spawn_blocking(|| ServerLog::from_now(log)).await.map_err(|e| e.to_string())?;
         let report = control.start(self.until(START_MAX)).await.map_err(|e| e.to_string())?;
-        // Another may have been faster, or recovery takes longer than the command waits.
+        // Another process may have started PostgreSQL first, or recovery takes longer than the command waits.
         if report.end == CommandEnd::Exited(0) || self.runs() {
             return Ok(StartOutcome::Runs);
         }

@@ -1,5 +1,5 @@
-//! How far a PostgreSQL got that stops, and whether it gets on: it ends its sessions, writes a checkpoint, sends the rest to the
-//! standbys, archives, and exits. It decides nothing.
+//! Tracks how far a PostgreSQL shutdown has come and whether it makes progress. PostgreSQL terminates its sessions, writes a
+//! checkpoint, sends the remaining WAL to the standbys, archives, and exits. This module decides nothing.
 
 use crate::control_file::ControlFile;
 use crate::postgres::{recovery_work, sending_work};
@@ -7,14 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a look found.
+/// The phase of the shutdown that a check found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stopping {
-    /// What its checkpointer has done so far.
+    /// The checkpoint is being written. The value is the work that the checkpointer has done so far.
     Writes(u64),
-    /// The shutdown checkpoint is on the disk: nothing that is left can write. What the WAL senders have done so far.
+    /// The shutdown checkpoint is on disk, so no remaining process can write. The value is the work that the WAL senders have
+    /// done so far.
     Sends(u64),
-    /// Likewise, and nobody sends any more: only an archiver can be left.
+    /// The shutdown checkpoint is on disk and no WAL sender is left. Only the archiver can still be running.
     Archives,
 }
 
@@ -32,12 +33,12 @@ impl Stopping {
     }
 }
 
-/// Since when it gets on no more.
+/// Tracks since when a shutdown has made no progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     since: Instant,
     seen: Option<Stopping>,
-    /// Processes that do less only keep a connection, in bytes and clock ticks.
+    /// Processes that do less work than this, in bytes and clock ticks, are only keeping a connection open.
     least: u64,
 }
 
@@ -46,7 +47,8 @@ impl Pace {
         Self { since: now, seen: None, least }
     }
 
-    /// Returns for how long it has done nothing. A standby that lags is given all that it still takes.
+    /// Returns for how long the shutdown has made no progress. A lagging standby is given as much time as it needs while it
+    /// still receives WAL.
     pub(super) fn idle(&mut self, seen: Stopping, now: Instant) -> Duration {
         let gets_on = match (self.seen, seen) {
             (None, _) => {
@@ -55,7 +57,8 @@ impl Pace {
             }
             (Some(Stopping::Writes(before)), Stopping::Writes(work))
             | (Some(Stopping::Sends(before)), Stopping::Sends(work)) => {
-                // What a process had done goes with it: one that ended has come to its end.
+                // A process's counters disappear when it exits. A lower total therefore means that a process has finished,
+                // which is progress.
                 work < before || work > before.saturating_add(self.least)
             }
             (before, seen) => before != Some(seen),
@@ -71,7 +74,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// How long it has been idle after each look, one a second.
+    /// Returns the idle time after each check, with one check per second.
     fn idle(looks: &[Stopping]) -> Vec<u64> {
         let begun = Instant::now();
         let mut pace = Pace::begin(begun, 64 * 1024);
@@ -84,7 +87,7 @@ mod tests {
         let sends = |megabytes: u64| Stopping::Sends(megabytes << 20);
         assert_eq!(idle(&[sends(1), sends(2), sends(3)]), [0, 0, 0]);
         assert_eq!(idle(&[sends(1), Stopping::Sends((1 << 20) + 100), sends(1)]), [0, 1, 2], "keepalives");
-        // A sender that was done leaves with all that it had done.
+        // The counters of a WAL sender that has finished disappear with it.
         assert_eq!(idle(&[sends(900), sends(9), sends(10), sends(10)]), [0, 0, 0, 1]);
     }
 

@@ -12,7 +12,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
 /// A probe that takes longer counts as a hang.
 const HUNG_AFTER: Duration = Duration::from_millis(1_500);
 
-/// The last probe, and when it began.
+/// The last probe, and its start time.
 #[derive(Debug, Default)]
 pub struct StorageWatch(RefCell<Option<(Instant, JoinHandle<()>)>>);
 

@@ -1,5 +1,5 @@
-//! The PostgreSQL that answers this member without being the one in its data directory (I1), as far as a fence may end it. It
-//! must never be another member's, which a mistyped port leads to.
+//! Tracks a PostgreSQL instance that answers this member but is not the one in its data directory (I1), and whether a fence may
+//! stop it. A fence must never stop another member's instance, which a mistyped port can lead to.
 
 use crate::events::{Announcement, MemberId, SystemId};
 use crate::guard::procs::Watched;
@@ -7,25 +7,25 @@ use crate::guard::protocol::Postmaster;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// What is known of whoever answers.
+/// What is known about the instance that answers.
 #[derive(Clone, Default)]
 pub(super) struct Answering(Rc<RefCell<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Whether the last one that answered was shown to be the one in the data directory.
+    /// Whether the last instance that answered was verified to be the one in the data directory.
     shown: bool,
     another: bool,
-    /// Whether this process has asked it anything yet.
+    /// Whether this process has probed the local connection yet.
     asked: bool,
     stranger: Option<Stranger>,
     winner: Option<Announcement>,
     mine: bool,
-    /// When the postmaster of the announced primary started, as that one's connection string tells.
+    /// The start time of the announced primary's postmaster, as seen over that member's connection string.
     primary_started: Option<(MemberId, i64)>,
 }
 
-/// A postmaster that works in another directory.
+/// A postmaster that runs in another directory.
 struct Stranger {
     postmaster: Watched,
     started: i64,
@@ -37,12 +37,12 @@ impl Answering {
         self.0.borrow().shown
     }
 
-    /// Whether the last one that answered was not shown to be that.
+    /// Whether the last instance that answered could not be verified to be the one in the data directory.
     pub(super) fn is_another(&self) -> bool {
         self.0.borrow().another
     }
 
-    /// Whether PostgreSQL was asked, and no other than the one in the data directory answers.
+    /// Whether PostgreSQL has been probed, and no instance other than the one in the data directory answers.
     pub(super) fn is_nobody(&self) -> bool {
         let state = self.0.borrow();
         state.asked && !state.another
@@ -58,14 +58,14 @@ impl Answering {
         state.stranger = None;
     }
 
-    /// `postmaster`: `None` where it can't be ended, or must not be.
+    /// Records an unidentified instance. `postmaster` is `None` if it cannot or must not be stopped.
     pub(super) fn another(&self, postmaster: Option<Watched>, started: i64, system_id: SystemId) {
         let mut state = self.0.borrow_mut();
         (state.shown, state.another) = (false, true);
         state.stranger = postmaster.map(|postmaster| Stranger { postmaster, started, system_id });
     }
 
-    /// The newest winner, and whether that is this member.
+    /// Records the newest winner, and whether it is this member.
     pub(super) fn led_by(&self, winner: Announcement, me: MemberId) {
         let mut state = self.0.borrow_mut();
         if state.winner.is_none_or(|w| w.term < winner.term) {
@@ -83,22 +83,23 @@ impl Answering {
         self.0.borrow_mut().primary_started = Some((member, started));
     }
 
-    /// Returns the stranger, held anew, if a fence may end it.
+    /// Returns a new handle to the unidentified instance if a fence may stop it.
     pub(super) fn to_be_fenced(&self) -> Option<Watched> {
         let state = self.0.borrow();
         let Watched { postmaster, pidfd } = state.fenceable()?;
-        // Without a descriptor to spare it is known to live all the same.
+        // If no file descriptor is available, the instance is still known to be running.
         Some(Watched { postmaster: *postmaster, pidfd: pidfd.try_clone().ok()? })
     }
 
-    /// Returns the stranger that a fence has to end, if it lives.
+    /// Returns the unidentified instance that a fence has to stop, if it is running.
     pub(super) fn lives(&self) -> Option<Postmaster> {
         self.0.borrow().fenceable().map(|stranger| stranger.postmaster)
     }
 }
 
 impl State {
-    /// It is of this cluster, lives, and is known not to be the announced primary's.
+    /// Returns the instance if it belongs to this cluster, is running, and is known not to be another member's announced
+    /// primary.
     fn fenceable(&self) -> Option<&Watched> {
         let (stranger, winner) = (self.stranger.as_ref()?, self.winner?);
         let another = |(member, started)| member == winner.primary && started != stranger.started;
@@ -131,13 +132,13 @@ mod tests {
         };
         let answering = Answering::default();
         answering.another(hold(pid).unwrap(), 100, SystemId(7));
-        assert!(answering.to_be_fenced().is_none(), "nobody was ever announced");
+        assert!(answering.to_be_fenced().is_none(), "no primary was ever announced");
         answering.led_by(winner(1, me), me);
-        assert!(answering.to_be_fenced().is_some(), "it takes the place of this member's");
+        assert!(answering.to_be_fenced().is_some(), "it replaces this member's instance");
         answering.led_by(winner(2, other), me);
         assert!(answering.to_be_fenced().is_none(), "it may be the new primary itself");
         answering.primary_answers(other, 100);
-        assert!(answering.to_be_fenced().is_none(), "it is");
+        assert!(answering.to_be_fenced().is_none(), "it is the new primary");
         answering.primary_answers(other, 200);
         assert!(answering.to_be_fenced().is_some());
         answering.another(hold(pid).unwrap(), 100, SystemId(8));

@@ -1,6 +1,6 @@
-//! Stops the local primary in order, so that another takes over (G2): open transactions end, a checkpoint leaves the stop little
-//! to write, clients behind a pooler wait, the data is sealed, PostgreSQL is told to stop. It decides nothing; that PostgreSQL has
-//! ended is told by whoever watches the postmaster.
+//! Stops the local primary cleanly so that another member can take over (G2). Open transactions finish, a checkpoint reduces
+//! what the shutdown has to write, clients behind a pooler are paused, the data is sealed, and PostgreSQL gets a fast shutdown
+//! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 
 use super::operations::{LOOK_INTERVAL, Tools};
 use super::stopping::{Pace, Stopping};
@@ -13,28 +13,29 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The checkpoint beforehand holds nobody up, so it may take its time.
+/// The preliminary checkpoint does not block clients, so it may take a long time.
 const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
-/// One that took longer left much to write behind it: another is quicker.
+/// If a checkpoint took longer than this, many new changes have accumulated in the meantime. A second checkpoint is then
+/// quicker.
 const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
-/// Nobody can write from the order to stop on, so one that does nothing for so long is ended by force.
+/// No client can write once the shutdown has been requested, so a shutdown that makes no progress for this long is forced.
 const HANGS_AFTER: Duration = Duration::from_secs(3);
-/// With everything written and sent, only an archiver can be left: what it misses, it finds at its next start.
+/// When everything is written and sent, only the archiver can be left. It archives the remaining segments after the next start.
 const ARCHIVER_MAX: Duration = Duration::from_millis(500);
-/// Most stops end before.
+/// The delay before the first progress check. Most shutdowns finish earlier.
 const FIRST_LOOK: Duration = Duration::from_millis(300);
 const LOOKS_INTERVAL: Duration = Duration::from_millis(100);
-/// After so long without any, it is ended by force.
+/// The shutdown is forced after this long without a successful progress check.
 const UNSEEN_MAX: Duration = Duration::from_secs(10);
-/// Keepalives are no progress.
+/// Keepalive messages do not count as progress.
 const WORK_LEAST: u64 = 64 * 1024;
-/// Nobody is held up while it serves: a standby that is behind may catch up for so long.
+/// How long a lagging standby may take to catch up. Clients are not blocked, because the primary is still serving.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// How long it may take to answer before it is stopped.
+/// The timeout for the last query to PostgreSQL before it is stopped.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 impl Tools {
-    /// Does whatever can be done while it still serves.
+    /// Performs all steps that are possible while PostgreSQL is still serving.
     pub(super) async fn prepare_switchover(&self, drain: Duration) {
         self.drain(drain).await;
         let until = self.until(CHECKPOINT_MAX);
@@ -43,13 +44,13 @@ impl Tools {
             match self.session.lock().await.checkpoint(until).await {
                 Ok(took) if took.0 > CHECKPOINT_QUICK.as_nanos() as u64 => {}
                 Ok(_) => break,
-                // It only saves time: without the right to it, the stop itself writes what is left.
+                // The checkpoint only saves time. Without the privilege for it, the shutdown writes the remaining changes.
                 Err(OperationError::Failed(why)) => {
-                    slog::warn!(self.logger, "no checkpoint before the switchover: {}", why);
+                    slog::warn!(self.logger, "could not run a checkpoint before the switchover: {}", why);
                     break;
                 }
                 Err(OperationError::Unknown(why)) => {
-                    let why = format!("the checkpoint did not end in time: {why}");
+                    let why = format!("the checkpoint did not finish in time: {why}");
                     seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
                     break;
                 }
@@ -63,16 +64,20 @@ impl Tools {
         self.observer.tell(seen).await;
     }
 
-    /// The stop waits until whoever receives its WAL has everything, and nobody can write meanwhile.
+    /// Waits for lagging WAL receivers. The shutdown would wait until every receiver has all WAL, and no client can write
+    /// during that time.
     async fn await_receivers(&self) -> Result<(), String> {
         let until = self.until(CATCH_UP_MAX);
         loop {
             let why = match self.session.lock().await.most_behind(until).await {
                 Ok(Some(last)) if last.behind_bytes > BEHIND_BYTES_MAX => {
-                    format!("{} lacks {} bytes, and the stop would wait for it", last.name, last.behind_bytes)
+                    format!(
+                        "{} is {} bytes behind, and the shutdown would wait for it",
+                        last.name, last.behind_bytes
+                    )
                 }
                 Ok(_) => return Ok(()),
-                Err(why) => format!("PostgreSQL does not tell who is behind: {why}"),
+                Err(why) => format!("could not read the replication lag from PostgreSQL: {why}"),
             };
             if Instant::now() + LOOK_INTERVAL >= until {
                 return Err(why);
@@ -95,23 +100,26 @@ impl Tools {
         }
     }
 
-    /// Seals it before it ends: its service manager may start it again at once, while the lease still stands.
+    /// Seals the data before PostgreSQL stops, because its service manager may restart it immediately, while the lease is still
+    /// valid.
     async fn seal_primary(&self, until: BootNanos) -> Result<Postmaster, String> {
         let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
-        // One that recovers from a crash has not sent all of its WAL yet.
-        let answer =
-            self.look(self.until(ANSWER_MAX)).await.map_err(|e| format!("it does not answer: {e}"))?;
+        // An instance that is in crash recovery has not sent all of its WAL yet.
+        let answer = self
+            .look(self.until(ANSWER_MAX))
+            .await
+            .map_err(|e| format!("PostgreSQL is not responding: {e}"))?;
         if answer.in_recovery {
-            return Err("it is no primary any more".to_owned());
+            return Err("PostgreSQL is no longer a primary".to_owned());
         }
         let in_time = move || {
-            let late = "the order to stop it was held up: a disk, or PostgreSQL, is slow";
+            let late = "the order to stop PostgreSQL was delayed too long: a disk or PostgreSQL is slow";
             if os::boot_now() < until { Ok(()) } else { Err(late.to_owned()) }
         };
         in_time()?;
         let dir = self.config.data_dir.clone();
         let sealed = tokio::task::spawn_blocking(move || {
-            // One that goes on with a seal, or half of one, would be read-only after its next start.
+            // A primary that keeps running with a complete or partial seal would be read-only after its next start.
             seal::seal(&dir).map_err(|e| e.to_string()).and_then(|_| in_time()).map_err(|why| {
                 match seal::unseal(&dir) {
                     Ok(_) => why,
@@ -119,16 +127,19 @@ impl Tools {
                 }
             })
         });
-        sealed.await.map_err(|e| e.to_string())?.map_err(|e| format!("its data can't be sealed: {e}"))?;
+        sealed
+            .await
+            .map_err(|e| e.to_string())?
+            .map_err(|e| format!("could not seal the data directory: {e}"))?;
         Ok(postmaster)
     }
 
-    /// Waits for the transactions that are open now, not for those that begin meanwhile.
+    /// Waits for the transactions that are open now, but not for those that begin in the meantime.
     async fn drain(&self, drain: Duration) {
         let until = self.until(drain);
         let mut left = None;
         while Instant::now() < until {
-            // A look that failed tells nothing of them.
+            // A failed query says nothing about the transactions.
             if let Ok(open) = self.session.lock().await.open_transactions(until).await {
                 let first = left.get_or_insert_with(|| open.clone());
                 first.retain(|transaction| open.contains(transaction));
@@ -152,12 +163,14 @@ impl Tools {
                         seen_at = Instant::now();
                         let allowed = if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER };
                         if pace.idle(seen, seen_at) >= allowed {
-                            return Err(hangs(format!("it has done nothing for {allowed:?}")));
+                            return Err(hangs(format!("the shutdown made no progress for {allowed:?}")));
                         }
                     }
-                    // A look that failed is no evidence, but nobody can write meanwhile.
+                    // A failed check is not evidence, but no client can write in the meantime.
                     Err(why) if seen_at.elapsed() >= UNSEEN_MAX => {
-                        return Err(hangs(format!("nobody can tell how far it is: {why}")));
+                        return Err(hangs(format!(
+                            "could not determine the progress of the shutdown: {why}"
+                        )));
                     }
                     Err(_) => {}
                 }

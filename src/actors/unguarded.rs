@@ -1,32 +1,32 @@
-//! Whether a guard is there. Without one, nothing stops a PostgreSQL at its lease's end once the daemon is gone, too: that must
-//! be known while both could still be mended.
+//! Tracks whether a guard is present. Without one, nothing stops PostgreSQL at the end of its lease if the daemon also dies.
+//! The operator must learn of this while it can still be fixed.
 
 use crate::guard::GuardClient;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A guard that is restarted is back within this.
+/// A guard that is being restarted is back within this time.
 const BACK_MAX: Duration = Duration::from_secs(1);
 
 /// The guard, as this daemon last saw it.
 #[derive(Clone, Debug, Default)]
 pub enum GuardSeen {
-    /// None was looked for yet; or none is to be there.
+    /// The daemon has not searched for a guard yet, or no guard is expected.
     #[default]
     NotYet,
     Connected(GuardClient),
-    /// Its connection ended, and no other was found since.
+    /// The connection has closed, and no other guard has been found since.
     Gone {
         since: Instant,
     },
 }
 
 impl GuardSeen {
-    /// Returns what is wrong with it; nothing of one that is just being restarted.
+    /// Returns the problem with the guard, if any. A guard that is just being restarted is not a problem.
     pub fn trouble(&self) -> Option<&'static str> {
         match self {
-            Self::Gone { since } if since.elapsed() >= BACK_MAX => Some("its guard does not run"),
-            Self::Connected(guard) if guard.is_silent() => Some("its guard runs, but does not answer"),
+            Self::Gone { since } if since.elapsed() >= BACK_MAX => Some("its guard is not running"),
+            Self::Connected(guard) if guard.is_silent() => Some("its guard is running but not responding"),
             Self::NotYet | Self::Connected(_) | Self::Gone { .. } => None,
         }
     }

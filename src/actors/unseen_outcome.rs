@@ -1,4 +1,4 @@
-//! Tells what became of a promotion whose outcome nobody saw, once a fence or the end of its tenure settles it.
+//! Reports the result of a promotion whose outcome was unknown, once a fence or the end of its tenure settles it.
 
 use super::attempt::{Attempt, histories};
 use super::fencing::Fenced;
@@ -8,23 +8,24 @@ use crate::events::{FenceDate, Observation, PromotionOutcome, Term, Timeline};
 use crate::os;
 use std::collections::BTreeSet;
 
-/// What is heard so long after it happened is dated.
+/// A fence that is reported this long after it happened is reported with its time.
 const LATE: Nanos = Nanos::from_millis(200);
 
 impl Tools {
-    /// An order came: until PostgreSQL is told of it, whatever ends it leaves the data where it is.
+    /// Records that an order to promote has arrived. Until the order is sent to PostgreSQL, aborting it leaves the data
+    /// unchanged.
     pub(super) fn begin_attempt(&self, term: Term) {
         *self.attempt.borrow_mut() = Some(Attempt { term, known: None, at: os::boot_now() });
     }
 
-    /// Notes where the data stands before PostgreSQL is told to be promoted.
+    /// Records the existing timelines before the order to promote is sent to PostgreSQL.
     pub(super) async fn note_attempt(&self, term: Term) {
         let known = self.known_timelines().await;
         *self.attempt.borrow_mut() =
             known.map(|known| Attempt { term, known: Some(known), at: os::boot_now() });
     }
 
-    /// Tells when a fence was that is heard of late, as after this daemon stood still.
+    /// Reports the time of a fence that the daemon learns of late, for example after the daemon was stalled.
     async fn date(&self, Fenced { outcome, begun }: &Fenced) {
         let complete = outcome.sealed && outcome.nothing_left;
         let date = FenceDate { began: *begun, took: outcome.took, complete };
@@ -33,32 +34,39 @@ impl Tools {
         }
     }
 
-    /// Tells what a fence came to; then, if nothing is left, whether it came before the promotion that was under way.
-    /// Without that word this member could not be promoted any more: its data may be on a line that nobody announced (E3).
+    /// Reports the outcome of a fence. If no process is left, also reports whether the fence came before the pending promotion
+    /// took effect. Without that report this member could never be promoted again, because its data might be on a timeline that
+    /// was never announced (E3).
     pub(super) async fn tell_fence(&self, fence: Fenced) {
         let fence = self.believed(fence).await;
-        // Taken before anybody hears of the fence: the next promotion may be ordered then.
+        // Taken before the fence is reported, because the next promotion may be ordered as soon as it is.
         let ended = self.attempt.borrow_mut().take_if(|attempt| attempt.is_ended_by(&fence));
         self.date(&fence).await;
         self.observer.tell(Observation::FenceCompleted(fence.outcome)).await;
         let Some(Attempt { term, known, .. }) = ended else { return };
         if known.is_none() || self.known_timelines().await == known {
-            self.tell_undone(term, "it was stopped before it left recovery").await;
+            self.tell_undone(term, "PostgreSQL was stopped before it left recovery").await;
         }
     }
 
-    /// The tenure ended before its order was carried out: one that waited for a disk comes behind the fence that settles others.
-    /// The operation is over.
+    /// Withdraws an order whose tenure ended before it was carried out. An order that waited for a disk arrives after the
+    /// fence, so that fence cannot settle it. The operation has already been aborted.
     pub(super) fn take_back(&self, term: Term) {
         if self.attempt.borrow_mut().take_if(|attempt| attempt.is_unsent(term)).is_some() {
             let tools = self.clone();
             actix::spawn(async move {
-                tools.tell_undone(term, "its tenure ended before PostgreSQL was told").await;
+                tools
+                    .tell_undone(
+                        term,
+                        "the member gave up the primary role before the order was sent to PostgreSQL",
+                    )
+                    .await;
             });
         }
     }
 
-    /// PostgreSQL is about to hear of that term's order, or left recovery without it: nobody may call it undone.
+    /// The order of this term is about to be sent to PostgreSQL, or PostgreSQL has left recovery without it. From now on, the
+    /// promotion must not be reported as not performed.
     pub(super) fn forget_unsent(&self, term: Term) {
         self.attempt.borrow_mut().take_if(|attempt| attempt.is_unsent(term));
     }

@@ -1,5 +1,5 @@
-//! Reads where the WAL of an old primary ends, before its member answers a candidate (E14). The last probe may be a heartbeat old,
-//! and a bulk load writes many megabytes in that time.
+//! Reads the end of a former primary's WAL before its member responds to a candidate (E14). The last probe may be a heartbeat
+//! old, and a bulk load writes many megabytes in that time.
 
 use super::operations::Tools;
 use crate::events::Observation;
@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// The disk may hang, and the candidate waits for the answer. Reading takes a few page reads.
+/// The timeout for the read, which takes only a few pages. The disk may hang, and the candidate is waiting for the response.
 const READ_MAX: Duration = Duration::from_millis(100);
 
 impl Tools {
@@ -23,7 +23,11 @@ impl Tools {
         match read {
             Ok(observation) => self.observer.tell(observation).await,
             Err(why) => {
-                slog::info!(self.logger, "the end of the WAL is unknown; the last probe counts: {}", why);
+                slog::info!(
+                    self.logger,
+                    "could not read the end of the WAL; using the position from the last probe: {}",
+                    why
+                );
             }
         }
     }
@@ -32,6 +36,6 @@ impl Tools {
 fn read(data_dir: &Path) -> io::Result<Observation> {
     let Some(remains) = Remains::look(data_dir)? else { return Ok(Observation::WalEndRead { end: None }) };
     let end = end_of_wal(data_dir, remains.checkpoint())?;
-    let end = end.ok_or_else(|| io::Error::other("pg_wal does not hold the last checkpoint"))?;
+    let end = end.ok_or_else(|| io::Error::other("pg_wal does not contain the last checkpoint"))?;
     Ok(Observation::WalEndRead { end: Some(end) })
 }

@@ -1,5 +1,5 @@
-//! The guardian: pings every actor, and ends the process when one is gone or stuck, so that it is
-//! started anew and the log restores it. Correctness never depends on a clean shutdown.
+//! The watchdog pings every actor, and exits the process if one has stopped or is stuck. The process is then restarted and
+//! restores its state from the event log. Correctness never depends on a clean shutdown.
 
 use super::emergency::end_at_once;
 use super::prober::HeartbeatProber;
@@ -10,15 +10,15 @@ use slog::Logger;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How often everybody is pinged.
+/// The interval at which all actors are pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Who does not answer for so long is stuck: no handler does more than a millisecond's work, and a
-/// rebuild from a long log takes seconds.
+/// An actor that does not respond for this long is stuck. No handler does more than a millisecond of work, and a rebuild from a
+/// long log takes seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// From the end of that patience to the service manager's: time to say who is stuck.
+/// The margin between this watchdog's timeout and the service manager's. It leaves time to log which actor is stuck.
 const SAY: Duration = Duration::from_secs(2);
 
-/// Whom to ping.
+/// The actors to ping.
 pub struct Watchdog {
     pub sequencer: Addr<Sequencer>,
     pub roles: Vec<(&'static str, Addr<RoleShell>)>,
@@ -27,19 +27,19 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Pings for ever; tells systemd's watchdog after each round in which everybody answered.
+    /// Pings the actors forever, and notifies systemd's watchdog after each round in which all of them responded.
     pub async fn run(self) {
         let patience = patience(sd_notify::watchdog_enabled());
         loop {
             tokio::time::sleep(PING_INTERVAL).await;
-            // One deadline for all: the watchdog waits for the whole round.
+            // All pings share one deadline, because systemd's watchdog waits for the whole round.
             let until = Instant::now() + patience;
             self.expect("sequencer", timeout_at(until, self.sequencer.send(Ping)).await, patience);
             for (name, role) in &self.roles {
                 self.expect(name, timeout_at(until, role.send(Ping)).await, patience);
             }
             self.expect("heartbeat prober", timeout_at(until, self.prober.send(Ping)).await, patience);
-            // Without systemd there is nobody to tell.
+            // Without systemd there is nothing to notify.
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]);
         }
     }
@@ -53,14 +53,14 @@ impl Watchdog {
         let why = match answer {
             Ok(Ok(())) => return,
             Ok(Err(gone)) => gone.to_string(),
-            Err(_) => format!("no answer within {} s", patience.as_secs()),
+            Err(_) => format!("no response within {} s", patience.as_secs()),
         };
-        end_at_once(&self.logger, &format!("the {name} is gone or stuck"), &why);
+        end_at_once(&self.logger, &format!("the {name} has stopped or is stuck"), &why);
     }
 }
 
-/// Returns how long an answer may take, so that a service manager with a watchdog does not end the process before it can say
-/// who is stuck.
+/// Returns the timeout for a response. It is short enough that a service manager's watchdog does not kill the process before it
+/// has logged which actor is stuck.
 fn patience(watchdog: Option<Duration>) -> Duration {
     let within = watchdog.map(|watchdog| watchdog.saturating_sub(PING_INTERVAL + SAY));
     within.map_or(ANSWER_MAX, |within| within.clamp(SAY, ANSWER_MAX))

@@ -1,5 +1,6 @@
-//! What the local standby received, up to the end of its last whole record: the beginning of one that nobody has the end of
-//! is no history (E3). Where the files can't tell, all that was received counts, as before it is known.
+//! Determines the WAL that the local standby has received, up to the end of its last complete record. The start of a record
+//! whose end no member has is not part of the history (E3). If the files do not show that position, all received WAL counts, as
+//! it does before the position is known.
 
 use super::complaint::Complaint;
 use crate::events::Lsn;
@@ -18,7 +19,7 @@ impl WholeRecords {
         Self { data_dir, complaint: Complaint::new(logger) }
     }
 
-    /// Returns how far it counts. All of it that is replayed is whole.
+    /// Returns the position up to which the received WAL counts. All replayed WAL consists of complete records.
     pub(super) async fn of(
         &self,
         replayed: Option<Lsn>,
@@ -29,19 +30,19 @@ impl WholeRecords {
             return received;
         };
         let dir = self.data_dir.clone();
-        // A disk that hangs must not hold up whoever asks.
+        // A hung disk must not block the caller.
         let looked = tokio::task::spawn_blocking(move || last_whole_record(&dir, replayed, end));
         let why = match timeout_at(deadline, looked).await {
             Ok(Ok(Ok(Some(whole)))) => {
                 self.complaint.clear();
                 return Some(whole);
             }
-            Ok(Ok(Ok(None))) => format!("no file holds what was received up to {end}"),
+            Ok(Ok(Ok(None))) => format!("no file contains the WAL that was received up to {end}"),
             Ok(Ok(Err(e))) => e.to_string(),
             Ok(Err(e)) => e.to_string(),
             Err(_) => "pg_wal could not be read in time".to_owned(),
         };
-        self.complaint.say("where the last whole WAL record ends is not known", &why);
+        self.complaint.say("could not determine where the last complete WAL record ends", &why);
         received
     }
 }

@@ -1,5 +1,5 @@
-//! Owns the audit of one log: every decision is derived again from the settings and observations that
-//! the log itself holds, and the story is told on the way. It must survive a role that panics.
+//! Audits one log: derives every decision again from the settings and observations in the log, and produces the text lines on
+//! the way. The audit must survive a role that panics.
 
 use crate::core::{CORE_REVISION, Role, States, roles};
 use crate::events::{
@@ -12,74 +12,74 @@ use crate::story::{Folded, Line, StoryMemory, describe, tell};
 use pgfo_replay::{Auditor, BootNanos, Divergence, Ensemble, Seq, WallNanos};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Differences that are kept to be shown: after the first, the others are mostly its consequences.
+/// The maximum number of differences that are kept for display. Most later differences are consequences of the first one.
 pub const DIVERGENCES_KEPT_MAX: usize = 10;
 
-/// What an audit is to keep besides its verdict.
+/// What an audit keeps in addition to its verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuditOptions {
-    /// The story with all that says nothing new.
+    /// Include the records that contain no new information.
     pub all: bool,
     pub story: bool,
-    /// What is needed to merge this log with others.
+    /// Keep the data that is needed to merge this log with other logs.
     pub receipts: bool,
 }
 
-/// One told record.
+/// The text line of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoryLine {
     pub seq: Seq,
-    /// Wall clock of its member.
+    /// The member's wall clock.
     pub wall: WallNanos,
-    /// Boot-time clock of its member.
+    /// The member's boot-time clock.
     pub boot: BootNanos,
     pub cause: Option<Seq>,
-    /// What was left out since the line before.
+    /// The records that were omitted since the previous line.
     pub folded: Folded,
     pub line: Line,
 }
 
-/// A message that this log received.
+/// A message that this log's member received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The record that received it.
+    /// The record that received the message.
     pub seq: Seq,
     pub from: MemberId,
-    /// The sender's record that sent it.
+    /// The sender's record that sent the message.
     pub sent_by: Seq,
-    /// The process that sent it, if its handshake was recorded.
+    /// The process that sent the message, if its handshake was recorded.
     pub process: Option<ProcessIdentity>,
 }
 
-/// A place where the recorded decision and the derived one differ, in words.
+/// A description of a difference between a recorded decision and the derived one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deviation {
-    /// The record, or for a missing decision the one before which it is missing.
+    /// The record that differs. For a missing decision, the record before which the decision is missing.
     pub seq: Seq,
-    /// The record that was answered.
+    /// The record that the decision responds to.
     pub cause: Seq,
-    /// What the log holds; `None`: nothing.
+    /// The decision in the log; `None` if there is none.
     pub recorded: Option<String>,
-    /// What is derived; `None`: nothing.
+    /// The derived decision; `None` if there is none.
     pub derived: Option<String>,
-    /// The revision of the core that recorded it.
+    /// The revision of the core that recorded the decision.
     pub revision: u32,
 }
 
-/// How an audit ended.
+/// The result of an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All was read, and every decision derived again is the one recorded.
+    /// The whole log was read, and every derived decision equals the recorded one.
     Identical,
     Diverged,
-    /// Some differ, but another core revision recorded them.
+    /// Some decisions differ, but another core revision recorded them.
     DivergedFromOtherRevision,
-    /// Some of the log can't be read, or not be derived because its beginning is missing.
+    /// A part of the log cannot be read, or no decision can be derived because the beginning of the log is missing.
     Unreadable,
 }
 
 impl Verdict {
-    /// Returns the word for machines.
+    /// Returns the machine-readable name.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Identical => "identical",
@@ -93,52 +93,52 @@ impl Verdict {
 /// What the audit of one log found.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
-    /// The settings last recorded; `None`: no process start was read.
+    /// The most recently recorded settings; `None` if no process start was read.
     pub settings: Option<Settings>,
-    /// Releases that recorded it, in order of appearance.
+    /// The releases that wrote the log, in order of appearance.
     pub versions: Vec<String>,
-    /// Revisions of the core that recorded it.
+    /// The core revisions that wrote the log.
     pub revisions: Vec<u32>,
     /// Identities of this log, in order of appearance.
     pub incarnations: Vec<Incarnation>,
-    /// The processes that wrote it, each with its first record here, in order of appearance.
+    /// The processes that wrote the log, each with its first record, in order of appearance.
     pub processes: Vec<(Seq, ProcessIdentity)>,
-    /// The boots of its host that it tells of, each with its first and last record's time by that boot's clock.
+    /// The host boots that the log covers, each with the boot-time clock of its first and last record.
     pub boots: Vec<(BootId, BootNanos, BootNanos)>,
-    /// The PostgreSQL clusters whose primaries it tells of, in order of appearance.
+    /// The system identifiers of the primaries that the log mentions, in order of appearance.
     pub system_ids: Vec<SystemId>,
     pub starts: u64,
     pub records: u64,
     pub first: Option<(Seq, WallNanos)>,
     pub last: Option<(Seq, WallNanos)>,
-    /// Decisions derived again and compared.
+    /// The number of decisions that were derived again and compared.
     pub decisions_checked: u64,
     /// The first differences, at most [`DIVERGENCES_KEPT_MAX`].
     pub divergences: Vec<Deviation>,
     pub divergence_count: u64,
     /// Where and how the log is damaged.
     pub damage: Option<Damage>,
-    /// From this record on nothing was derived: a role panicked there.
+    /// The record at which a role panicked. No decision was derived from this record on.
     pub derived_until: Option<Seq>,
     /// The log lacks its beginning: it starts neither with a process start nor with a checkpoint.
     pub headless: bool,
-    /// The record of the checkpoint that the log begins behind.
+    /// The record number of the checkpoint after which the log begins.
     pub checkpoint: Option<Seq>,
-    /// Why that checkpoint tells nothing to this release.
+    /// Why this release cannot use that checkpoint.
     pub checkpoint_unused: Option<String>,
-    /// What was told.
+    /// The text lines of the log.
     pub story: Vec<StoryLine>,
-    /// What was left out of the story.
+    /// The number of records that were omitted from `story`.
     pub folded: Folded,
-    /// Wall clock of every record, if asked for.
+    /// The wall clock of every record, if requested.
     pub walls: Vec<WallNanos>,
-    /// Messages received, if asked for.
+    /// The received messages, if requested.
     pub receipts: Vec<Receipt>,
     own_revision_diverged: bool,
 }
 
 impl Audit {
-    /// Returns the name of the member whose log this is.
+    /// Returns the name of the member that wrote this log.
     pub fn member(&self) -> Option<&str> {
         self.settings.as_ref().map(|s| s.name(s.me))
     }
@@ -157,12 +157,12 @@ impl Audit {
     }
 }
 
-/// Audits the records of a log, and tells its story.
+/// Audits the records of a log and produces its text lines.
 pub fn audit_reader(reader: impl Iterator<Item = Result<Record, Damage>>, options: AuditOptions) -> Audit {
     audit_with(reader, options, roles)
 }
 
-/// As [`audit_reader`], of a log that begins behind a checkpoint, if there is one.
+/// Like [`audit_reader`], for a log that begins after `checkpoint`, if one is given.
 pub fn audit_from(
     checkpoint: Option<&Checkpoint>,
     reader: impl Iterator<Item = Result<Record, Damage>>,
@@ -179,7 +179,7 @@ pub fn audit_from(
     auditing.run(reader)
 }
 
-/// As [`audit_reader`], with machines of the caller's choice.
+/// Like [`audit_reader`], with state machines that the caller provides.
 pub fn audit_with(
     reader: impl Iterator<Item = Result<Record, Damage>>,
     options: AuditOptions,
@@ -227,7 +227,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         self.end()
     }
 
-    /// Begins in the state of a checkpoint instead of with the log's first process start.
+    /// Starts from the state of a checkpoint instead of the log's first process start.
     fn resume(&mut self, states: &States) {
         let (audit, view) = (&mut self.audit, &states.view);
         if let Some(start) = &states.start {
@@ -255,7 +255,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
     }
 
     fn end(mut self) -> Audit {
-        // Damage may have cut the last batch: what it lacks is no divergence.
+        // Damage may have truncated the last batch, so decisions that are missing from it are not a divergence.
         let whole = self.audit.damage.is_none();
         self.finish(whole);
         self.audit.decisions_checked = self.auditor.as_ref().map_or(0, Auditor::decisions_checked);
@@ -263,7 +263,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         self.audit
     }
 
-    /// Audits and tells the batch that is complete, or as complete as it will ever be.
+    /// Audits and describes the current batch, to which no more records will be added.
     fn finish(&mut self, whole: bool) {
         let batch = std::mem::take(&mut self.batch);
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
@@ -299,7 +299,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         if self.options.receipts {
             self.keep_receipts(&batch);
         }
-        // Keeps its capacity for the next batch.
+        // Reuse the allocation for the next batch.
         self.batch = batch;
         self.batch.clear();
     }
@@ -314,7 +314,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         audit.processes.push((seq, start.process));
         self.peers = vec![None; start.settings.members.len()];
         let begins = audit.first.is_some_and(|(first, _)| first == seq);
-        // Later starts reach the machines as the events they are.
+        // The state machines receive later process starts as ordinary events.
         if begins && self.auditor.is_none() {
             self.auditor = Some(Auditor::new((self.machines)(&start.settings)));
         }
@@ -331,7 +331,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         if let Err(panic) = checked {
             let (seq, cause) = (batch[0].seq, batch[0].seq);
             let derived = Some(format!("a role panicked: {}", panic_text(panic.as_ref())));
-            let recorded = Some("no failure of a role".to_owned());
+            let recorded = Some("no role failure".to_owned());
             self.found.clear();
             self.audit.derived_until = Some(seq);
             self.count(Deviation { seq, cause, recorded, derived, revision: self.revision });
@@ -403,7 +403,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
     }
 }
 
-/// Keeps what is new, in order of appearance.
+/// Appends `seen` unless the list already contains it.
 fn note<T: PartialEq>(known: &mut Vec<T>, seen: T) {
     if !known.contains(&seen) {
         known.push(seen);

@@ -1,5 +1,5 @@
-//! Owns the copy of a live log: the daemon that holds it is asked for a consistent one. It must never open
-//! the evidence for writing.
+//! Obtains a consistent copy of a live log from the daemon that has it open. This module must never open the original log for
+//! writing.
 
 use crate::control::{Client, LIVE_LOG_LINK, Request, StreamPart};
 use crate::log::{STORE_NAME, is_open};
@@ -21,16 +21,16 @@ impl Copy {
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        // A temporary file that stays behind hurts nobody.
+        // A leftover temporary file is harmless.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// Returns a copy of the log at `path`, if a daemon holds it and answers; else the caller reads the
-/// files themselves, by copying them.
+/// Returns a copy of the log at `path`, if a daemon has the log open and responds. Otherwise the caller copies and reads the
+/// files directly.
 pub fn copy(path: &Path) -> Option<Copy> {
     let dir = if path.file_name().is_some_and(|name| name == STORE_NAME) { path.parent()? } else { path };
-    // A log that was moved away or copied took the link along: whoever answers there writes another one.
+    // A log that was moved or copied still contains the link, but the daemon behind that link writes a different log.
     if !is_open(dir) {
         return None;
     }

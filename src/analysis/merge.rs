@@ -1,5 +1,5 @@
-//! Owns the one timeline of several logs: a message's receipt comes after its sending, records of one
-//! log keep their order, and clocks decide only what is left.
+//! Merges several logs into one sequence. A message is received after it was sent, and the records of one log keep their order.
+//! Clocks decide only the remaining order.
 
 use super::audit::{Audit, Receipt};
 use super::senders::{Missing, Senders, Sent, missing};
@@ -7,26 +7,26 @@ use pgfo_replay::{Seq, WallNanos};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// A told line of one of the logs.
+/// A reference to a text line of one of the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub log: usize,
-    /// Which line of its story.
+    /// The index into that log's `story`.
     pub line: usize,
 }
 
-/// All told lines in an order that no cause contradicts.
+/// All text lines, in an order that is consistent with causality.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     pub places: Vec<Place>,
-    /// Receipts that no order can honour: the logs do not belong together as they are.
+    /// The number of received messages that fit no order. They show that the logs do not belong together.
     pub contradictions: u64,
-    /// Receipts whose cause is in no log.
+    /// The received messages whose sending record is in no log.
     pub missing: Missing,
 }
 
-/// Merges the stories of audits that kept their receipts. Lines that only repeat what another of
-/// these logs tells as its own are left out, unless `keep_echoes`.
+/// Merges the text lines of audits that kept their receipts. Unless `keep_echoes` is set, a line about a received message is
+/// omitted if the sender's log is among these logs.
 pub fn merge(audits: &[&Audit], keep_echoes: bool) -> Timeline {
     let mut merging = Merging {
         audits,
@@ -44,7 +44,7 @@ pub fn merge(audits: &[&Audit], keep_echoes: bool) -> Timeline {
     merging.timeline
 }
 
-/// How far a log was put into the timeline.
+/// How much of a log has been merged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     record: usize,
@@ -57,9 +57,9 @@ struct Merging<'a> {
     keep_echoes: bool,
     cursors: Vec<Cursor>,
     senders: Senders<'a>,
-    /// Logs whose next record may come, by its wall clock.
+    /// The logs whose next record can be placed, ordered by that record's wall clock.
     ready: BinaryHeap<Reverse<(WallNanos, usize)>>,
-    /// For each log, those that wait for one of its records.
+    /// For each log, the logs that wait for one of its records.
     waiting: Vec<Vec<(Seq, usize)>>,
     timeline: Timeline,
 }
@@ -71,7 +71,7 @@ impl Merging<'_> {
                 self.place(log);
                 self.queue(log, true);
             }
-            // Nothing may come, but something waits: the logs contradict each other.
+            // No record can be placed although a log is waiting, so the logs contradict each other.
             let stuck = self.waiting.iter().flatten().map(|(_, log)| *log).min_by_key(|log| self.wall(*log));
             let Some(log) = stuck else { return };
             for waiting in &mut self.waiting {
@@ -82,7 +82,7 @@ impl Merging<'_> {
         }
     }
 
-    /// Makes a log's next record ready, or lets it wait for its cause.
+    /// Marks a log's next record as ready, or makes it wait for its cause.
     fn queue(&mut self, log: usize, honour: bool) {
         let Some(wall) = self.wall(log) else { return };
         match self.missing_cause(log).filter(|_| honour) {
@@ -106,7 +106,7 @@ impl Merging<'_> {
         (receipt.seq == self.next_seq(log)).then_some(receipt)
     }
 
-    /// Returns the log and record that must come before a log's next record, if it did not yet.
+    /// Returns the log and record that must precede a log's next record, if that record has not been placed yet.
     fn missing_cause(&self, log: usize) -> Option<(usize, Seq)> {
         let receipt = self.receipt(log)?;
         match self.senders.find(log, &receipt) {
@@ -119,7 +119,7 @@ impl Merging<'_> {
         matches!(self.senders.find(log, receipt), Sent::Here(_))
     }
 
-    /// Puts a log's next record into the timeline, and frees those that waited for it.
+    /// Places a log's next record, and unblocks the logs that waited for it.
     fn place(&mut self, log: usize) {
         let seq = self.next_seq(log);
         let story = &self.audits[log].story;

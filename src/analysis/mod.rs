@@ -1,5 +1,5 @@
-//! Reads, pairs and dates logs, and finds the incidents in them. Commands print what is found here; it writes nothing itself but how far
-//! reading has got.
+//! Reads logs, matches their messages, aligns their clocks and finds the incidents in them. The commands print the results.
+//! This module itself prints only the progress of reading.
 
 mod audit;
 pub mod incidents;

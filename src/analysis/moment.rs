@@ -1,14 +1,14 @@
-//! Moments as people write them, and where a part of a log begins or ends.
+//! Parses times as an operator writes them, and the bounds of a range of records.
 
 use crate::core::Nanos;
 use pgfo_replay::{Seq, WallNanos};
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// An end of the part of the story to tell.
+/// One end of the range of records to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// A record number, of each log.
+    /// A record number, which applies to each log.
     Record(Seq),
     Time(Moment),
 }
@@ -20,18 +20,18 @@ impl FromStr for Bound {
         if let Ok(number) = text.strip_prefix('#').unwrap_or(text).parse() {
             return Ok(Self::Record(Seq(number)));
         }
-        let wrong = || format!("{text:?} is neither a record number nor a time like 2026-01-31T12:00:00Z");
+        let wrong = || format!("{text:?} is not a record number or a time such as 2026-01-31T12:00:00Z");
         text.parse().map(Self::Time).map_err(|_| wrong())
     }
 }
 
-/// A time as it was written: all of the second, the millisecond or whatever its last digit stands for, because pages cut
-/// the digits that they leave out.
+/// A time as the operator wrote it. It covers the whole second, millisecond or other unit of its last digit, because reports
+/// truncate the digits that they omit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// Its first nanosecond.
+    /// The first nanosecond of the interval.
     pub first: WallNanos,
-    /// Its last nanosecond.
+    /// The last nanosecond of the interval.
     pub last: WallNanos,
 }
 
@@ -41,7 +41,8 @@ impl FromStr for Moment {
     fn from_str(text: &str) -> Result<Self, String> {
         let Some(first) = moment(text) else {
             return Err(format!(
-                "{text:?} is no time like 2026-01-31T12:00:00Z, or 20260131T120000Z as `pgfo incident list` writes it"
+                "{text:?} is not a valid time; write it as 2026-01-31T12:00:00Z, or as 20260131T120000Z like `pgfo \
+                 incident list` does"
             ));
         };
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
@@ -51,7 +52,7 @@ impl FromStr for Moment {
     }
 }
 
-/// Reads RFC 3339, or `20260131T120000Z`, the form that the names of incidents have.
+/// Parses RFC 3339, or the form `20260131T120000Z` that incident names use.
 fn moment(text: &str) -> Option<WallNanos> {
     let time = match humantime::parse_rfc3339_weak(text) {
         Ok(time) => time,
@@ -61,7 +62,7 @@ fn moment(text: &str) -> Option<WallNanos> {
     i64::try_from(nanos).ok().map(WallNanos)
 }
 
-/// `20260131T120000Z` as `2026-01-31T12:00:00Z`.
+/// Converts `20260131T120000Z` to `2026-01-31T12:00:00Z`.
 fn spread(text: &str) -> Option<String> {
     let (date, clock) = text.strip_suffix('Z')?.split_once('T')?;
     let is_plain =
@@ -74,7 +75,7 @@ fn spread(text: &str) -> Option<String> {
 }
 
 impl Bound {
-    /// Returns whether a record with these stamps is at or behind this bound.
+    /// Returns whether a record with this number and time is at or after this bound.
     pub fn is_reached_by(self, seq: Seq, wall: WallNanos) -> bool {
         match self {
             Self::Record(bound) => bound <= seq,
@@ -82,7 +83,7 @@ impl Bound {
         }
     }
 
-    /// Returns whether a record with these stamps is behind this bound.
+    /// Returns whether a record with this number and time is after this bound.
     pub fn is_passed_by(self, seq: Seq, wall: WallNanos) -> bool {
         match self {
             Self::Record(bound) => bound < seq,
@@ -97,7 +98,7 @@ pub fn time(wall: WallNanos) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
-/// A length of time as the stories write it.
+/// Formats a duration as the text log does.
 pub fn span(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     format!("{sign}{}", Nanos(nanos.unsigned_abs()))

@@ -1,21 +1,21 @@
-//! Owns the parts of one log that were cut out for two incidents, and overlap: what both hold counts once. It must never
-//! make one log out of two copies of a whole one: to name both is a mistake.
+//! Handles overlapping parts of one log that were extracted for two incidents: records that are in both parts count once. Two
+//! copies of a whole log must never be merged, because naming both is a mistake.
 
 use super::read::Log;
 use pgfo_replay::Seq;
 use std::borrow::Cow;
 
-/// A log, or what was gathered of it.
+/// A log, or the summary that was gathered from it.
 pub trait Part {
     fn log(&self) -> &Log;
-    /// Forgets what was recorded from `seq` on.
+    /// Discards the records from `seq` on.
     fn end_before(&mut self, seq: Seq);
-    /// Takes one that holds nothing more, for the verdict on it.
+    /// Absorbs a part that has no additional records, so that its verdict is still reported.
     fn take(&mut self, within: Self);
 }
 
 impl Log {
-    /// Forgets what was recorded from `seq` on.
+    /// Discards the records from `seq` on.
     pub(crate) fn end_before(&mut self, seq: Seq) {
         let audit = &mut self.audit;
         audit.story.retain(|line| line.seq < seq);
@@ -26,7 +26,7 @@ impl Log {
     }
 }
 
-/// A log that is borrowed until something of it is to be forgotten, with its place among those that were named.
+/// A log with its index among the named logs. The log is borrowed until records have to be discarded.
 impl Part for (usize, Cow<'_, Log>) {
     fn log(&self) -> &Log {
         &self.1
@@ -36,19 +36,20 @@ impl Part for (usize, Cow<'_, Log>) {
         self.1.to_mut().end_before(seq);
     }
 
-    /// The verdict stays with the log itself.
+    /// Does nothing, because the verdict stays with the original log.
     fn take(&mut self, _: Self) {}
 }
 
-/// Returns the logs without what they hold twice.
+/// Returns the logs without their duplicate records.
 pub fn parted(logs: &[Log]) -> Vec<(usize, Cow<'_, Log>)> {
     let mut parts = logs.iter().map(Cow::Borrowed).enumerate().collect();
     part(&mut parts);
     parts
 }
 
-/// Takes what the next part of the same log holds, too, out of each; one that lies within another goes. They have to be in
-/// the order of their [`key`](super::key): of those that begin together, the longest first.
+/// Removes from each part the records that the next part of the same log also contains, and drops a part that lies entirely
+/// within another. The parts must be sorted by [`key`](super::key), so that the longest of the parts with the same start comes
+/// first.
 pub fn part(logs: &mut Vec<impl Part>) {
     let mut at = 1;
     while at < logs.len() {
@@ -67,16 +68,16 @@ pub fn part(logs: &mut Vec<impl Part>) {
 }
 
 enum Overlap {
-    /// The other holds nothing more.
+    /// The other part has no additional records.
     Within,
-    /// From this record on, the other holds all that this one does, and more.
+    /// From this record on, the other part has all records of this part, and more.
     From(Seq),
 }
 
 fn overlap(one: &Log, other: &Log) -> Option<Overlap> {
     let (a, b) = (&one.audit, &other.audit);
     let is_of_one_log = a.member() == b.member() && a.incarnations.iter().any(|i| b.incarnations.contains(i));
-    // A log at its own place is whole.
+    // A log directory always contains a whole log.
     let are_parts = one.path.is_file() && other.path.is_file();
     let ((a_first, _), (a_last, _)) = a.first.zip(a.last)?;
     let ((b_first, _), (b_last, _)) = b.first.zip(b.last)?;

@@ -1,5 +1,5 @@
-//! Owns which logs may be read together: those of one cluster, of one PostgreSQL, and of each member one
-//! log of a time. Others would make one story out of two.
+//! Decides which logs can be read together. They must come from one cluster with one system identifier, and each member may
+//! have only one log for any given time. Other combinations would mix two unrelated histories.
 
 use super::audit::Audit;
 use super::read::Log;
@@ -10,43 +10,43 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Why several logs make no timeline.
+/// Why several logs cannot be merged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mixed {
-    /// They are of clusters of different names.
-    #[error("{} is of cluster {one}, {} of cluster {other}; name one cluster's logs together", one_path.display(), other_path.display())]
+    /// The logs come from clusters with different names.
+    #[error("{} belongs to cluster {one}, but {} belongs to cluster {other}; specify the logs of one cluster only", one_path.display(), other_path.display())]
     OtherCluster {
         one_path: PathBuf,
         one: String,
-        /// The one that does not fit.
+        /// The log that does not match.
         other_path: PathBuf,
         other: String,
     },
-    /// Their clusters share a name, but not a PostgreSQL.
+    /// The clusters have the same name but different system identifiers.
     #[error(
-        "{} is of a cluster whose PostgreSQL has the system identifier {one}, {} of one with {other}: two clusters of \
-         one name, or of different times; name the logs of one of them together",
+        "{} belongs to a cluster with the system identifier {one}, but {} belongs to a cluster with {other}: these \
+         are two clusters with the same name, or the cluster was recreated; specify the logs of one of them only",
         one_path.display(),
         other_path.display()
     )]
     OtherSystem {
         one_path: PathBuf,
         one: u64,
-        /// The one that does not fit.
+        /// The log that does not match.
         other_path: PathBuf,
         other: u64,
     },
-    /// One talked to other processes of the others than those whose logs are at hand.
+    /// One log received messages only from processes that do not appear in the other logs.
     #[error(
-        "{} is of another past than the others: all {messages} messages that it received came from processes that the \
-         others' logs do not tell of; name the logs of one past together",
+        "{} does not belong with the other logs: all {messages} messages in it came from daemon processes that do \
+         not appear in the other logs; specify only logs from the same cluster and period",
         path.display()
     )]
     OtherPast { path: PathBuf, messages: u64 },
-    /// Two groups of logs know nothing of each other, though each tells of members of the other.
+    /// Two groups of logs exchanged no message, although each group mentions members of the other.
     #[error(
-        "{} and {} are of two clusters of one name, or of different times: no message that one of them, or of the logs \
-         that belong to it, received came from the other's; name the logs of one of them together",
+        "{} and {} belong to two clusters with the same name, or to different periods: they exchanged no message, \
+         directly or through the other logs; specify only logs from the same cluster and period",
         one_path.display(),
         other_path.display()
     )]
@@ -56,16 +56,16 @@ pub enum Mixed {
         /// A log of the other.
         other_path: PathBuf,
     },
-    /// Two are of one member and of the same time.
+    /// Two logs come from the same member and cover the same period.
     #[error(
-        "{} and {} are both the log of {member}, and hold records of the same time; name only one of them",
+        "{} and {} are both event logs of {member} and cover the same period; specify only one of them",
         one_path.display(),
         other_path.display()
     )]
     Twice { one_path: PathBuf, other_path: PathBuf, member: String },
 }
 
-/// Says which of these logs do not belong together.
+/// Returns an error that names the logs that do not belong together.
 pub fn same_past(logs: &[&Log]) -> Result<(), Mixed> {
     let heard: Vec<BTreeSet<Heard<'_>>> = logs.iter().map(|log| heard(&log.audit)).collect();
     for (at, other) in logs.iter().enumerate() {
@@ -93,10 +93,10 @@ pub fn same_past(logs: &[&Log]) -> Result<(), Mixed> {
     share_messages(logs, &heard)
 }
 
-/// A member's log, as the others heard of it.
+/// A member's log, as the other members identify it.
 type Heard<'a> = (&'a str, Incarnation);
 
-/// Says which logs have nothing to do with each other, directly or by way of others.
+/// Returns an error that names two logs which exchanged no message, directly or through other logs.
 fn share_messages(logs: &[&Log], heard: &[BTreeSet<Heard<'_>>]) -> Result<(), Mixed> {
     let own = |at: usize| own(logs[at]);
     let tells_of = |one: usize, other: usize| own(other).any(|log| heard[one].contains(&log));
@@ -110,7 +110,8 @@ fn share_messages(logs: &[&Log], heard: &[BTreeSet<Heard<'_>>]) -> Result<(), Mi
             group.iter_mut().filter(|of| **of == from).for_each(|of| *of = to);
         }
     }
-    // One heard of another log of the other's member; and that one heard somebody, too: it was not just alone.
+    // `one` received messages from a different log of `other`'s member, and `other` also received messages, so it was not
+    // merely isolated.
     let contradicts = |one: usize, other: usize| {
         let member = logs[other].audit.member();
         !heard[other].is_empty() && heard[one].iter().any(|(of, _)| Some(*of) == member)
@@ -126,7 +127,7 @@ fn share_messages(logs: &[&Log], heard: &[BTreeSet<Heard<'_>>]) -> Result<(), Mi
     Ok(())
 }
 
-/// A log, as others hear of it: once for each of its incarnations.
+/// Returns the identities under which other members know a log: one for each of its incarnations.
 fn own(log: &Log) -> impl Iterator<Item = Heard<'_>> {
     let audit = &log.audit;
     audit.incarnations.iter().filter_map(|incarnation| Some((audit.member()?, *incarnation)))
@@ -138,7 +139,8 @@ fn heard(audit: &Audit) -> BTreeSet<Heard<'_>> {
     senders.map(|(from, process)| (settings.name(from), process.incarnation)).collect()
 }
 
-/// `is_followed`: whether a third log tells of both, so that one took the other's place if they are of one member.
+/// Returns an error if two logs cannot be read together. `is_followed` is true if a third log received messages from both. If
+/// both logs belong to one member, one of them then replaced the other.
 fn differ(one: &Log, other: &Log, is_followed: bool) -> Result<(), Mixed> {
     let (one_path, other_path) = (one.path.clone(), other.path.clone());
     let (a, b) = (&one.audit, &other.audit);
@@ -157,11 +159,11 @@ fn differ(one: &Log, other: &Log, is_followed: bool) -> Result<(), Mixed> {
         return Ok(());
     };
     let (Some((b_first, b_began)), Some((b_last, b_ended))) = (b.first, b.last) else { return Ok(()) };
-    // A log that was begun anew, and the one before it, may well be read together.
+    // A new log and the log that it replaced can be read together.
     let is_same_log = a.incarnations.iter().any(|i| b.incarnations.contains(i));
     let is_of_one_time = match is_same_log {
         true => a_first <= b_last && b_first <= a_last,
-        // A clock may have been set: that of a boot never goes back.
+        // The wall clock may have been set, but the boot-time clock never goes back.
         false => a_began <= b_ended && b_began <= a_ended && !is_followed && !are_apart(a, b),
     };
     if b.member() == Some(member) && is_of_one_time {
@@ -170,20 +172,20 @@ fn differ(one: &Log, other: &Log, is_followed: bool) -> Result<(), Mixed> {
     Ok(())
 }
 
-/// Whether two logs were written one after the other in each boot that both tell of, and there is such a boot.
+/// Returns whether two logs share at least one boot, and were written one after the other in every shared boot.
 fn are_apart(one: &Audit, other: &Audit) -> bool {
     let both = one.boots.iter().flat_map(|a| other.boots.iter().filter(|b| b.0 == a.0).map(move |b| (a, b)));
     let mut both = both.peekable();
     both.peek().is_some() && both.all(|(a, b)| a.2 < b.1 || b.2 < a.1)
 }
 
-/// Brings logs into one order, whatever order they were named in.
+/// Sorts logs into a fixed order that does not depend on the order on the command line.
 pub fn in_order(logs: &mut [Log]) {
     logs.sort_by(|a, b| key(a).cmp(&key(b)));
 }
 
-/// What logs are ordered by: members by name, and one member's logs in order of their records; of two that begin at the same
-/// one, the longer first.
+/// Returns the sort key of a log: the member's name, then the first record number. Of two logs that begin with the same record,
+/// the longer one comes first.
 pub fn key(log: &Log) -> (Option<&str>, Option<Seq>, Reverse<Option<Seq>>, &PathBuf) {
     let audit = &log.audit;
     let [first, last] = [audit.first, audit.last].map(|end| end.map(|(seq, _)| seq));

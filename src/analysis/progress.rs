@@ -1,19 +1,19 @@
-//! Owns the progress bar of a long audit: on a terminal, and only if there is something to wait for.
+//! The progress bar of a long audit. It appears only on a terminal, and only for a large log.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::path::Path;
 
-/// Fewer records than this are read before anybody could look at a bar.
+/// A log with fewer records is read too quickly for a progress bar to be useful.
 const RECORDS_MIN: u64 = 200_000;
-/// Records between two movements of the bar: drawing it must cost nothing.
+/// The number of records between two updates of the bar, which keeps the cost of drawing negligible.
 const STEP_RECORDS: u64 = 8_192;
 
-/// A bar, or nothing.
+/// An optional progress bar.
 pub(super) struct Progress(Option<ProgressBar>);
 
 impl Progress {
-    /// Makes the bar for a log of about `records` records.
+    /// Creates the bar for a log of about `records` records.
     pub(super) fn of(path: &Path, records: u64) -> Self {
         if records < RECORDS_MIN || !std::io::stderr().is_terminal() {
             return Self(None);
@@ -28,7 +28,7 @@ impl Progress {
         Self(Some(bar))
     }
 
-    /// Passes the items on, moving the bar; it is gone at the end.
+    /// Passes the items through and advances the bar. The bar is cleared at the end.
     pub(super) fn watch<I: Iterator>(self, items: I) -> impl Iterator<Item = I::Item> {
         let mut seen = 0;
         items.inspect(move |_| {

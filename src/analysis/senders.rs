@@ -1,33 +1,33 @@
-//! Owns which record sent a message that was received: a member's log, the process that wrote it, and a
-//! number. A crash loses the unflushed end of a log and the next process gives those numbers out again, so
-//! a number alone must never name a record.
+//! Identifies the record that sent a received message by the member's log, the process that wrote the record, and the record
+//! number. A crash loses the unflushed end of a log, and the next process reuses those numbers. A number alone must therefore
+//! never identify a record.
 
 use super::audit::{Audit, Receipt};
 use crate::events::MemberId;
 use pgfo_replay::Seq;
 
-/// Where the record is that sent a message.
+/// The location of the record that sent a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     Here(usize),
-    /// This log lost it: its process crashed before the record was flushed.
+    /// This log lost the record, because its process crashed before the record was flushed.
     Lost(usize),
-    /// The process that sent it is none of those that this log tells of.
+    /// The sending process does not appear in this log of the sender.
     Stranger(usize),
-    /// In no log that is at hand, or before or behind what such a log holds.
+    /// The record is in no available log, or lies before or after the records of an available log.
     Away,
 }
 
-/// The senders of all that logs received from each other.
+/// Finds the senders of the messages that the logs received from each other.
 #[derive(Debug)]
 pub struct Senders<'a> {
     audits: Vec<&'a Audit>,
-    /// For each log, and each member by its number there, that member's logs.
+    /// For each log and each member number in that log, the indexes of that member's logs.
     logs_of: Vec<Vec<Vec<usize>>>,
 }
 
 impl<'a> Senders<'a> {
-    /// Learns whose logs are at hand.
+    /// Indexes the available logs by member.
     pub fn of(audits: &[&'a Audit]) -> Self {
         let logs_of = |log: usize| {
             let members = audits[log].settings.iter().flat_map(|s| &s.members);
@@ -37,7 +37,7 @@ impl<'a> Senders<'a> {
         Self { audits: audits.to_vec(), logs_of: (0..audits.len()).map(logs_of).collect() }
     }
 
-    /// Returns where the record is that sent what `log` received.
+    /// Returns the location of the record that sent a message which `log` received.
     pub fn find(&self, log: usize, receipt: &Receipt) -> Sent {
         let candidates = self.logs_of_member(log, receipt.from);
         let mut here = candidates.iter().filter(|other| self.holds(**other, receipt));
@@ -51,7 +51,7 @@ impl<'a> Senders<'a> {
         if let Some(log) = candidates.iter().find(|other| self.has_lost(**other, receipt)) {
             return Sent::Lost(*log);
         }
-        // A log that lacks its oldest records may have lacked that process, too.
+        // A log that lacks its oldest records may also lack the start of that process.
         let is_whole = |other: &usize| self.audits[*other].first.is_some_and(|(first, _)| first == Seq(1));
         match candidates.first() {
             Some(log) if !candidates.iter().any(|other| knows(&other)) && candidates.iter().all(is_whole) => {
@@ -61,7 +61,7 @@ impl<'a> Senders<'a> {
         }
     }
 
-    /// Returns where the record is that sent what record `seq` of `log` received.
+    /// Returns the location of the record that sent the message which record `seq` of `log` received.
     pub fn find_at(&self, log: usize, seq: Seq) -> Sent {
         let receipts = &self.audits[log].receipts;
         let found = receipts.binary_search_by_key(&seq, |receipt| receipt.seq);
@@ -72,24 +72,24 @@ impl<'a> Senders<'a> {
         self.logs_of[log].get(usize::from(member.0)).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a log holds the very record that sent it.
+    /// Returns whether a log contains the record that sent the message.
     fn holds(&self, log: usize, receipt: &Receipt) -> bool {
         let mut of_process = self.spans(log, receipt).peekable();
-        // Of a receipt that names no process it is clear only where there was but one.
+        // A receipt that names no process is unambiguous only if the log has a single process.
         let is_clear = receipt.process.is_some() || self.audits[log].processes.len() == 1;
         of_process.peek().is_some()
             && is_clear
             && of_process.any(|(first, last)| first <= receipt.sent_by && receipt.sent_by <= last)
     }
 
-    /// Whether the process that sent it was followed by another that gave out the same number.
+    /// Returns whether the sending process was followed by another process that reused the record number.
     fn has_lost(&self, log: usize, receipt: &Receipt) -> bool {
         let Some((end, _)) = self.audits[log].last else { return false };
         let last = self.spans(log, receipt).last();
         last.is_some_and(|(_, last)| last < receipt.sent_by && last < end)
     }
 
-    /// The first and the last record of each process that may have sent it.
+    /// Returns the first and the last record of each process that may have sent the message.
     fn spans(&self, log: usize, receipt: &Receipt) -> impl Iterator<Item = (Seq, Seq)> {
         let audit = self.audits[log];
         let process = receipt.process;
@@ -103,8 +103,8 @@ impl<'a> Senders<'a> {
     }
 }
 
-/// Returns how many messages were sent by records that their logs lost in a crash, and how many by
-/// processes that the log of their member does not tell of.
+/// Counts the messages whose sending record was lost in a crash, and the messages from processes that do not appear in their
+/// member's log.
 pub fn missing(audits: &[&Audit]) -> Missing {
     let senders = Senders::of(audits);
     let mut missing = Missing::default();
@@ -120,11 +120,11 @@ pub fn missing(audits: &[&Audit]) -> Missing {
     missing
 }
 
-/// Messages whose sending record is in no log, though a log of their sender is at hand.
+/// The messages whose sending record is in no log, although a log of the sender is available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missing {
-    /// Their records were lost in a crash.
+    /// The sending record was lost in a crash.
     pub lost: u64,
-    /// Their process is in none of the logs of their member.
+    /// The sending process appears in none of its member's logs.
     pub of_strangers: u64,
 }

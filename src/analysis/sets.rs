@@ -1,4 +1,4 @@
-//! Owns which logs belong together: those named one by one are one set, and so are those in a folder.
+//! Groups logs into sets. The logs that are named individually form one set, and the logs in each named directory form another.
 
 use crate::log::{FLAT_MAGIC, HEAD_NAME, STORE_NAME};
 use std::io::{Error, ErrorKind, Read as _};
@@ -11,7 +11,7 @@ pub struct LogSet {
     pub logs: Vec<PathBuf>,
 }
 
-/// Sorts what was named into sets.
+/// Groups the named paths into sets.
 pub fn sets(named: &[PathBuf]) -> Result<Vec<LogSet>, String> {
     let mut sets = Vec::new();
     let mut single: Vec<PathBuf> = Vec::new();
@@ -31,7 +31,7 @@ pub fn sets(named: &[PathBuf]) -> Result<Vec<LogSet>, String> {
     Ok(sets)
 }
 
-/// Returns all logs that were named, one by one or by the folder that they lie in.
+/// Returns all logs that were named, individually or through the directory that contains them.
 pub fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(sets(named)?.into_iter().flat_map(|set| set.logs).collect())
 }
@@ -40,13 +40,13 @@ pub fn is_log(path: &Path) -> bool {
     !path.is_dir()
         || path.file_name().is_some_and(|name| name == STORE_NAME)
         || path.join(STORE_NAME).is_dir()
-        // What is left of a damaged log, and a store under another name: the reader says what is wrong.
+        // These match the remains of a damaged log, and a store under another name. The reader reports the problem.
         || path.join(HEAD_NAME).is_file()
         || path.join("db").is_file()
 }
 
-/// Whether a file that was found, not named, may be a log: it begins as one, or is called so. What is wrong with that one
-/// is the reader's to say; a file that can't be read is, too.
+/// Returns whether a file that was found in a directory may be an exported log, judging by its first bytes or its extension.
+/// The reader reports any problem with such a file, including a file that cannot be read.
 fn may_be_exported(path: &Path) -> bool {
     let is_hidden = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
     let is_called_so = path.extension().is_some_and(|ending| ending == "pgfo" || ending == "log");
@@ -60,12 +60,13 @@ fn may_be_exported(path: &Path) -> bool {
     !is_hidden && (is_called_so || begins_as_one())
 }
 
-/// What can't be looked into may hold a log: without it, the answer would be another.
+/// Returns the error for a directory that cannot be read. It is not skipped, because it may contain a log that would change the
+/// result.
 fn refused(path: &Path, error: &Error) -> String {
     match error.kind() {
         ErrorKind::PermissionDenied => {
             format!(
-                "{}: Permission denied; run as the owner of the log, or name those that you may read",
+                "{}: Permission denied; run the command as the owner of the log, or specify only logs that you can read",
                 path.display()
             )
         }
@@ -73,13 +74,13 @@ fn refused(path: &Path, error: &Error) -> String {
     }
 }
 
-/// A folder of logs, each a file, a log's directory, or a member's directory with its log in `log`.
+/// Returns the logs in a directory. Each entry is a file, a log directory, or a member's directory with its log in `log`.
 fn folder(path: &Path) -> Result<LogSet, String> {
     let read = |error: Error| refused(path, &error);
     let mut logs = Vec::new();
     for entry in std::fs::read_dir(path).map_err(read)? {
         let entry = entry.map_err(read)?;
-        // A file system's own, and closed to most.
+        // This directory belongs to the file system, and most users cannot read it.
         if entry.file_name() == "lost+found" {
             continue;
         }
@@ -92,7 +93,7 @@ fn folder(path: &Path) -> Result<LogSet, String> {
             if may_be_exported(&entry) {
                 logs.push(entry);
             } else {
-                anstream::eprintln!("note: {} is no log, and is left out", entry.display());
+                anstream::eprintln!("note: skipping {}, which is not an event log", entry.display());
             }
         } else if entry.is_dir() && is_log(&entry) {
             logs.push(entry);
@@ -102,7 +103,7 @@ fn folder(path: &Path) -> Result<LogSet, String> {
     }
     logs.sort();
     if logs.is_empty() {
-        return Err(format!("{} is no log, and there is none in it", path.display()));
+        return Err(format!("{} is not an event log and does not contain one", path.display()));
     }
     Ok(LogSet { name: path.display().to_string(), logs })
 }

@@ -1,4 +1,4 @@
-//! The `pgfo` command: parses, and hands over to one file per subcommand.
+//! The `pgfo` command: parses the command line and dispatches to one module per subcommand.
 
 use clap::{CommandFactory, Parser, Subcommand};
 use pgfo::cli;
@@ -6,7 +6,7 @@ use pgfo::cli::exit::Exit;
 use pgfo::lab::{commands, what_if};
 use std::process::ExitCode;
 
-/// Automatic failover for PostgreSQL streaming replication, with an event log that proves why.
+/// Automatic failover for PostgreSQL streaming replication, with an event log that records the reason for every decision.
 #[derive(Parser, Debug)]
 #[command(name = "pgfo", version)]
 struct Cli {
@@ -16,63 +16,66 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Makes the host of a running PostgreSQL the first member of a new cluster, after saying what it changes.
+    /// Creates a new cluster with this host's running PostgreSQL as its first member. Lists the changes before it makes them.
     Init(cli::init::InitArgs),
-    /// Adds a member, and writes the file by which its host joins.
+    /// Adds a member and prints the invitation file that its host needs for `pgfo join`.
     Invite(cli::invite::InviteArgs),
-    /// Makes this host the member that an invitation names: copies the data, and starts PostgreSQL and pgfo.
+    /// Joins this host to a cluster with an invitation file: copies the data, then starts PostgreSQL and pgfo.
     Join(cli::join::JoinArgs),
-    /// Runs a member of a cluster, beside its PostgreSQL or as a witness.
+    /// Runs the pgfo daemon of a member, either next to PostgreSQL or as a witness.
     Daemon(cli::daemon::DaemonArgs),
-    /// Shows the members: exit 0 healthy, 1 degraded, 2 no primary, 7 the daemon can't be asked.
+    /// Shows the state of the cluster. Exits with 0 if healthy, 1 if degraded, 2 without a primary, 7 if the daemon is
+    /// unreachable.
     Status(cli::status::StatusArgs),
-    /// Re-derives every decision from event logs, and tells their story.
+    /// Prints event logs as text and verifies every recorded decision by computing it again.
     Replay(cli::replay::ReplayArgs),
-    /// Lists, shows and cuts out incidents: failovers, and attempts that came to nothing.
+    /// Lists, shows and exports incidents: the event log records of failovers and of failed failover attempts.
     Incident(cli::incident::IncidentArgs),
-    /// One page about a failover, or about one that did not happen: who saw what, who voted how, and why.
+    /// Explains a failover, or why none happened: what each member observed, how it voted, and why.
     Explain(cli::explain::ExplainArgs),
-    /// Makes a member the primary of the next term, and waits until it is.
+    /// Makes the named member the primary for a new term and waits for the promotion.
     ///
-    /// The first primary is named only while every member is heard and none remembers one: a log that was lost looks
-    /// like a new one. Bring back whoever remembers instead.
+    /// The first primary of a cluster can be adopted only while all members are reachable and none has a record of an earlier
+    /// primary, because a lost event log looks like a new one. If a member has such a record, bring that member back instead.
     Adopt(cli::adopt::AdoptArgs),
-    /// Has the primary give over to a standby, and waits until that one leads.
+    /// Switches the primary role to a standby and waits for the promotion.
     Switchover(cli::switchover::SwitchoverArgs),
-    /// Pauses the cluster for planned work: PostgreSQL may be restarted, and nobody takes over, even if the primary is lost.
+    /// Pauses automatic failover for maintenance. PostgreSQL may be restarted, and no standby takes over even if the primary
+    /// fails.
     ///
-    /// A PostgreSQL that is down when the pause ends is replaced. The pause goes on for as long as the primary's daemon is not
-    /// heard.
+    /// If the primary is down when the pause ends, a standby takes over. The pause does not end while the primary's daemon is
+    /// unreachable.
     Pause(cli::pause::PauseArgs),
-    /// Ends a pause, and waits until a primary leads: another one, if the old one is down. Start PostgreSQL first.
+    /// Resumes automatic failover and waits until there is a primary. Start PostgreSQL first: if the primary is down, a standby
+    /// takes over.
     Resume(cli::pause::ResumeArgs),
-    /// Starts PostgreSQL anew, on one member or on all, for settings that take effect only so.
+    /// Restarts PostgreSQL on one member or on all members, to apply settings that require a restart.
     Restart(cli::restart::RestartArgs),
-    /// Shows the members, and changes them while the cluster runs.
+    /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
-    /// Decides, before PostgreSQL starts, whether it may start as a primary.
+    /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
     Guard(cli::guard::GuardArgs),
-    /// Starts, stops or reloads the PostgreSQL beside the daemon.
+    /// Starts, stops or reloads this member's PostgreSQL.
     Postgres(cli::postgres::PostgresArgs),
-    /// Makes an old primary whole again after a failover: saves what only it has, rewinds it, and has it stream.
+    /// Rejoins a former primary as a standby: saves its diverged WAL, runs `pg_rewind` and starts replication.
     Rejoin(cli::rejoin::RejoinArgs),
-    /// Acknowledges the lost commits that `pgfo status` shows, on all members.
+    /// Acknowledges the lost commits that `pgfo status` reports, which clears the report on all members.
     Acknowledge(cli::acknowledge::AcknowledgeArgs),
-    /// Copies the cluster's data into the empty data directory beside this member; `pgfo join` does that, too.
+    /// Copies the cluster's data into this member's empty data directory. `pgfo join` includes this step.
     Clone(cli::clone::CloneArgs),
-    /// Rehearses failures: a simulated cluster over the very code that decides.
+    /// Simulates failures in a cluster that runs pgfo's real failover logic.
     Simulate(commands::simulate::SimulateArgs),
-    /// Tries timings in a simulated cluster: false failovers against the time to recover.
+    /// Compares timing settings in a simulated cluster, by false failovers and by recovery time.
     Sweep(commands::sweep::SweepArgs),
-    /// Makes a configuration of this host's repmgr.conf, or of Patroni's file, and tells what differs.
+    /// Converts a repmgr.conf or a Patroni configuration file to a pgfo configuration and reports the differences.
     Import(cli::import::ImportArgs),
-    /// Makes and shows the cluster's certificates.
+    /// Creates and shows the cluster's TLS certificates.
     Cert(cli::cert::CertArgs),
-    /// Kills throw-away clusters on this machine, and shows what happens.
+    /// Demonstrates failovers on temporary clusters on this machine.
     Demo(commands::demo::DemoArgs),
-    /// Measures failovers, an idle cluster and the log on this machine.
+    /// Measures failover time, the cost of an idle cluster and event log performance on this machine.
     Bench(commands::bench::BenchArgs),
-    /// Writes man pages and completions, for packages.
+    /// Writes man pages and shell completions for packaging.
     #[command(hide = true)]
     Generate(cli::generate::GenerateArgs),
 }

@@ -1,4 +1,4 @@
-//! `pgfo acknowledge`: confirms that the operator knows of the lost commits that `pgfo status` shows (R5).
+//! `pgfo acknowledge`: records that the operator knows about the lost commits that `pgfo status` reports (R5).
 
 use super::exit::{Exit, Refusal};
 use super::status::report::LossSeen;
@@ -11,11 +11,11 @@ use std::io::Write as _;
 
 /// Arguments of `pgfo acknowledge`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Exit code: 0 no loss is left to acknowledge, 7 the daemon can't be asked.")]
+#[command(after_help = "Exit codes: 0 no unacknowledged loss remains; 7 the daemon is unreachable.")]
 pub struct AcknowledgeArgs {
     #[command(flatten)]
     target: Target,
-    /// Lists the losses, and acknowledges none.
+    /// Lists the losses without acknowledging them.
     #[arg(long)]
     dry_run: bool,
     /// Prints JSON.
@@ -30,15 +30,15 @@ pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
         Ok(answer) => answer,
         Err(why) => return Ok(Refusal::from(&why).told()),
     };
-    let losses: Vec<LossSeen> =
-        serde_json::from_value(answer).context("the daemon runs another version than this program")?;
+    let losses: Vec<LossSeen> = serde_json::from_value(answer)
+        .context("the daemon runs a different pgfo version than this command")?;
     let mut out = pipe::stdout();
     if args.json {
         writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "lost_commits": losses }))?;
         return Ok(Exit::Ok);
     }
     if losses.is_empty() {
-        writeln!(out, "{} knows of no loss that is not acknowledged", config.node.name)?;
+        writeln!(out, "{} knows of no unacknowledged lost commits", config.node.name)?;
     }
     let done = if args.dry_run { "not acknowledged yet" } else { "acknowledged" };
     for loss in losses {

@@ -14,42 +14,43 @@ use std::time::{Duration, Instant};
 
 /// How often to check whether the member is the primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the request is repeated: a request has no effect while the daemon does not know its PostgreSQL yet.
+/// How often the request is repeated. A request has no effect until the daemon knows the state of its PostgreSQL.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// Refusals that end by themselves, so the command waits.
+/// Refusals that clear without intervention, so the command waits and retries.
 const TRANSIENT: [&str; 3] = ["postgres-unknown", "too-early", "postgres-not-ready"];
-/// Refusals that may rest on the last heartbeats of hosts that have only just failed, and how long those count at default settings.
+/// Refusals that may be based on the last heartbeats of hosts that have just failed. `STALE_FOR` is how long those heartbeats
+/// remain valid at default settings.
 const MAY_BE_STALE: [&str; 2] = ["primary-lives", "quorum-reachable"];
 const STALE_FOR: Duration = Duration::from_secs(4);
 
 /// Arguments of `pgfo adopt`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 it is the primary, 5 refused, and why, 6 not the primary in time, or the daemon was \
-    lost meanwhile, 7 the daemon can't be asked."
+    after_help = "Exit codes: 0 the member is the primary; 5 refused; 6 timed out or lost contact with the daemon, so the outcome \
+         is unknown; 7 the daemon is unreachable."
 )]
 pub struct AdoptArgs {
-    /// The member that is, or is to be, the primary.
+    /// Name of the member to make the primary.
     pub name: String,
-    /// How long to wait until it is the primary.
+    /// How long to wait for the member to become the primary.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
     pub timeout: Nanos,
-    /// You have made sure that no process of the paused primary's PostgreSQL is left, backends included, and that
-    /// none will start. Needed while the cluster is paused, and only then.
+    /// Confirms that no PostgreSQL process remains on the paused primary, including backends, and that none will start.
+    /// Required only while the cluster is paused.
     #[arg(long)]
     pub paused_primary_is_gone: bool,
-    /// A majority of the members is lost permanently. Removes all other members, and makes this one the primary. Run it on that
-    /// member.
+    /// Removes all other members and makes this member the primary, after a majority is lost permanently. Run the command on
+    /// the surviving member.
     #[arg(long)]
     pub others_are_gone: bool,
-    /// Declares this member's data to be the cluster's, after a point-in-time restore or pg_upgrade. The other members must then
-    /// rejoin. Run it on that member.
+    /// Declares this member's data to be the cluster's data, after a point-in-time restore or pg_upgrade. The other members
+    /// must then rejoin. Run the command on the named member.
     #[arg(long)]
     pub replace_history: bool,
     /// Does not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
-    /// Shows what would be lost, and changes nothing.
+    /// Shows what would be lost without changing anything.
     #[arg(long)]
     pub dry_run: bool,
     /// Prints JSON.
@@ -64,17 +65,17 @@ pub struct AdoptArgs {
 #[serde(default)]
 pub(crate) struct Plan {
     pub(crate) system_identifier: Option<String>,
-    /// Where the member's WAL ends.
+    /// The end of the member's WAL.
     pub(crate) lsn: Option<String>,
-    /// When the last transaction that it replayed was committed.
+    /// The commit time of the last transaction that the member replayed.
     pub(crate) last_commit: Option<String>,
-    /// How much WAL it is known to lack. More may have been written since the last contact.
+    /// How much WAL the member is known to lack. The primary may have written more since the last contact.
     pub(crate) missing_bytes: Option<u64>,
     /// The members that leave the cluster.
     pub(crate) removed: Vec<String>,
     /// The members that must rejoin.
     pub(crate) outdated: Vec<String>,
-    /// The consequences in sentences.
+    /// The consequences, as text for the operator.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -97,7 +98,7 @@ impl AdoptArgs {
     }
 }
 
-/// Asks the daemon, and waits for the outcome.
+/// Sends the request to the daemon and waits for the outcome.
 pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if !args.is_forced() && !args.dry_run {
@@ -110,7 +111,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     if answer["primary"] == true {
         return done(args, &answer, None);
     }
-    // The daemon sends no plan for an adoption that was confirmed before and is under way.
+    // The daemon sends no plan for an adoption that was confirmed earlier and is in progress.
     let plan = plan_in(&answer)?;
     if args.dry_run {
         if args.json {
@@ -125,7 +126,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     }
     if let Some(plan) = &plan {
         let at = plan.lsn.as_ref().map_or_else(String::new, |lsn| format!(", with its data up to {lsn}"));
-        anstream::eprintln!("{} becomes the primary{at}.", args.name);
+        anstream::eprintln!("{} will become the primary{at}.", args.name);
         warn(plan);
         if let Err(refusal) = confirm(args) {
             return Ok(refusal.told());
@@ -156,7 +157,8 @@ fn preview(args: &AdoptArgs, config: &Config) -> Result<Value, Refusal> {
 }
 
 fn plan_in(answer: &Value) -> anyhow::Result<Option<Plan>> {
-    Option::<Plan>::deserialize(&answer["plan"]).context("the daemon runs another version than this program")
+    Option::<Plan>::deserialize(&answer["plan"])
+        .context("the daemon runs a different pgfo version than this command")
 }
 
 fn warn(plan: &Plan) {
@@ -170,23 +172,25 @@ fn confirm(args: &AdoptArgs) -> Result<(), Refusal> {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        return Err(Refusal::refused("nothing was changed: confirm with --yes, or run this in a terminal"));
+        return Err(Refusal::refused(
+            "nothing was changed: confirm with --yes, or run this command in a terminal",
+        ));
     }
     anstream::eprint!("Continue? [y/N] ");
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("reading the answer")?;
+    io::stdin().read_line(&mut answer).context("could not read the answer")?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Refusal::refused("nothing was changed")),
     }
 }
 
-/// Repeats the request until the member is the primary. `plan` is what the operator has been shown already.
+/// Repeats the request until the member is the primary. `plan` is the plan that the operator has already seen.
 fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::Result<Exit> {
     let (name, until) = (&args.name, args.deadline());
     let mut asked = false;
     loop {
-        // The survivor's daemon restarts for its new list of members.
+        // The survivor's daemon restarts to apply its new member list.
         let may_restart = |asked: bool| asked && args.others_are_gone;
         let refused = match ask(config, &args.request(false)) {
             Ok(answer) if answer["primary"] == true => return done(args, &answer, plan.as_ref()),
@@ -205,7 +209,7 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
         };
         if !std::mem::replace(&mut asked, true) {
             anstream::eprintln!(
-                "{name} is asked to stand for the next term; waiting until it is the primary"
+                "asked {name} to run for election in the next term; waiting for it to become the primary"
             );
         }
         let again = until.min(Instant::now() + ASK_INTERVAL);
@@ -216,14 +220,14 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
                 Err(_) if may_restart(asked) => Value::Null,
                 Err(why) => return Ok(failed(&why, asked)),
             };
-            // The answer to the next request says which member is the primary.
+            // The answer to the next request names the primary.
             if !status["primary"].is_null() || Instant::now() >= again {
                 break status;
             }
         };
         if Instant::now() >= until {
             anstream::eprintln!(
-                "pgfo: {name} is not the primary after {}, and may still become it:",
+                "pgfo: {name} is not the primary after {}, but may still be promoted:",
                 args.timeout
             );
             let complaints = status["complaints"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -245,12 +249,14 @@ fn done(args: &AdoptArgs, answer: &Value, plan: Option<&Plan>) -> anyhow::Result
     Ok(Exit::Ok)
 }
 
-/// Reports the error. `asked`: an earlier request reached the daemon, and may still take effect.
+/// Reports the error. `asked` means that an earlier request reached the daemon and may still take effect.
 fn failed(why: &ClientError, asked: bool) -> Exit {
     anstream::eprintln!("pgfo: {why}");
     match Exit::from(why) {
         Exit::Unreachable if asked => {
-            anstream::eprintln!("pgfo: it may still become the primary: ask another member");
+            anstream::eprintln!(
+                "pgfo: the member may still become the primary: run `pgfo status` on another member"
+            );
             Exit::Unknown
         }
         exit => exit,

@@ -1,5 +1,5 @@
-//! `pgfo cert`: makes the cluster's own authority and its members' certificates, and shows them.
-//! It must never print or log a private key, nor overwrite a file unless told to.
+//! `pgfo cert`: creates the cluster's certificate authority and the members' certificates, and shows certificates. It must
+//! never print or log a private key, and it overwrites a file only with `--force`.
 
 use super::pipe;
 use crate::peer::tls::{NAME_SUFFIX, certificate_name};
@@ -20,33 +20,33 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-/// How far a certificate's validity reaches into the past: hosts' clocks differ.
+/// How far a certificate's validity is backdated, to allow for clock differences between hosts.
 const BACKDATED: Duration = Duration::from_secs(24 * 3600);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Longest validity, in days: beyond it dates leave what X.509 tools agree on.
+/// The longest validity in days. X.509 tools disagree about dates beyond that.
 const DAYS_MAX: u32 = 36_500;
 
-/// Make and show the certificates with which members know each other.
+/// Creates and shows the certificates with which members authenticate each other.
 #[derive(Debug, Args)]
 pub struct CertArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: CertCommand,
-    /// Print JSON, for machines.
+    /// Prints JSON.
     #[arg(long, global = true)]
     pub json: bool,
 }
 
-/// What `pgfo cert` can do.
+/// The subcommands of `pgfo cert`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Make the cluster's authority: ca.crt for every member, ca.key for a safe place.
+    /// Creates the cluster's certificate authority. Copy ca.crt to every member, and keep ca.key in a safe place.
     Ca(CaArgs),
-    /// Make one member's certificate and key.
+    /// Creates the certificate and private key of one member.
     Member(MemberArgs),
-    /// Show whom a certificate names, and until when.
+    /// Shows the subject, names and validity period of a certificate.
     Show(ShowArgs),
 }
 
@@ -56,13 +56,13 @@ pub struct CaArgs {
     /// Name of the cluster, as in its configuration.
     #[arg(long, default_value = "main")]
     pub cluster: String,
-    /// Directory for the files; made if missing.
+    /// Output directory. It is created if it does not exist.
     #[arg(long, default_value = ".", value_name = "DIR")]
     pub out: PathBuf,
-    /// Days until it expires, and all that it signed with it.
+    /// Validity in days. Member certificates expire with the authority at the latest.
     #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=i64::from(DAYS_MAX)))]
     pub days: u32,
-    /// Overwrite: every member then needs a new certificate.
+    /// Overwrites an existing authority. Every member then needs a new certificate.
     #[arg(long)]
     pub force: bool,
 }
@@ -72,19 +72,19 @@ pub struct CaArgs {
 pub struct MemberArgs {
     /// Name of the member, as in the configuration.
     pub name: String,
-    /// Directory with ca.crt and ca.key.
+    /// Directory that contains ca.crt and ca.key.
     #[arg(long, default_value = ".", value_name = "DIR")]
     pub ca: PathBuf,
-    /// Directory for the files; made if missing.
+    /// Output directory. It is created if it does not exist.
     #[arg(long, default_value = ".", value_name = "DIR")]
     pub out: PathBuf,
-    /// Host name or IP address to name as well, for other tools; pgfo itself needs none.
+    /// Additional host name or IP address to include in the certificate, for other tools. pgfo itself needs none.
     #[arg(long = "address", value_name = "HOST")]
     pub addresses: Vec<String>,
-    /// Days until it expires; never later than the authority.
+    /// Validity in days. The certificate never expires later than the authority.
     #[arg(long, default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=i64::from(DAYS_MAX)))]
     pub days: u32,
-    /// Overwrite.
+    /// Overwrites existing files.
     #[arg(long)]
     pub force: bool,
 }
@@ -92,36 +92,36 @@ pub struct MemberArgs {
 /// Arguments of `pgfo cert show`.
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// A certificate, PEM.
+    /// Certificate file in PEM format.
     pub file: PathBuf,
 }
 
-/// Files that were made, and what to do with them.
+/// The files that were created, and the operator's next steps.
 #[derive(Debug, Serialize)]
 pub struct Made {
     pub certificate: PathBuf,
-    /// Its private key, mode 0600.
+    /// The private key file, with mode 0600.
     pub key: PathBuf,
-    /// When it expires, RFC 3339.
+    /// The expiry time in RFC 3339 format.
     pub expires: String,
-    /// What to copy where, for people.
+    /// Instructions for the operator on which files to copy where.
     pub next: Vec<String>,
 }
 
-/// What a certificate says.
+/// The contents of a certificate.
 #[derive(Debug, Serialize)]
 pub struct Shown {
     pub subject: String,
     pub issuer: String,
     /// DNS names and IP addresses.
     pub names: Vec<String>,
-    /// Whether it may sign others.
+    /// Whether the certificate may sign other certificates.
     pub authority: bool,
     /// Valid from, RFC 3339.
     pub not_before: String,
     /// Valid until, RFC 3339.
     pub not_after: String,
-    /// Whole days until it expires; negative once it has.
+    /// Whole days until expiry; negative after expiry.
     pub days_left: i64,
 }
 
@@ -135,7 +135,7 @@ pub fn run(args: &CertArgs) -> anyhow::Result<()> {
     writeln!(pipe::stdout(), "{text}").context("cannot write to standard output")
 }
 
-/// Makes the authority.
+/// Creates the certificate authority.
 pub fn ca(args: &CaArgs) -> anyhow::Result<Made> {
     certificate_name("member", &args.cluster)?;
     let (certificate, key) = (args.out.join("ca.crt"), args.out.join("ca.key"));
@@ -143,27 +143,30 @@ pub fn ca(args: &CaArgs) -> anyhow::Result<Made> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    // A number of its own tells it from an earlier authority of the same cluster: verifiers look
-    // issuers up by name, and would report a bad signature instead of another authority.
+    // A random number distinguishes this authority from an earlier one of the same cluster. Verifiers look up issuers by name,
+    // and would otherwise report a bad signature instead of an unknown authority.
     let number: u32 = rand::random();
     params.distinguished_name = subject(&format!("pgfo {} CA {number:08x}", args.cluster), &args.cluster);
     let not_after = validity(&mut params, SystemTime::now(), args.days, None);
-    let pair = KeyPair::generate().context("cannot make a key")?;
-    let signed = params.self_signed(&pair).context("cannot sign the authority")?;
+    let pair = KeyPair::generate().context("could not generate a key")?;
+    let signed = params.self_signed(&pair).context("could not sign the CA certificate")?;
     write(&key, &pair.serialize_pem(), 0o600, args.force)?;
     write(&certificate, &signed.pem(), 0o644, args.force)?;
     let next = vec![
         format!("for each member, run: pgfo cert member NAME --ca {}", args.out.display()),
         format!("copy {} to every member", certificate.display()),
-        format!("keep {} off the members: who has it can make members", key.display()),
+        format!(
+            "do not store {} on the members: anyone who has this key can create member certificates",
+            key.display()
+        ),
     ];
     Ok(Made { certificate, key, expires: rfc3339(not_after), next })
 }
 
-/// Makes one member's certificate and key.
+/// Creates the certificate and private key of one member.
 ///
 /// # Errors
-/// When the authority is missing or expired, a name is unusable, or a file exists.
+/// Returns an error if the authority is missing or expired, a name is invalid, or a file already exists.
 pub fn member(args: &MemberArgs) -> anyhow::Result<Made> {
     let signed = signed(&args.name, &args.ca, &args.addresses, args.days)?;
     let certificate = args.out.join(format!("{}.crt", args.name));
@@ -172,7 +175,7 @@ pub fn member(args: &MemberArgs) -> anyhow::Result<Made> {
     write(&key, &signed.key, 0o600, args.force)?;
     write(&certificate, &signed.certificate, 0o644, args.force)?;
     let next = vec![format!(
-        "copy {}, {} and {} to the host of \"{}\", owned by the user that runs pgfo, the key with mode 0600",
+        "copy {}, {} and {} to the host of \"{}\"; the user that runs pgfo must own the files, and the key must have mode 0600",
         args.ca.join("ca.crt").display(),
         certificate.display(),
         key.display(),
@@ -181,33 +184,33 @@ pub fn member(args: &MemberArgs) -> anyhow::Result<Made> {
     Ok(Made { certificate, key, expires: rfc3339(signed.expires), next })
 }
 
-/// Returns the cluster that an authority's certificate is for.
+/// Returns the name of the cluster that a CA certificate belongs to.
 pub(super) fn cluster_of(ca_crt: &Path) -> anyhow::Result<String> {
     with_certificate(ca_crt, &read(ca_crt)?, |parsed| {
         let cluster = parsed.subject().iter_organization().next().and_then(|o| o.as_str().ok());
-        Ok(cluster.with_context(|| format!("{} was not made by pgfo", ca_crt.display()))?.to_owned())
+        Ok(cluster.with_context(|| format!("{} was not created by pgfo", ca_crt.display()))?.to_owned())
     })
 }
 
-/// A member's certificate and key, PEM.
+/// A member's certificate and private key in PEM format.
 pub(super) struct Signed {
     pub(super) certificate: String,
     pub(super) key: String,
     expires: SystemTime,
 }
 
-/// Has the authority in a directory sign a new certificate.
+/// Creates a member certificate and signs it with the authority in the directory `ca`.
 pub(super) fn signed(member: &str, ca: &Path, addresses: &[String], days: u32) -> anyhow::Result<Signed> {
     ensure!(member != "ca", "a member cannot be called \"ca\": its files would replace the authority's");
     let (ca_crt, ca_key) = (ca.join("ca.crt"), ca.join("ca.key"));
-    let remedy = "make an authority with \"pgfo cert ca\", or name its directory with --ca";
+    let remedy = "create a certificate authority with \"pgfo cert ca\", or specify its directory with --ca";
     let ca_pem = read(&ca_crt).context(remedy)?;
     let key_pem = String::from_utf8(read(&ca_key).context(remedy)?)
-        .map_err(|_| anyhow::anyhow!("{} holds no private key", ca_key.display()))?;
+        .map_err(|_| anyhow::anyhow!("{} contains no private key", ca_key.display()))?;
     let signer = KeyPair::from_pem(&key_pem)
-        .map_err(|_| anyhow::anyhow!("{} holds no usable private key", ca_key.display()))?;
+        .map_err(|_| anyhow::anyhow!("{} contains no usable private key", ca_key.display()))?;
     let (cluster, ca_expires) = with_certificate(&ca_crt, &ca_pem, |parsed| {
-        ensure!(parsed.is_ca(), "{} is no authority's certificate", ca_crt.display());
+        ensure!(parsed.is_ca(), "{} is not a CA certificate", ca_crt.display());
         ensure!(
             parsed.public_key().raw == signer.subject_public_key_info(),
             "{} and {} do not belong together",
@@ -215,17 +218,18 @@ pub(super) fn signed(member: &str, ca: &Path, addresses: &[String], days: u32) -
             ca_key.display()
         );
         let cluster = parsed.subject().iter_organization().next().and_then(|o| o.as_str().ok());
-        let cluster = cluster.with_context(|| format!("{} was not made by pgfo", ca_crt.display()))?;
+        let cluster = cluster.with_context(|| format!("{} was not created by pgfo", ca_crt.display()))?;
         Ok((cluster.to_owned(), time_of(parsed.validity().not_after.timestamp())))
     })?;
     let now = SystemTime::now();
     ensure!(
         ca_expires > now,
-        "{} has expired: make a new one with \"pgfo cert ca --force\"",
+        "{} has expired: create a new one with \"pgfo cert ca --force\"",
         ca_crt.display()
     );
     let dns_name = certificate_name(member, &cluster)?;
-    let mut params = CertificateParams::new(vec![dns_name]).context("cannot name the member")?;
+    let mut params =
+        CertificateParams::new(vec![dns_name]).context("could not use the member's name in a certificate")?;
     for address in addresses {
         params.subject_alt_names.push(alternative_name(address)?);
     }
@@ -238,19 +242,19 @@ pub(super) fn signed(member: &str, ca: &Path, addresses: &[String], days: u32) -
     let expires = validity(&mut params, now, days, Some(ca_expires));
     let issuer = Issuer::from_ca_cert_pem(&String::from_utf8_lossy(&ca_pem), signer)
         .with_context(|| format!("cannot use {}", ca_crt.display()))?;
-    let pair = KeyPair::generate().context("cannot make a key")?;
-    let signed = params.signed_by(&pair, &issuer).context("cannot sign the member")?;
+    let pair = KeyPair::generate().context("could not generate a key")?;
+    let signed = params.signed_by(&pair, &issuer).context("could not sign the member's certificate")?;
     Ok(Signed { certificate: signed.pem(), key: pair.serialize_pem(), expires })
 }
 
-/// Reads what the first certificate of `file` says.
+/// Reads the first certificate in `file`.
 pub fn show(file: &Path) -> anyhow::Result<Shown> {
     with_certificate(file, &read(file)?, |parsed| {
         let names = parsed.subject_alternative_name().ok().flatten();
         let names = names.map(|ext| ext.value.general_names.iter().map(general_name).collect());
         let not_after = parsed.validity().not_after.timestamp();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-        let now = i64::try_from(now).context("the clock is wrong")?;
+        let now = i64::try_from(now).context("the system clock is out of range")?;
         Ok(Shown {
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
@@ -268,8 +272,8 @@ fn made_text(made: &Made, json: bool) -> anyhow::Result<String> {
         return Ok(serde_json::to_string(made)?);
     }
     let mut lines = vec![
-        format!("made {} (valid until {})", made.certificate.display(), made.expires),
-        format!("made {} (mode 0600)", made.key.display()),
+        format!("created {} (valid until {})", made.certificate.display(), made.expires),
+        format!("created {} (mode 0600)", made.key.display()),
     ];
     lines.extend(made.next.iter().map(|next| format!("next: {next}")));
     Ok(lines.join("\n"))
@@ -299,7 +303,8 @@ fn subject(common_name: &str, cluster: &str) -> DistinguishedName {
     name
 }
 
-/// Sets the validity from a day ago to `days` from now or `latest`, and returns its end.
+/// Sets the validity period and returns its end. It starts a day ago and ends `days` from now, or at `latest` if that is
+/// earlier.
 fn validity(
     params: &mut CertificateParams,
     now: SystemTime,
@@ -321,11 +326,12 @@ fn alternative_name(address: &str) -> anyhow::Result<SanType> {
     let lower = address.to_ascii_lowercase();
     if lower == NAME_SUFFIX || lower.ends_with(&format!(".{NAME_SUFFIX}")) || lower.contains('*') {
         bail!(
-            "--address {address}: a certificate names one member only, so no *.{NAME_SUFFIX} and no wildcard"
+            "--address {address}: a certificate identifies one member only, so wildcards and names under \
+             {NAME_SUFFIX} are not allowed"
         );
     }
-    DnsName::try_from(address).with_context(|| format!("--address {address} is no host name"))?;
-    let name = address.try_into().with_context(|| format!("--address {address} is no host name"))?;
+    DnsName::try_from(address).with_context(|| format!("--address {address} is not a valid host name"))?;
+    let name = address.try_into().with_context(|| format!("--address {address} is not a valid host name"))?;
     Ok(SanType::DnsName(name))
 }
 
@@ -335,7 +341,7 @@ fn general_name(name: &GeneralName<'_>) -> String {
         GeneralName::IPAddress(bytes) => match (<[u8; 4]>::try_from(*bytes), <[u8; 16]>::try_from(*bytes)) {
             (Ok(v4), _) => IpAddr::from(v4).to_string(),
             (_, Ok(v6)) => IpAddr::from(v6).to_string(),
-            _ => "an IP address of wrong length".to_owned(),
+            _ => "an IP address of invalid length".to_owned(),
         },
         other => other.to_string(),
     }
@@ -349,8 +355,8 @@ fn with_certificate<T>(
     let section = x509_parser::pem::Pem::iter_from_buffer(pem)
         .filter_map(Result::ok)
         .find(|section| section.label == "CERTIFICATE")
-        .with_context(|| format!("{} holds no certificate", path.display()))?;
-    f(&section.parse_x509().with_context(|| format!("{} holds a broken certificate", path.display()))?)
+        .with_context(|| format!("{} contains no certificate", path.display()))?;
+    f(&section.parse_x509().with_context(|| format!("{} contains an invalid certificate", path.display()))?)
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
@@ -359,7 +365,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 fn prepare(dir: &Path, files: &[&Path], force: bool) -> anyhow::Result<()> {
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    fs::create_dir_all(dir).with_context(|| format!("could not create directory {}", dir.display()))?;
     match files.iter().find(|file| file.symlink_metadata().is_ok()) {
         Some(file) if !force => {
             bail!("{} exists: move it away, or overwrite it with --force", file.display())
@@ -368,7 +374,7 @@ fn prepare(dir: &Path, files: &[&Path], force: bool) -> anyhow::Result<()> {
     }
 }
 
-/// Writes a file that has its mode from its first byte on, whole or not at all.
+/// Writes a file that has its final mode from the first byte on. An existing file is replaced atomically.
 fn write(path: &Path, text: &str, mode: u32, force: bool) -> anyhow::Result<()> {
     let cannot = || format!("cannot write {}", path.display());
     let open = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
@@ -388,7 +394,7 @@ fn time_of(unix_s: i64) -> SystemTime {
 }
 
 fn rfc3339(time: SystemTime) -> String {
-    // The formatter knows the years 1970 to 9999 only.
+    // The formatter supports only the years 1970 to 9999.
     let last = UNIX_EPOCH + Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_seconds(time.clamp(UNIX_EPOCH, last)).to_string()
 }

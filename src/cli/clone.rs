@@ -1,4 +1,5 @@
-//! `pgfo clone`: copies the cluster's data into the empty data directory beside this member, as a standby that is yet to start.
+//! `pgfo clone`: copies the cluster's data into this member's empty data directory and prepares it as a standby, without
+//! starting it.
 
 use super::exit::{Exit, Refusal};
 use super::rejoin::told::Teller;
@@ -15,43 +16,44 @@ use std::os::unix::process::CommandExt as _;
 /// Arguments of `pgfo clone`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 it is copied, 5 refused, and why, 7 no primary can be asked, 70 it could not go on: run it again."
+    after_help = "Exit codes: 0 the data was copied; 5 refused; 7 no primary is reachable; 70 failed, run the command again."
 )]
 pub struct CloneArgs {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
     copy: CopyArgs,
-    /// Says how much would be copied, and does nothing.
+    /// Shows how much data would be copied without copying it.
     #[arg(long)]
     dry_run: bool,
-    /// Prints one JSON object a line.
+    /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
 }
 
-/// How the copy is made.
+/// Options for the copy.
 #[derive(clap::Args, Debug)]
 pub struct CopyArgs {
-    /// Whose data is copied; otherwise a standby's, if there is one.
+    /// Member to copy the data from. The default is a standby, if there is one.
     #[arg(long, value_name = "NAME")]
     pub(super) from: Option<String>,
-    /// Has the standby replay everything so much later.
+    /// Creates a delayed standby that replays WAL this much later (recovery_min_apply_delay).
     #[arg(long, value_name = "TIME", value_parser = read_duration)]
     pub(super) delay: Option<Nanos>,
-    /// What brings the copy instead; `%d` is the directory that it fills. Such as `pgbackrest --stanza=main --pg1-path=%d restore`,
-    /// or `ssh barman@backup barman recover --remote-ssh-command \'ssh postgres@node2\' main latest %d`, in double quotes.
+    /// Command that copies the data instead of pg_basebackup; `%d` is the directory to fill. Put the command in double quotes.
+    /// Examples: `pgbackrest --stanza=main --pg1-path=%d restore`, or `ssh barman@backup barman recover --remote-ssh-command
+    /// \'ssh postgres@node2\' main latest %d`.
     #[arg(long, value_name = "COMMAND", conflicts_with = "from")]
     copy_command: Option<String>,
 }
 
 impl CopyArgs {
-    /// Returns the delay as PostgreSQL's settings have it.
+    /// Returns the delay in the format of a PostgreSQL setting.
     pub(super) fn delay_ms(&self) -> Option<String> {
         self.delay.map(|delay| format!("{}ms", delay.as_millis()))
     }
 
-    /// Returns them as another process takes them.
+    /// Returns the options as command-line arguments for another process.
     pub(super) fn words(&self) -> Vec<String> {
         let delay = self.delay_ms();
         let options = [("--from", &self.from), ("--copy-command", &self.copy_command), ("--delay", &delay)];
@@ -72,13 +74,14 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
         command.args(args.copy.words());
         let options = [(args.dry_run, "--dry-run"), (args.json, "--json")];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
-        return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
+        return Err(command.exec())
+            .context("could not run this command as the owner of the data directory with setpriv");
     }
     let (mut teller, mut outcome) = (Teller::new(args.json, &config.node.name), Outcome::default());
     let ended = clone(args, &config, postgres, &mut teller, &mut outcome);
     let exit = teller.end(outcome, ended);
     if exit == Exit::Ok && !args.json && !args.dry_run {
-        writeln!(pipe::stdout(), "the data is copied; PostgreSQL can be started")?;
+        writeln!(pipe::stdout(), "the data was copied; PostgreSQL can now be started")?;
     }
     Ok(exit)
 }
@@ -102,7 +105,10 @@ fn clone(
     let looked = if begun { None } else { Some(look(&job)?) };
     if let Some(plan) = looked.as_ref().map(|looked| &looked.plan) {
         if plan.method != Method::BaseBackup || job.data_dir.join("PG_VERSION").exists() {
-            let why = format!("{} has data: move it away, or run `pgfo rejoin`", job.data_dir.display());
+            let why = format!(
+                "{} already contains data: move it away, or run `pgfo rejoin`",
+                job.data_dir.display()
+            );
             return Err(Refusal::refused(why));
         }
         teller.tell(&News::Plan(plan.clone()));
@@ -116,23 +122,25 @@ fn clone(
     let settings =
         [("primary_slot_name", Some(slot.as_str())), ("recovery_min_apply_delay", delay.as_deref())];
     set_settings(&job.data_dir, &settings)?;
-    // What is written meanwhile is needed at the start.
+    // The standby needs the WAL that is written during the copy when it starts.
     let held = hold_wal(&job);
     if let Err(why) = &held {
-        teller.tell(&News::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
+        teller.tell(&News::Note(format!(
+            "could not create a replication slot to retain WAL during the copy: {why}"
+        )));
     }
     let from = if args.copy.copy_command.is_some() {
-        "by the copy command"
+        "with the copy command"
     } else {
         &format!("from {}", source.name)
     };
-    teller.tell(&News::Note(format!("copied {from}")));
+    teller.tell(&News::Note(format!("copying {from}")));
     let done = copy(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news))?;
     super::rejoin::record_result(outcome, &done);
     Ok(())
 }
 
-/// Asks the PostgreSQLs of the other members.
+/// Queries the PostgreSQL instances of the other members.
 fn sources(config: &Config) -> anyhow::Result<Sources> {
     let members = config.membership.members().iter().filter(|member| !member.removed);
     let with_postgres =

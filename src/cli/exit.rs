@@ -1,6 +1,6 @@
-//! Exit codes of every subcommand: what a script may rely on.
+//! The exit codes of all subcommands, which scripts can rely on.
 //!
-//! A code never changes its meaning; new ones are added at free numbers.
+//! A code never changes its meaning. New codes get unused numbers.
 
 use crate::analysis::Verdict;
 use crate::control::ClientError;
@@ -11,34 +11,35 @@ use std::process::ExitCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Done; healthy; identical.
+    /// The command succeeded, the cluster is healthy, or the replay is identical.
     Ok = 0,
-    /// Done, and what was looked at is not well: the cluster is degraded, a replay diverged, an invariant
-    /// was violated.
+    /// The command completed and found a problem: the cluster is degraded, a replay diverged, or an invariant was violated.
     Degraded = 1,
-    /// The command line or the configuration is wrong; starting again will not help.
+    /// The command line or the configuration is invalid. Retrying will not help.
     Usage = 2,
-    /// The evidence cannot be read, from a named record on.
+    /// The event log is unreadable from the reported record on.
     Unreadable = 3,
     /// A replay diverged, but the log was recorded by another core revision.
     OtherRevision = 4,
-    /// Refused by a rule, which is named; nothing was changed.
+    /// The request was refused for the reported reason. Nothing was changed.
     Refused = 5,
-    /// The operation ran into its deadline: it may have happened or not. Look before trying again.
+    /// The operation timed out, and may or may not have taken effect. Check the state before retrying.
     Unknown = 6,
     /// The daemon, a peer or PostgreSQL did not answer; nothing was changed.
     Unreachable = 7,
-    /// An assertion failed, a role was lost, or what a command needs was not there, such as a port or room on a disk.
-    /// Starting again is right.
+    /// An assertion failed, a role was lost, or a resource such as a port or disk space was unavailable. Retrying is
+    /// appropriate.
     Internal = 70,
-    /// Ended by a second signal, without waiting for an orderly end.
+    /// A second signal forced an exit without a clean shutdown.
     Forced = 130,
-    /// `pgfo guard --install` failed. systemd takes any other code of an `ExecCondition=` for a unit that is not to run.
+    /// `pgfo guard --install` failed. systemd treats any other non-zero code from `ExecCondition=` as a request to skip the
+    /// unit.
     NotInstalled = 255,
 }
 
 impl Exit {
-    /// `pgfo status`: there is no primary. It shares its number with a wrong command line since the first release.
+    /// `pgfo status`: there is no primary. Since the first release, this code has been the same as that of an invalid command
+    /// line.
     pub const NO_PRIMARY: Self = Self::Usage;
 
     /// All codes, in ascending order.
@@ -56,17 +57,17 @@ impl Exit {
         Self::NotInstalled,
     ];
 
-    /// Returns the number that the process ends with.
+    /// Returns the numeric exit code.
     pub const fn code(self) -> u8 {
         self as u8
     }
 
-    /// Returns the code of a number that another process of pgfo ended with.
+    /// Converts the numeric exit code of another pgfo process.
     pub fn of_code(code: u8) -> Self {
         Self::ALL.into_iter().find(|exit| exit.code() == code).unwrap_or(Self::Internal)
     }
 
-    /// Returns how a command ends that could not go on: a full disk is no mistake of the command line.
+    /// Returns the exit code for a command that failed with an error. A full disk is not a usage error.
     pub fn of(error: &anyhow::Error) -> Self {
         let is_full = |error: &io::Error| {
             matches!(
@@ -92,22 +93,22 @@ impl From<Verdict> for Exit {
     }
 }
 
-/// Why a command has no answer, and how it ends.
+/// The reason why a command stopped, and its exit code.
 #[derive(Clone, Debug)]
 pub struct Refusal {
-    /// [`Exit::Usage`], or what is wrong with the logs that were asked.
+    /// The exit code: [`Exit::Usage`], or a more specific code such as that of an unreadable log.
     pub exit: Exit,
     /// The reason, with the remedy.
     pub why: String,
 }
 
 impl Refusal {
-    /// One by a rule: nothing was changed.
+    /// Creates a refusal that means that nothing was changed.
     pub(crate) fn refused(why: impl Into<String>) -> Self {
         Self { exit: Exit::Refused, why: why.into() }
     }
 
-    /// Says it, and returns how the command ends.
+    /// Prints the reason and returns the exit code.
     pub(crate) fn told(&self) -> Exit {
         anstream::eprintln!("pgfo: {}", self.why);
         self.exit
@@ -126,7 +127,7 @@ impl From<&ClientError> for Refusal {
     }
 }
 
-/// A command that could not go on.
+/// Converts the error of a command that failed.
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
         Self { exit: Exit::Internal, why: format!("{error:#}") }

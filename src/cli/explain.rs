@@ -1,5 +1,5 @@
-//! Owns `pgfo explain`: one page about a failover, or about one that did not happen, from one member's log or
-//! from all. It audits first, and must never tell a damaged or diverged log's story without saying so.
+//! `pgfo explain`: prints a report about a failover, or about a failover that did not happen, from the log of one member or of
+//! all members. It audits the logs first, and must always warn before it uses a damaged or diverged log.
 
 mod text;
 
@@ -20,26 +20,28 @@ use std::path::PathBuf;
 
 /// Arguments of `pgfo explain`.
 ///
-/// Exit codes as of `pgfo replay`: 0 the logs are whole and their decisions derived again, 1 diverged, 2 wrong
-/// usage or no such incident, 3 unreadable from some record on, 4 diverged, but recorded by another core revision.
+/// The exit codes are those of `pgfo replay`: 0 if the logs are intact and all decisions were reproduced, 1 if a decision
+/// differs, 2 for a usage error or an incident that does not exist, 3 if a log is unreadable from some record on, 4 if a
+/// decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
 pub struct ExplainArgs {
-    /// A log's directory, its events.db, an exported file, or a folder of them; of one member or of several of one cluster.
+    /// Event logs to read, from one or more members of the same cluster. Each is a log directory, its events.db, an exported
+    /// file, or a directory that contains such logs.
     #[arg(required = true, value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// Print JSON, for machines.
+    /// Print the report as JSON.
     #[arg(long)]
     pub json: bool,
-    /// One page for every incident, not for the latest only.
+    /// Report every incident instead of only the latest one.
     #[arg(long, conflicts_with_all = ["at", "term", "list"])]
     pub all: bool,
-    /// The incident at this time in UTC, or the last one before it.
+    /// Report the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with = "term")]
     pub at: Option<Moment>,
-    /// The incident that this term was won, or stood for, in.
+    /// Report the incident that had an election in this term.
     #[arg(long, value_name = "N")]
     pub term: Option<u64>,
-    /// One line for each incident.
+    /// List all incidents, one per line.
     #[arg(long)]
     pub list: bool,
 }
@@ -49,15 +51,15 @@ pub fn worst_of(logs: &[Gathered]) -> Exit {
     worst(logs.iter().flat_map(Gathered::files))
 }
 
-/// Returns how a command ends that did not find in these logs what it needs: damage may have taken it.
+/// Returns the exit code of a command that did not find the data it needs in these logs. Damage may be the reason.
 pub fn lacking(logs: &[Gathered]) -> Exit {
     if worst_of(logs) == Exit::Unreadable { Exit::Unreadable } else { Exit::Usage }
 }
 
-/// Returns the settings that the first of these logs names.
+/// Returns the settings of the first log that contains any.
 pub fn settings_of(logs: &[Gathered]) -> Result<&Settings, Refusal> {
-    let why = "no settings can be read in these logs, and nothing can be told without: copy them again, whole, or export them \
-               anew";
+    let why = "could not read any settings from these logs, and they cannot be analyzed without settings; copy the complete \
+         logs again, or export them again";
     let found = logs.iter().find_map(Gathered::settings);
     found.ok_or_else(|| Refusal { exit: lacking(logs), why: why.to_owned() })
 }
@@ -67,19 +69,19 @@ struct Report<'a> {
     exit: u8,
     logs: Vec<LogReport<'a>>,
     incidents: &'a [Page],
-    /// PostgreSQLs that took writes at the same time.
+    /// The PostgreSQL instances that accepted writes at the same time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     both_wrote: Vec<Both>,
 }
 
 #[derive(Serialize)]
 struct LogReport<'a> {
-    /// As far as it is UTF-8.
+    /// The path, with invalid UTF-8 replaced.
     path: std::borrow::Cow<'a, str>,
     member: Option<&'a str>,
     records: u64,
     verdict: &'static str,
-    /// How far this member's clock was found to be ahead of that of most at the end, nanoseconds.
+    /// How far this member's clock was ahead of the majority's at the end of the log, in nanoseconds.
     clock_ahead_ns: i64,
     clock_set: Vec<ClockSet>,
 }
@@ -87,7 +89,7 @@ struct LogReport<'a> {
 #[derive(Serialize)]
 struct ClockSet {
     record: u64,
-    /// Forward, nanoseconds; below 0: back.
+    /// The step in nanoseconds. It is negative if the clock was set back.
     by_ns: i64,
 }
 
@@ -100,10 +102,10 @@ pub fn run(args: &ExplainArgs) -> anyhow::Result<Exit> {
     run_to(args, &mut pipe::buffered(), &mut anstream::stderr())
 }
 
-/// Runs `pgfo explain`, writing to `out`, and what is wrong with the command line to `err`.
+/// Runs `pgfo explain`, writing the report to `out` and usage errors to `err`.
 ///
 /// # Errors
-/// When `out` can't be written. A closed pipe is none: whoever reads has seen enough.
+/// Returns an error if `out` cannot be written. A closed pipe is not an error, because the reader needs no more output.
 pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
     let logs = match gather(&args.logs) {
         Ok(gathered) => gathered,
@@ -127,7 +129,7 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
             .collect()
     };
     if pages.is_empty() && choice != Choice::default() {
-        writeln!(err, "error: no such incident in these logs; --list tells all {count}")?;
+        writeln!(err, "error: no such incident in these logs; --list shows all incidents ({count})")?;
         return Ok(Exit::Usage);
     }
     let exit = worst_of(&logs);

@@ -1,8 +1,8 @@
-//! The first process of a container inherits every process there whose parent ended, and has to ask for its end: what nobody
-//! asked for keeps its number, and a PostgreSQL whose `postmaster.pid` names that number does not start again.
+//! The first process of a container inherits every orphaned process there and has to reap it. An unreaped process keeps its
+//! PID, and PostgreSQL does not restart while its `postmaster.pid` names that PID.
 //!
-//! So a daemon or a guard that is the first process runs what it is for in a child, and does nothing but this and passing
-//! signals on. The child's own children stay its own.
+//! A daemon or guard that is the first process therefore runs its actual work in a child. The first process only reaps orphans
+//! and forwards signals. The child remains the parent of its own children.
 
 use super::exit::Exit;
 use anyhow::Context as _;
@@ -14,22 +14,23 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// What is passed on to the child.
+/// The signals that are forwarded to the child.
 const PASSED_ON: [(i32, Signal); 3] = [(SIGTERM, Signal::TERM), (SIGINT, Signal::INT), (SIGHUP, Signal::HUP)];
 
-/// Runs this very command in a child, if this process is the first one of a container, and returns how it ended; `None`:
-/// it is not, and goes on itself.
+/// If this process is the first process of a container, runs the same command in a child and returns its exit code. Otherwise
+/// returns `None`, and the caller runs the command itself.
 pub fn run_as_first_process() -> anyhow::Result<Option<u8>> {
     if !rustix::process::getpid().is_init() {
         return Ok(None);
     }
     let mut arguments = std::env::args_os();
-    let mut command = Command::new(std::env::current_exe().context("this program's own path")?);
+    let mut command =
+        Command::new(std::env::current_exe().context("could not determine the path of this program")?);
     command.arg0(arguments.next().unwrap_or_default()).args(arguments);
     serve(command).map(Some)
 }
 
-/// Runs a command, reaps whatever ends, and returns the exit code once the command has ended.
+/// Runs a command, reaps every process that exits, and returns the command's exit code.
 fn serve(mut command: Command) -> anyhow::Result<u8> {
     let caught = |signal| -> anyhow::Result<UnixStream> {
         let (reader, writer) = UnixStream::pair()?;
@@ -37,26 +38,29 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
         signal_hook::low_level::pipe::register(signal, writer)?;
         Ok(reader)
     };
-    // Before there is a child: what it is told while it starts is not lost.
-    let ended = caught(SIGCHLD).context("catching SIGCHLD")?;
+    // Register the handlers before starting the child, so that no signal is lost during its start.
+    let ended = caught(SIGCHLD).context("could not install the SIGCHLD handler")?;
     let mut told = Vec::new();
     for (number, signal) in PASSED_ON {
-        told.push((caught(number).context("catching a signal")?, signal));
+        told.push((caught(number).context("could not install a signal handler")?, signal));
     }
-    // In a group of its own: a terminal's Ctrl-C reaches it once, by this process.
-    let child = command.process_group(0).spawn().context("starting what this process is for")?;
-    let child = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("the child's number")?;
+    // The child gets its own process group, so that Ctrl-C in a terminal reaches it only once, through this process.
+    let child = command.process_group(0).spawn().context("could not start the child process")?;
+    let child = i32::try_from(child.id())
+        .ok()
+        .and_then(Pid::from_raw)
+        .context("the child process has an invalid PID")?;
     loop {
         let mut fds: Vec<PollFd<'_>> = [&ended]
             .into_iter()
             .chain(told.iter().map(|(reader, _)| reader))
             .map(|reader| PollFd::new(reader, PollFlags::IN))
             .collect();
-        rustix::io::retry_on_intr(|| poll(&mut fds, None)).context("waiting for a signal")?;
+        rustix::io::retry_on_intr(|| poll(&mut fds, None)).context("could not wait for a signal")?;
         drop(fds);
         for (reader, signal) in &told {
             if drained(reader)? {
-                // One that has just ended is reaped below.
+                // A child that has just exited is reaped below.
                 let _gone = kill_process(child, *signal);
             }
         }
@@ -69,7 +73,7 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
     }
 }
 
-/// Takes out what a signal wrote; returns whether it came.
+/// Drains a signal's pipe, and returns whether the signal arrived.
 fn drained(mut reader: &UnixStream) -> anyhow::Result<bool> {
     let mut bytes = [0; 64];
     let mut came = false;
@@ -79,19 +83,19 @@ fn drained(mut reader: &UnixStream) -> anyhow::Result<bool> {
             Ok(_) => came = true,
             Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(came),
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) => return Err(e).context("reading what a signal wrote"),
+            Err(e) => return Err(e).context("could not read the signal pipe"),
         }
     }
 }
 
-/// Asks for the end of every child that has ended; returns how `child` did, if it is one of them.
+/// Reaps every child that has exited. Returns the status of `child` if it is one of them.
 fn reap(child: Pid) -> anyhow::Result<Option<WaitStatus>> {
     loop {
         match rustix::io::retry_on_intr(|| wait(WaitOptions::NOHANG)) {
             Ok(Some((pid, status))) if pid == child => return Ok(Some(status)),
             Ok(Some(_)) => {}
             Ok(None) | Err(rustix::io::Errno::CHILD) => return Ok(None),
-            Err(e) => return Err(e).context("asking for the end of a child"),
+            Err(e) => return Err(e).context("could not reap a child process"),
         }
     }
 }

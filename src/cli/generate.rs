@@ -1,4 +1,5 @@
-//! `pgfo generate`: man pages and completions, from the very definitions that `--help` tells. For packages; it is not listed.
+//! `pgfo generate`: writes man pages and shell completions from the same definitions as `--help`. The command is meant for
+//! packaging and is hidden from the help.
 
 use super::exit::Exit;
 use anyhow::Context as _;
@@ -17,7 +18,7 @@ const MAN: &str = "share/man/man1";
 /// Arguments of `pgfo generate`.
 #[derive(clap::Args, Debug)]
 pub struct GenerateArgs {
-    /// Writes below this prefix, such as /usr/local.
+    /// Installation prefix to write to, such as /usr/local.
     #[arg(value_name = "PREFIX")]
     prefix: PathBuf,
 }
@@ -31,13 +32,14 @@ pub fn run(args: &GenerateArgs, pgfo: clap::Command) -> anyhow::Result<Exit> {
         write(&args.prefix.join(path), &text)?;
     }
     let pages = args.prefix.join(MAN);
-    fs::create_dir_all(&pages).with_context(|| format!("making {}", pages.display()))?;
+    fs::create_dir_all(&pages).with_context(|| format!("could not create directory {}", pages.display()))?;
     // One page for each subcommand, as `man pgfo-status`.
-    clap_mangen::generate_to(pgfo, &pages).with_context(|| format!("writing into {}", pages.display()))?;
+    clap_mangen::generate_to(pgfo, &pages)
+        .with_context(|| format!("could not write to {}", pages.display()))?;
     Ok(Exit::Ok)
 }
 
-/// `pgfo help status` needs no page beside `pgfo status`.
+/// Removes the `help` subcommands, which need no man pages of their own.
 fn without_help(command: clap::Command) -> clap::Command {
     command.disable_help_subcommand(true).mut_subcommands(without_help)
 }
@@ -46,5 +48,5 @@ fn write(path: &Path, text: &[u8]) -> anyhow::Result<()> {
     let dir = path.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(dir)
         .and_then(|()| fs::write(path, text))
-        .with_context(|| format!("writing {}", path.display()))
+        .with_context(|| format!("could not write {}", path.display()))
 }

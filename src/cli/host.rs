@@ -1,4 +1,4 @@
-//! What `pgfo init` and `pgfo join` do alike: pgfo's own files on this host, and its start.
+//! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
 use super::exit::Refusal;
 use super::status::report::Report;
@@ -13,79 +13,82 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// By its first line people know who wrote the configuration, and an undo that it may go.
+/// The first line of a generated configuration. It shows readers who wrote the file, and shows `--undo` that the file may be
+/// removed.
 const FIRST_LINE: &str = "Written by pgfo. `pgfo init --undo` removes it.";
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Refuses whoever may not change this host.
+/// Refuses unless this process runs as root.
 pub(super) fn only_root(command: &str) -> Result<(), Refusal> {
     match rustix::process::geteuid().is_root() {
         true => Ok(()),
         false => {
-            Err(format!("run `{command}` as root: it changes files of PostgreSQL, and starts units").into())
+            Err(format!("run `{command}` as root: it changes PostgreSQL's files and starts systemd units")
+                .into())
         }
     }
 }
 
-/// Refuses where no systemd starts what has to run.
+/// Refuses on a host without systemd.
 pub(super) fn only_with_systemd() -> Result<(), Refusal> {
     let page = "/usr/share/doc/pgfo/quick-start.md";
     match systemd::is_there() {
         true => Ok(()),
-        false => Err(Refusal::refused(format!(
-            "systemd does not run this host; {page} tells how to set it up by hand"
-        ))),
+        false => {
+            Err(Refusal::refused(format!("this host does not run systemd; see {page} for a manual setup")))
+        }
     }
 }
 
-/// Reads where other hosts reach this one, which has to have that address.
+/// Parses the address at which other hosts reach this host, and checks that it is assigned to this host.
 pub(super) fn own_address(address: &str) -> Result<PeerAddress, Refusal> {
     let parsed = PeerAddress::parse(address).map_err(|why| format!("the address {address:?} {why}"))?;
     if parsed.is_loopback() {
-        return Err(
-            format!("{address} leads to this host only: name an address that other hosts reach").into()
-        );
+        return Err(format!(
+            "{address} is a loopback address: specify an address that other hosts can reach"
+        )
+        .into());
     }
     let host = parsed.host();
-    let found = (host, 0).to_socket_addrs().map_err(|e| format!("{host} leads nowhere: {e}"))?;
-    // Only an address of this host can be bound, whatever the port.
+    let found = (host, 0).to_socket_addrs().map_err(|e| format!("could not resolve {host}: {e}"))?;
+    // A bind succeeds only for an address of this host, regardless of the port.
     let found: Vec<SocketAddr> = found.collect();
     if found.iter().all(|address| address.ip().is_loopback()) {
-        let why = format!("{host} leads to this host only (see /etc/hosts)");
-        return Err(Refusal::refused(format!("{why}: name the IP address that other hosts reach")));
+        let why = format!("{host} resolves only to a loopback address (see /etc/hosts)");
+        return Err(Refusal::refused(format!("{why}: specify an IP address that other hosts can reach")));
     }
     match found.iter().any(|address| !address.ip().is_loopback() && TcpListener::bind(address).is_ok()) {
         true => Ok(parsed),
         false => Err(Refusal::refused(format!(
-            "{host} is no address of this host: `ip address` shows which it has"
+            "{host} is not an address of this host: `ip address` lists the assigned addresses"
         ))),
     }
 }
 
-/// Returns what leads to the PostgreSQL of a member from every host.
+/// Returns the connection string with which every host reaches a member's PostgreSQL.
 pub(super) fn conninfo(host: &str, port: u16) -> String {
     format!("host={host} port={port} user={} dbname=postgres passfile={PASSWORDS}", role::ROLE)
 }
 
-/// Returns the configuration of this host, if there is one that pgfo wrote itself.
+/// Returns this host's configuration, if one exists that pgfo wrote.
 ///
 /// # Errors
-/// If somebody else wrote it, or it is wrong.
+/// Returns an error if the configuration was not written by pgfo or is invalid.
 pub(super) fn configured() -> Result<Option<Config>, Refusal> {
     let Ok(text) = std::fs::read_to_string(CONFIG) else { return Ok(None) };
     if text.lines().next().and_then(|line| line.strip_prefix("# ")) != Some(FIRST_LINE) {
-        let why = format!("{CONFIG} is there, and pgfo did not write it: this host is set up already");
-        return Err(Refusal::refused(format!("{why}; to begin anew, move it away")));
+        let why = format!("{CONFIG} exists and was not written by pgfo, so this host is already set up");
+        return Err(Refusal::refused(format!("{why}; to start over, move that file away")));
     }
     Ok(Some(load(Path::new(CONFIG))?))
 }
 
-/// What the configuration says of the PostgreSQL beside the member.
+/// The configuration values for the member's PostgreSQL.
 pub(super) struct Beside {
     pub(super) conninfo: String,
     pub(super) data_dir: PathBuf,
     pub(super) bin_dir: PathBuf,
-    /// A standby that is behind on purpose is never promoted.
+    /// Whether this is a delayed standby, which is never promoted.
     pub(super) delayed: bool,
 }
 
@@ -102,7 +105,8 @@ pub(super) fn config_text(
     members: &[ListedMember],
 ) -> String {
     let mut file = ConfigWriter::default();
-    file.comment(FIRST_LINE).comment("Every key: man pgfo, or /usr/share/doc/pgfo/configuration.md");
+    file.comment(FIRST_LINE)
+        .comment("All settings are described in man pgfo and /usr/share/doc/pgfo/configuration.md");
     file.section("[cluster]").key("name", cluster).section("[node]").key("name", member);
     if let Some(beside) = beside {
         file.section("[postgres]").key("conninfo", beside.conninfo.as_str());
@@ -116,14 +120,16 @@ pub(super) fn config_text(
     }
     file.section("[tls]").key("ca", format!("{TLS_DIR}/ca.crt"));
     file.key("certificate", format!("{TLS_DIR}/{member}.crt")).key("key", format!("{TLS_DIR}/{member}.key"));
-    file.section("").comment("The members when this was written. `pgfo member list` shows who they are now.");
+    file.section("").comment(
+        "The members at the time this file was written. `pgfo member list` shows the current members.",
+    );
     for member in members.iter().filter(|m| !m.removed) {
         file.member(member);
     }
     file.finish()
 }
 
-/// Writes the member's certificate, its key, and that of the authority.
+/// Writes the member's certificate and key, and the CA certificate.
 pub(super) fn write_certificates(member: &str, ca: &str, certificate: &str, key: &str) -> anyhow::Result<()> {
     let owner = Owner::named(USER)?;
     let dir = Path::new(TLS_DIR);
@@ -151,12 +157,12 @@ pub(super) fn password() -> Option<String> {
     line.rsplit(':').next().map(str::to_owned)
 }
 
-/// Starts daemon and guard, now and with the host.
+/// Starts the daemon and the guard, and enables them at boot.
 pub(super) fn start_pgfo() -> anyhow::Result<()> {
     systemd::run(&["enable", "--now", "pgfo.service"]).map(drop)
 }
 
-/// Asks the daemon again and again until `is_done` of its report; returns what was not so in time.
+/// Polls the daemon until `is_done` accepts its report. On timeout, returns the last reason why it did not.
 pub(super) fn await_report(
     config: &Config,
     within: Duration,
@@ -172,7 +178,7 @@ pub(super) fn await_report(
         };
         if Instant::now() >= until {
             let why = format!(
-                "not done in time, and it may still be: {why}; see `pgfo status` and `journalctl -u pgfo`"
+                "timed out, but the operation may still complete: {why}; see `pgfo status` and `journalctl -u pgfo`"
             );
             return Err(Refusal { exit: super::exit::Exit::Unknown, why });
         }

@@ -1,4 +1,4 @@
-//! `pgfo import`: reads the files and asks the database that an import needs, and writes what comes of them.
+//! `pgfo import`: reads the input files, queries repmgr's database if necessary, and writes the resulting configuration.
 
 use super::exit::{Exit, Refusal};
 use super::{member, pipe};
@@ -16,26 +16,27 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the database may take for a few rows.
+/// Timeout for the database query.
 const ASK_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo import`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 written, 2 the file or the command line is wrong, 7 the database can't be asked for repmgr's nodes."
+    after_help = "Exit codes: 0 the configuration was written; 2 invalid file or command line; 7 could not query the database for \
+         repmgr's nodes."
 )]
 pub struct ImportArgs {
-    /// A repmgr.conf, or Patroni's YAML file.
+    /// A repmgr.conf or a Patroni YAML configuration file.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Writes the configuration to a new file, not to standard output.
+    /// Writes the configuration to a new file instead of standard output.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// repmgr: takes the nodes from a file, not from the database. `\copy repmgr.nodes to 'FILE' csv header` writes one; what
-    /// `repmgr cluster show` prints will do, too.
+    /// For repmgr: reads the nodes from a file instead of the database. Create the file with `\copy repmgr.nodes to 'FILE' csv
+    /// header`, or save the output of `repmgr cluster show`.
     #[arg(long, value_name = "FILE")]
     nodes: Option<PathBuf>,
-    /// Patroni: another member, and where its PostgreSQL is. Repeat it for each.
+    /// For Patroni: the name and PostgreSQL address of another member. Repeat the option for each member.
     #[arg(long = "member", value_name = "NAME=HOST[:PORT]", value_parser = Another::parse)]
     members: Vec<Another>,
     /// Prints one JSON object.
@@ -56,15 +57,15 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
     let unfit = |unfit: Unfit| Refusal::from(format!("{}: {}", unfit.place.told(&args.file), unfit.why));
     let host = Host { programs: &programs, port: member::PORT };
     match Format::of(&text) {
-        Format::Pgfo => Err(format!("{} is a configuration of pgfo already", args.file.display()).into()),
+        Format::Pgfo => Err(format!("{} is already a pgfo configuration", args.file.display()).into()),
         Format::Patroni if args.nodes.is_some() => {
-            Err("--nodes is for a repmgr.conf: name Patroni's members by --member".to_owned().into())
+            Err("--nodes applies only to a repmgr.conf: specify Patroni's members with --member".to_owned().into())
         }
         Format::Patroni => {
             Patroni::read(&text).and_then(|file| file.import(&args.members, host)).map_err(unfit)
         }
         Format::Repmgr if !args.members.is_empty() => {
-            Err("--member is for Patroni's file: repmgr knows its nodes".to_owned().into())
+            Err("--member applies only to a Patroni configuration: repmgr's nodes come from its database or from --nodes".to_owned().into())
         }
         Format::Repmgr => {
             let file = Repmgr::read(&args.file, &text, &included).map_err(unfit)?;
@@ -74,17 +75,17 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
             let nodes = nodes_of_text(&read(path)?);
             let nodes = nodes.map_err(|unfit| format!("{}: {}", unfit.place.told(path), unfit.why))?;
             let mut imported = file.import(&nodes, host).map_err(unfit)?;
-            let what = format!("the nodes are those of {}; the database was not asked", path.display());
+            let what = format!("the nodes were read from {}; the database was not queried", path.display());
             imported.notes.push(Note::overall("--nodes", what));
             Ok(imported)
         }
     }
 }
 
-/// Asks the database that knows repmgr's nodes.
+/// Queries repmgr's database for the nodes.
 fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
     let refused = |why: String| {
-        let why = format!("the database of the conninfo can't be asked for repmgr's nodes: {why}\n{REMEDY}");
+        let why = format!("could not query the database in conninfo for repmgr's nodes: {why}\n{REMEDY}");
         Refusal { exit: Exit::Unreachable, why }
     };
     let connector = ConnInfo::parse(conninfo, &Environment::of_process()).and_then(Connector::new);
@@ -95,33 +96,37 @@ fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
         connector.open(Some(ASK_MAX), deadline).await?.table(QUERY, deadline).await
     });
     let nodes = nodes_of_rows(&rows.map_err(|error| refused(error.to_string()))?).map_err(refused)?;
-    if nodes.is_empty() { Err(refused("it knows none".to_owned())) } else { Ok(nodes) }
+    if nodes.is_empty() { Err(refused("the database lists no nodes".to_owned())) } else { Ok(nodes) }
 }
 
 /// Reads a text file of bounded size.
 fn read(path: &Path) -> Result<String, String> {
     let told = |why: String| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(|error| told(format!("can't be read: {error}")))?;
+    let file = File::open(path).map_err(|error| told(format!("could not read the file: {error}")))?;
     file.take(FILE_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
-        .map_err(|error| told(format!("can't be read: {error}")))?;
+        .map_err(|error| told(format!("could not read the file: {error}")))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(told(format!("is larger than {} MB: this is no configuration", FILE_BYTES_MAX >> 20)));
+        return Err(told(format!(
+            "the file is larger than {} MB, which is too large for a configuration",
+            FILE_BYTES_MAX >> 20
+        )));
     }
     decode(&bytes).map_err(|error| told(error.to_string()))
 }
 
-/// Reads what a repmgr.conf includes.
+/// Reads the files that a repmgr.conf includes.
 fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let paths = match how {
         Include::FileIfExists if !path.exists() => Vec::new(),
         Include::File | Include::FileIfExists => vec![path.to_path_buf()],
         Include::Directory => {
-            let entries =
-                path.read_dir().map_err(|error| format!("{}: can't be read: {error}", path.display()))?;
+            let entries = path
+                .read_dir()
+                .map_err(|error| format!("{}: could not read the directory: {error}", path.display()))?;
             let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-            // PostgreSQL takes no hidden ones either.
+            // PostgreSQL also skips hidden files.
             let hidden =
                 |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
             paths.retain(|path| path.extension().is_some_and(|ending| ending == "conf") && !hidden(path));
@@ -132,11 +137,11 @@ fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String>
     paths.into_iter().map(|path| read(&path).map(|text| (path, text))).collect()
 }
 
-/// Finds PostgreSQL's programs for a data directory: where packages put them, else by PATH.
+/// Finds PostgreSQL's bin directory for a data directory: first in the packages' locations, then in PATH.
 fn programs(data: &Path) -> Option<PathBuf> {
     let version =
         std::fs::read_to_string(data.join("PG_VERSION")).ok().map(|version| version.trim().to_owned());
-    // Only PostgreSQL's user may read it; packages name the directory after the version.
+    // Only PostgreSQL's user can read PG_VERSION, but packages name the data directory after the version.
     let named = || {
         data.iter()
             .filter_map(|part| part.to_str())
@@ -167,7 +172,7 @@ fn tell(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
     for Note { place, key, what } in &imported.notes {
         let place = place.told(&args.file);
         match told.get(what.as_str()) {
-            Some(before) => anstream::eprintln!("{place}: {key}: as {before}"),
+            Some(before) => anstream::eprintln!("{place}: {key}: same as {before}"),
             None => anstream::eprintln!("{place}: {key}: {what}"),
         }
         told.entry(what).or_insert_with(|| key.clone());
@@ -178,13 +183,13 @@ fn tell(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
 fn write_new(path: &Path, text: &str) -> anyhow::Result<()> {
     let mut file = match OpenOptions::new().write(true).create_new(true).open(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            anyhow::bail!("{} exists, and is left as it is: choose another --out", path.display())
+            anyhow::bail!("{} already exists and was not changed: choose another --out", path.display())
         }
-        other => other.with_context(|| format!("writing {}", path.display()))?,
+        other => other.with_context(|| format!("could not write {}", path.display()))?,
     };
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).with_context(|| {
-        // Half a configuration would stand in the way of the next try.
+        // A partial file would block the next attempt.
         let _gone = std::fs::remove_file(path);
-        format!("writing {}", path.display())
+        format!("could not write {}", path.display())
     })
 }

@@ -1,5 +1,5 @@
-//! Owns `pgfo incident`: lists the incidents a daemon wrote, shows one, cuts one out of a log. It must
-//! never change a log, nor write over a file.
+//! `pgfo incident`: lists the incident files that a daemon wrote, shows one, or exports one from an event log. It must never
+//! change a log or overwrite a file.
 
 mod chosen;
 
@@ -32,20 +32,20 @@ pub struct IncidentArgs {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Lists the incidents that a member's daemon wrote.
+    /// Lists the incident files that a member's daemon wrote.
     List(ListArgs),
-    /// Tells the story of one incident, and audits it.
+    /// Prints the events of one incident and verifies its decisions.
     Show(ShowArgs),
-    /// Cuts an incident out of a log, a live one too, as a file that replays by itself.
+    /// Exports an incident from an event log to a self-contained file that `pgfo replay` can read. The daemon may be running.
     Export(ExportArgs),
 }
 
 #[derive(Args, Debug)]
 struct Place {
-    /// Configuration file of the member whose incidents are meant.
+    /// Configuration file of the member whose incidents to read.
     #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
     config: PathBuf,
-    /// The log's directory, instead of that in the configuration.
+    /// Event log directory to use instead of the one in the configuration.
     #[arg(long, value_name = "DIR")]
     log: Option<PathBuf>,
 }
@@ -54,45 +54,46 @@ struct Place {
 struct ListArgs {
     #[command(flatten)]
     place: Place,
-    /// Print JSON, for machines.
+    /// Prints JSON.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args, Debug)]
 struct ShowArgs {
-    /// An incident's file, or the name of one that the daemon wrote.
+    /// Path of an incident file, or the name of one that the daemon wrote.
     incident: PathBuf,
     #[command(flatten)]
     place: Place,
-    /// Print JSON, for machines.
+    /// Prints JSON.
     #[arg(long)]
     json: bool,
-    /// Tell also what says nothing new.
+    /// Also prints records that contain no new information.
     #[arg(long)]
     all: bool,
 }
 
 #[derive(Args, Debug)]
 struct ExportArgs {
-    /// A log's directory, its events.db, an exported file or an incident.
+    /// An event log directory, its events.db, an exported file or an incident file.
     log: PathBuf,
-    /// The incident that `pgfo explain --term` tells of; without any choice, the newest one.
+    /// Exports the incident of this term, as selected by `pgfo explain --term`. Without any selection, the newest incident is
+    /// exported.
     #[arg(long, value_name = "TERM", conflicts_with_all = ["from", "to"])]
     term: Option<u64>,
-    /// The incident at this time in UTC, or the last one before it.
+    /// Exports the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with_all = ["term", "from", "to"])]
     at: Option<Moment>,
-    /// From this record number, or this time in UTC, on.
+    /// Starts the export at this record number or time (UTC).
     #[arg(long, value_name = "N|TIME")]
     from: Option<Bound>,
-    /// Up to this record number, or this time in UTC.
+    /// Ends the export at this record number or time (UTC).
     #[arg(long, value_name = "N|TIME")]
     to: Option<Bound>,
-    /// The file to write, or a directory for it; it must not exist yet.
+    /// Output file, or a directory to create it in. The file must not exist yet.
     #[arg(long, short, value_name = "FILE", default_value = ".")]
     out: PathBuf,
-    /// Print JSON, for machines.
+    /// Prints JSON.
     #[arg(long)]
     json: bool,
 }
@@ -112,7 +113,7 @@ fn directory(place: &Place) -> anyhow::Result<PathBuf> {
         None => {
             let config = crate::cli::load(&place.config);
             let config =
-                config.map_err(|e| anyhow::anyhow!("{e}; or name the log's directory with --log"))?;
+                config.map_err(|e| anyhow::anyhow!("{e}; or specify the event log directory with --log"))?;
             config.log.directory
         }
     };
@@ -123,13 +124,16 @@ fn list_all(args: &ListArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     let dir = directory(&args.place)?;
     if let Some(log) = dir.parent().filter(|log| !log.is_dir()) {
         anyhow::bail!(
-            "{} is no directory of a log; name one with --log, or a configuration with --config",
+            "{} is not an event log directory; specify one with --log, or a configuration with --config",
             log.display()
         );
     }
-    let found = list(&dir).with_context(|| format!("reading {}", dir.display()))?;
+    let found = list(&dir).with_context(|| format!("could not read {}", dir.display()))?;
     if let Some(log) = dir.parent().filter(|log| !dir.is_dir() && !crate::analysis::sets::is_log(log)) {
-        anyhow::bail!("{} holds no log; name the directory that has events.db in it", log.display());
+        anyhow::bail!(
+            "{} contains no event log; specify the directory that contains events.db",
+            log.display()
+        );
     }
     if args.json {
         let items: Vec<_> = found.iter().map(describe).collect();
@@ -137,7 +141,8 @@ fn list_all(args: &ListArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     } else if found.is_empty() {
         writeln!(
             out,
-            "no incidents in {}; a daemon writes one when it is over, `pgfo incident export` cuts one out before",
+            "no incidents in {}; the daemon writes an incident when it has ended, and `pgfo incident export` can \
+             export one earlier",
             dir.display()
         )?;
     } else {
@@ -160,7 +165,7 @@ fn list_all(args: &ListArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// `2026-01-31T12:00:00Z` for `20260131T120000Z`; `--at` takes either.
+/// Converts `20260131T120000Z` to `2026-01-31T12:00:00Z`. `--at` accepts both forms.
 fn readable(time: &str) -> String {
     let at = time.parse::<Moment>().ok().and_then(|at| u64::try_from(at.first.0).ok());
     at.map_or(time.to_owned(), |at| {
@@ -187,12 +192,12 @@ fn show(args: &ShowArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
         what_if: Default::default(),
     };
     if !args.json {
-        // Damage is told by the replay below, with its place.
+        // The replay below reports any damage and its position.
         for window in windows(&path).map(|(found, _)| found).unwrap_or_default() {
             let name = IncidentName::of(&window);
             writeln!(
                 out,
-                "{} in term {}, from record {} at {} on",
+                "{} in term {}, starting with record {} at {}",
                 window.outcome.word(),
                 window.term,
                 window.began,
@@ -203,17 +208,18 @@ fn show(args: &ShowArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     replay::run(&replay)
 }
 
-/// Returns the file that is meant: itself, or one that the daemon wrote, with or without its ending.
+/// Resolves the argument to a file: an existing path, or the name of an incident that the daemon wrote, with or without its
+/// extension.
 fn find(args: &ShowArgs) -> anyhow::Result<PathBuf> {
     if args.incident.exists() {
         return Ok(args.incident.clone());
     }
-    // A path says where to look: nothing else is meant by it.
+    // An argument with a directory is only ever a path, never an incident name.
     if args.incident.components().count() > 1 {
-        anyhow::bail!("there is no file {}", args.incident.display());
+        anyhow::bail!("file {} does not exist", args.incident.display());
     }
     let dir = directory(&args.place)?;
-    let found = list(&dir).with_context(|| format!("reading {}", dir.display()))?;
+    let found = list(&dir).with_context(|| format!("could not read {}", dir.display()))?;
     let asked = args.incident.to_string_lossy();
     let is_meant = |file: &&IncidentFile| {
         let name = file.name.file_name();
@@ -224,15 +230,15 @@ fn find(args: &ShowArgs) -> anyhow::Result<PathBuf> {
     }
     let names: Vec<String> = found.iter().map(|file| file.name.file_name()).collect();
     let remedy = match closest(&asked, names.iter().map(String::as_str)) {
-        _ if names.is_empty() => "there is none".to_owned(),
-        Some(name) => format!("did you mean {name}? There are {}", names.join(", ")),
-        None => format!("there are {}", names.join(", ")),
+        _ if names.is_empty() => "the directory has no incidents".to_owned(),
+        Some(name) => format!("did you mean {name}? Available incidents: {}", names.join(", ")),
+        None => format!("available incidents: {}", names.join(", ")),
     };
     anyhow::bail!("no incident {asked} in {}; {remedy}", dir.display())
 }
 
 fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
-    // A live log is held by its daemon, which hands out a consistent copy.
+    // A running daemon holds its log open, and provides a consistent copy.
     let live = live::copy(&args.log);
     let log = live.as_ref().map_or(args.log.as_path(), live::Copy::path);
     let (span, name, damage) = if args.from.is_some() || args.to.is_some() {
@@ -245,20 +251,21 @@ fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyh
             let others = chosen.others.join("\n");
             writeln!(
                 err,
-                "note: this term was stood for in other incidents, too; --at chooses one:\n{others}"
+                "note: other incidents also contain elections for this term; select one with --at:\n{others}"
             )?;
         }
         let Span { first, last } = chosen.span;
         let (span, damage) = span(args, log, (Some(Bound::Record(first)), Some(Bound::Record(last))))?;
         (span, chosen.name.file_name(), damage)
     };
-    // Those of several members may be put into one directory.
+    // The member's name keeps the files of several members apart in one directory.
     let name = member(log)?.map_or(name.clone(), |member| format!("{member}-{name}"));
     let path = if args.out.is_dir() { args.out.join(name) } else { args.out.clone() };
-    // Its owner's alone, as those that the daemon writes.
+    // Only the owner can read the file, as with the files that the daemon writes.
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    let mut file =
-        BufWriter::new(created.with_context(|| format!("writing {}; choose another --out", path.display()))?);
+    let mut file = BufWriter::new(
+        created.with_context(|| format!("could not write {}; choose another --out", path.display()))?,
+    );
     let done = cut(log, span, &mut file).map_err(anyhow::Error::from).and_then(|exported| {
         file.flush()?;
         file.get_ref().sync_all()?;
@@ -267,9 +274,9 @@ fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyh
     let exported = match done {
         Ok(exported) => exported,
         Err(error) => {
-            // What was begun is of no use; that it stays behind hurts nobody.
+            // The partial file is useless, and harmless if it cannot be removed.
             let _ = std::fs::remove_file(&path);
-            return Err(error.context(format!("cutting {}", args.log.display())));
+            return Err(error.context(format!("could not export from {}", args.log.display())));
         }
     };
     let (first, last) = (exported.first, exported.last);
@@ -280,11 +287,15 @@ fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyh
         writeln!(out, "{}: records {first} to {last}", path.display())?;
     }
     let Some(damage) = damage else { return Ok(Exit::Ok) };
-    writeln!(err, "warning: {}: {damage}; only what lies before can be cut out", args.log.display())?;
+    writeln!(
+        err,
+        "warning: {}: {damage}; only the records before the damage can be exported",
+        args.log.display()
+    )?;
     Ok(Exit::Unreadable)
 }
 
-/// Returns the name of the member whose log it is, if the log tells.
+/// Returns the name of the member that wrote the log, if the log contains it.
 fn member(log: &Path) -> anyhow::Result<Option<String>> {
     let reader = LogReader::<Event>::open(log)?;
     let states = reader.checkpoint().and_then(|checkpoint| open_state(checkpoint).ok());
@@ -300,14 +311,14 @@ fn member(log: &Path) -> anyhow::Result<Option<String>> {
     Ok(None)
 }
 
-/// Returns the stretch that is wanted, as far as the log is whole, and how it is damaged.
+/// Returns the requested range of records, limited to the intact part of the log, and the damage if there is any.
 fn span(
     args: &ExportArgs,
     log: &Path,
     (from, to): (Option<Bound>, Option<Bound>),
 ) -> anyhow::Result<(Span, Option<Damage>)> {
     let mut found: Option<Span> = None;
-    // What was found before the batch that is read: damage may cut that one.
+    // The range found before the current batch, which damage may truncate.
     let mut before: Option<Span> = None;
     for record in LogReader::<Event>::open(log)? {
         let record = match record {
@@ -320,7 +331,7 @@ fn span(
         }
         let wanted = from.is_none_or(|from| from.is_reached_by(seq, wall))
             && to.is_none_or(|to| !to.is_passed_by(seq, wall));
-        // Decisions go with what they answer.
+        // Decisions stay together with the observation that caused them.
         let of_the_last = record.cause.is_some() && found.is_some_and(|span| span.last.next() == seq);
         if wanted || of_the_last {
             found = Some(Span { first: found.map_or(seq, |span| span.first), last: seq });

@@ -1,4 +1,4 @@
-//! `pgfo invite`: adds a member that has no vote yet, and prints the file by which its host joins.
+//! `pgfo invite`: adds a member without a vote, and prints the invitation file with which its host joins.
 
 use super::exit::{Exit, Refusal};
 use super::init::CERTIFICATE_DAYS;
@@ -22,19 +22,19 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Arguments of `pgfo invite`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 the invitation is written, 2 a name or address can't be used, 5 refused, and why, 6 the members did \
-    not agree in time, 7 the daemon can't be asked."
+    after_help = "Exit codes: 0 the invitation was written; 2 invalid name or address; 5 refused; 6 timed out waiting for the \
+         members to agree; 7 the daemon is unreachable."
 )]
 pub struct InviteArgs {
     /// Name of the new member.
     name: String,
-    /// Where the others reach it.
+    /// Address at which the other members reach the new member.
     #[arg(long, value_name = "HOST[:PORT]")]
     address: String,
-    /// It has no PostgreSQL, and only votes.
+    /// Invites a witness, which has no PostgreSQL and only votes.
     #[arg(long)]
     witness: bool,
-    /// Port of its PostgreSQL; otherwise that of the one here.
+    /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL.
     #[arg(long, value_name = "PORT", conflicts_with = "witness")]
     postgres_port: Option<u16>,
     #[arg(long, value_name = "NAME", default_value = "default")]
@@ -42,7 +42,7 @@ pub struct InviteArgs {
     /// How long the invitation is valid.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
     valid_for: Nanos,
-    /// Where the authority is that `pgfo init` made.
+    /// Directory of the certificate authority that `pgfo init` created.
     #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
     authority: PathBuf,
     #[command(flatten)]
@@ -54,10 +54,10 @@ pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
     let invited = host::only_root("pgfo invite").and_then(|()| invite(args));
     Ok(match invited {
         Ok(text) => {
-            pipe::stdout().write_all(text.as_bytes()).context("writing the invitation")?;
+            pipe::stdout().write_all(text.as_bytes()).context("could not write the invitation")?;
             let host = args.address.rsplit_once(':').map_or(args.address.as_str(), |(host, _)| host);
             anstream::eprintln!(
-                "Copy the file to {host}, and run `pgfo join FILE` there. It holds a private key."
+                "Copy the file to {host}, and run `pgfo join FILE` there. The file contains a private key."
             );
             Exit::Ok
         }
@@ -72,21 +72,25 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
     let address = with_port(&args.address);
     let address = PeerAddress::parse(&address).map_err(|why| format!("the address {address:?} {why}"))?;
     if !args.authority.join("ca.key").exists() {
-        let why = format!("{} has no authority that could make a certificate", args.authority.display());
-        let remedy = "run this where `pgfo init` ran, or bring a copy of that directory, and name it by --authority; if there is none, see \"Replace a lost authority\" in /usr/share/doc/pgfo/maintenance.md";
+        let why = format!(
+            "{} contains no certificate authority key to sign a certificate with",
+            args.authority.display()
+        );
+        let remedy = "run this command on the host where `pgfo init` ran, or specify a copy of that directory with --authority; \
+             if there is no copy, see \"Replace a lost authority\" in /usr/share/doc/pgfo/maintenance.md";
         return Err(Refusal::refused(format!("{why}: {remedy}")));
     }
     let password = host::password().ok_or_else(|| {
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
         let page = "/usr/share/doc/pgfo/maintenance.md";
-        Refusal::refused(format!("{why}: {page} tells how to add a member by hand"))
+        Refusal::refused(format!("{why}: see {page} for how to add a member manually"))
     })?;
     let before = member::members(&config).map_err(|why| Refusal::from(&why))?;
     let known = before.find(name);
     if known.is_some_and(|known| known.heard || known.registered) {
-        let remedy = format!("for a new host in its place, run `pgfo member remove {name}` first");
-        return Err(Refusal::refused(format!("{name} is a member already; {remedy}")));
+        let remedy = format!("to replace its host, run `pgfo member remove {name}` first");
+        return Err(Refusal::refused(format!("{name} is already a member; {remedy}")));
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
     let wanted = ListedMember {
@@ -94,30 +98,31 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
         conninfo: (!args.witness).then(|| host::conninfo(address.host(), port)),
         address: address.to_string(),
         location: args.location.clone(),
-        // It has one once it has joined.
+        // The member gets its vote once it has joined.
         votes: false,
         priority: None,
         upstream: None,
         removed: false,
     };
-    // Before anything is changed: a name may be none that a certificate can bear.
+    // Sign before changing anything, because the name may be invalid in a certificate.
     let signed = cert::signed(name, &args.authority, &[], CERTIFICATE_DAYS).map_err(|e| format!("{e:#}"))?;
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
     let list = written_list(&config, after.edition)?;
     let valid_for = Duration::from_nanos(args.valid_for.0);
     let invitation = Invitation {
-        ca: std::fs::read_to_string(args.authority.join("ca.crt")).context("reading the authority")?,
+        ca: std::fs::read_to_string(args.authority.join("ca.crt"))
+            .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
         password,
         ..Invitation::new(&config.cluster.name, name, list, valid_for)
     };
     let invitation = with_configuration(&config, invitation)?;
-    let text = serde_json::to_string_pretty(&invitation).context("writing the invitation")?;
+    let text = serde_json::to_string_pretty(&invitation).context("could not write the invitation")?;
     Ok(text + "\n")
 }
 
-/// Adds whom the PostgreSQL here lets in, and what its files set.
+/// Adds the local PostgreSQL's pg_hba.conf rules and the settings from its configuration files to the invitation.
 fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitation, Refusal> {
     let data_dir = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
     let Some(instance) = instance::running()?.into_iter().find(|found| Some(&found.data_dir) == data_dir)
@@ -125,7 +130,8 @@ fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitat
         return Ok(invitation);
     };
     let hba_file = settings::look(&instance)?.hba_file;
-    let clients = std::fs::read(&hba_file).with_context(|| format!("reading {}", hba_file.display()))?;
+    let clients =
+        std::fs::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
     let own = marked::lines(&clients).into_iter();
     let networks: Vec<String> =
         own.filter_map(|line| line.split_whitespace().nth(3).map(str::to_owned)).collect();
@@ -134,17 +140,19 @@ fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitat
     Ok(Invitation { clients, networks, settings: settings::set_in_files(&instance)?, ..invitation })
 }
 
-/// The shell made the file, for everybody to read.
+/// Restricts the output file to its owner, because the shell created it world-readable. Refuses to write to a terminal.
 fn keep_for_owner(name: &str) -> Result<(), Refusal> {
     let out = io::stdout();
     if out.is_terminal() {
-        return Err(
-            format!("the invitation holds a private key: write it to a file, by `> {name}.invite`").into()
-        );
+        return Err(format!(
+            "the invitation contains a private key: redirect it to a file with `> {name}.invite`"
+        )
+        .into());
     }
-    let stat = fstat(&out).context("looking at standard output")?;
+    let stat = fstat(&out).context("could not inspect standard output")?;
     if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile {
-        fchmod(&out, Mode::RUSR | Mode::WUSR).context("keeping the invitation for its owner")?;
+        fchmod(&out, Mode::RUSR | Mode::WUSR)
+            .context("could not restrict the permissions of the invitation file")?;
     }
     Ok(())
 }
@@ -154,17 +162,17 @@ fn own_port(config: &Config) -> Option<u16> {
     conninfo.split(' ').find_map(|pair| pair.strip_prefix("port=")?.parse().ok())
 }
 
-/// The daemon writes what is in force for other processes.
+/// Waits until the daemon has written the given edition of the member list to its file.
 fn written_list(config: &Config, edition: u32) -> Result<MemberList, Refusal> {
     let until = Instant::now() + AGREED_WITHIN;
     let directory: &Path = &config.log.directory;
     loop {
-        let list = read_members(directory).context("reading the members")?;
+        let list = read_members(directory).context("could not read the member list")?;
         if let Some(list) = list.filter(|list| list.edition >= edition) {
             return Ok(list);
         }
         if Instant::now() >= until {
-            let why = format!("the daemon did not write the members to {}", directory.display());
+            let why = format!("the daemon did not write the member list to {}", directory.display());
             return Err(Refusal { exit: Exit::Unknown, why });
         }
         std::thread::sleep(LOOK_INTERVAL);

@@ -1,7 +1,7 @@
-//! The text log: lines for people on a terminal, or JSON lines, written by a thread of its own.
+//! The text log: human-readable lines or JSON lines, written by a dedicated thread.
 //!
-//! It must never block or end the daemon: lines that find the queue full are counted and dropped, and a
-//! closed standard error is ignored. The event log, not this one, is the truth.
+//! It must never block or stop the daemon. Lines are counted and dropped when the queue is full, and a closed standard error is
+//! ignored. The event log is the authoritative record, not the text log.
 
 use crate::config::{LogFormat, LogLevel};
 use slog::{Drain, FnValue, Level, Logger, Never, OwnedKVList, Record, SendSyncRefUnwindSafeKV, o};
@@ -12,32 +12,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
-/// Lines that wait for the writing thread: seconds of a busy failover, and below a few MB.
+/// Capacity of the writer thread's queue. It holds several seconds of a busy failover, in less than a few MB.
 const QUEUE_LINES_MAX: usize = 4096;
 
-/// Keeps the writing thread alive, and changes the level. Dropped last, it writes what is queued.
+/// Keeps the writer thread alive and changes the log level. When it is dropped, it flushes the queue, so drop it last.
 pub struct LogFlusher {
     level: Arc<AtomicUsize>,
     _flush: AsyncGuard,
 }
 
 impl LogFlusher {
-    /// Sets the least severe level written, from now on, for all loggers of this guard.
+    /// Sets the minimum log level for all loggers that belong to this flusher.
     pub fn set_level(&self, level: LogLevel) {
         self.level.store(slog_level(level).as_usize(), Ordering::Relaxed);
     }
 }
 
-/// Returns a logger to standard error and its guard. `values` stand on every line, for example
-/// `o!("node" => name)`.
+/// Returns a logger that writes to standard error, and its flusher. `values` appear on every line, for example `o!("node" =>
+/// name)`.
 ///
-/// The terminal form is coloured on a terminal only, and not if `NO_COLOR` is set.
+/// The terminal format is coloured only on a terminal, and only if `NO_COLOR` is not set.
 pub fn to_stderr<T>(level: LogLevel, format: LogFormat, values: slog::OwnedKV<T>) -> (Logger, LogFlusher)
 where
     T: SendSyncRefUnwindSafeKV + 'static,
 {
     match format {
-        // One write a line: the decorator for colours makes some twenty, and a failover competes with them for the processor.
+        // Use one write per line. The colour decorator needs about twenty, which would compete with a failover for the CPU.
         LogFormat::Terminal
             if anstream::AutoStream::choice(&io::stderr()) == anstream::ColorChoice::Never =>
         {
@@ -48,7 +48,7 @@ where
     }
 }
 
-/// Returns the terminal form: `2026-01-31T12:00:00.000Z INFO message, key: value`.
+/// Returns the drain for the terminal format: `2026-01-31T12:00:00.000Z INFO message, key: value`.
 fn terminal<D: Decorator + Send + 'static>(decorator: D) -> impl Drain<Ok = (), Err = Never> + Send {
     FullFormat::new(decorator)
         .use_custom_timestamp(|out: &mut dyn Write| write!(out, "{}", now()))
@@ -57,9 +57,9 @@ fn terminal<D: Decorator + Send + 'static>(decorator: D) -> impl Drain<Ok = (), 
         .ignore_res()
 }
 
-/// Returns the form of one JSON object a line, with `ts`, `level` and `msg`.
+/// Returns the drain that writes one JSON object per line, with `ts`, `level` and `msg`.
 fn json<W: Write + Send + 'static>(out: W) -> impl Drain<Ok = (), Err = Never> + Send {
-    // One write a line, as above.
+    // Use one write per line, as in the terminal format.
     let drain = slog_json::Json::new(io::BufWriter::new(out))
         .set_flush(true)
         .add_key_value(o!(
@@ -68,7 +68,7 @@ fn json<W: Write + Send + 'static>(out: W) -> impl Drain<Ok = (), Err = Never> +
             "msg" => FnValue(|record: &Record<'_>| record.msg().to_string()),
         ))
         .build();
-    // slog-json keeps its writer in a cell; the one writing thread needs no lock, `Drain` asks for it.
+    // slog-json keeps its writer in a cell. The single writer thread needs no lock, but `Drain` requires one.
     std::sync::Mutex::new(drain).ignore_res()
 }
 
@@ -87,7 +87,7 @@ where
     (Logger::root(gate, values), LogFlusher { level, _flush: flush })
 }
 
-/// Lets through what is severe enough at this moment; a reload changes the level.
+/// Filters records by the current log level, which a reload can change.
 struct Gate<D> {
     level: Arc<AtomicUsize>,
     inner: D,
@@ -106,7 +106,7 @@ impl<D: Drain<Ok = (), Err = Never>> Drain for Gate<D> {
     }
 }
 
-/// ISO 8601 in UTC with milliseconds; hosts in different zones stay comparable.
+/// Returns the time in ISO 8601 format with milliseconds. It uses UTC, so that logs from different time zones are comparable.
 fn now() -> String {
     humantime::format_rfc3339_millis(SystemTime::now()).to_string()
 }

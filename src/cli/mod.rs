@@ -1,4 +1,4 @@
-//! One file per subcommand: parse, resolve, run. Decides nothing about failover.
+//! One module per subcommand. Each parses its arguments and runs the command, but decides nothing about failover.
 
 pub mod acknowledge;
 pub mod adopt;
@@ -37,25 +37,25 @@ use crate::config::Config;
 use crate::control::{Client, ClientError, Request};
 use std::path::{Path, PathBuf};
 
-/// Which member's daemon to ask.
+/// Selects the member whose daemon a command contacts.
 #[derive(clap::Args, Debug, Clone)]
 pub struct Target {
-    /// Configuration file of the member whose daemon is asked.
+    /// Configuration file of the member whose daemon to contact.
     #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
     pub config: PathBuf,
 }
 
-/// Loads a configuration for a command that only asks.
+/// Loads the configuration for a client command, ignoring warnings.
 pub fn load(path: &Path) -> anyhow::Result<Config> {
     Config::load(path).map(|(config, _)| config).map_err(|errors| anyhow::anyhow!("{errors}"))
 }
 
-/// Connects to the daemon of a configuration.
+/// Connects to the configured daemon.
 pub fn connect(config: &Config) -> Result<Client, ClientError> {
     Client::connect(&config.node.run_directory.join(CONTROL_SOCKET))
 }
 
-/// Asks the daemon of a configuration, over a connection of its own: it closes one that is idle.
+/// Sends one request to the configured daemon. It uses a new connection each time, because the daemon closes idle connections.
 pub(crate) fn ask(config: &Config, request: &Request) -> Result<serde_json::Value, ClientError> {
     connect(config)?.call(request)
 }

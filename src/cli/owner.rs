@@ -1,4 +1,5 @@
-//! Root has the owner of the data directory do what the daemon does as that user: who may read less, and has his own passwords.
+//! Lets root run a command as the owner of the data directory, as the daemon does. That user can read fewer files and has its
+//! own passwords.
 
 use crate::os::as_user;
 use anyhow::Context as _;
@@ -6,13 +7,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Returns how to run this program as the owner of a data directory, and who that is; `None`: this process need not, or there is
-/// no such directory.
+/// Returns a command that runs this program as the owner of a data directory, and that owner's uid. Returns `None` if no change
+/// of user is needed or the directory does not exist.
 pub(crate) fn this_program(data_dir: &Path) -> anyhow::Result<Option<(Command, u32)>> {
     let data = std::fs::metadata(data_dir).ok();
     let Some(data) = data.filter(|data| rustix::process::geteuid().is_root() && data.uid() != 0) else {
         return Ok(None);
     };
-    let program = std::env::current_exe().context("this program's own path")?;
+    let program = std::env::current_exe().context("could not determine the path of this program")?;
     Ok(Some((as_user(data.uid(), data.gid(), &program), data.uid())))
 }

@@ -1,4 +1,4 @@
-//! `pgfo pause` and `pgfo resume`: planned work during which nobody fences and nobody takes over.
+//! `pgfo pause` and `pgfo resume`: suspend fencing and automatic failover during planned maintenance.
 
 use super::exit::{Exit, Refusal};
 use super::status::report::PauseSeen;
@@ -10,21 +10,22 @@ use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-/// How often to look whether it is done.
+/// How often to check whether the operation is complete.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// A reason is read in one line of `pgfo status`.
+/// The reason has to fit into one line of `pgfo status`.
 const REASON_CHARS_MAX: usize = 200;
 
 /// Arguments of `pgfo pause`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 the cluster is paused, 5 refused, and why, 6 unknown: see `pgfo status`, 7 the daemon can't be asked."
+    after_help = "Exit codes: 0 the cluster is paused; 5 refused; 6 outcome unknown, check `pgfo status`; 7 the daemon is unreachable."
 )]
 pub struct PauseArgs {
-    /// How long, a day at most; then the pause ends by itself. Within a pause, this replaces the time that is left.
+    /// Duration of the pause, at most one day. The pause then ends automatically. If the cluster is already paused, this
+    /// replaces the remaining time.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
     lasts: Nanos,
-    /// Why, for whoever looks at `pgfo status` meanwhile.
+    /// Reason for the pause, shown by `pgfo status`.
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = read_reason)]
     reason: String,
     /// How long to wait until the cluster is paused.
@@ -40,15 +41,15 @@ pub struct PauseArgs {
 /// Arguments of `pgfo resume`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 a primary leads, and is guarded again, 5 refused, and why, 6 not done in time: see `pgfo status`, \
-    7 the daemon can't be asked."
+    after_help = "Exit codes: 0 there is a primary and it is guarded again; 5 refused; 6 timed out, check `pgfo status`; 7 the \
+         daemon is unreachable."
 )]
 pub struct ResumeArgs {
-    /// How long to wait until a primary leads.
+    /// How long to wait until there is a primary.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
     timeout: Nanos,
-    /// You have made sure that no process of the paused primary's PostgreSQL is left, backends included, and that
-    /// none will start. Needed while its daemon is not heard, and only then.
+    /// Confirms that no PostgreSQL process remains on the paused primary, including backends, and that none will start.
+    /// Required only while the primary's daemon is unreachable.
     #[arg(long)]
     paused_primary_is_gone: bool,
     /// Prints JSON.
@@ -59,7 +60,7 @@ pub struct ResumeArgs {
 }
 
 impl PauseArgs {
-    /// For another command's work.
+    /// Returns the arguments for a pause that another command requests.
     pub(super) fn of(target: Target, lasts: Nanos, reason: &str, json: bool) -> Self {
         let timeout = Nanos::from_millis(15_000);
         Self { lasts, reason: reason.to_owned(), timeout, json, target }
@@ -67,7 +68,7 @@ impl PauseArgs {
 }
 
 impl ResumeArgs {
-    /// After another command's work.
+    /// Returns the arguments for ending a pause that another command requested.
     pub(super) fn of(target: Target, json: bool) -> Self {
         Self { timeout: Nanos::from_millis(60_000), paused_primary_is_gone: false, json, target }
     }
@@ -77,19 +78,19 @@ fn read_reason(text: &str) -> Result<String, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     match text.chars().count() {
         long if long > REASON_CHARS_MAX => {
-            Err(format!("it has {long} characters, and {REASON_CHARS_MAX} are the most"))
+            Err(format!("the reason has {long} characters, but at most {REASON_CHARS_MAX} are allowed"))
         }
         _ => Ok(text),
     }
 }
 
-/// Who types this, as `sudo` or the session tells.
+/// Returns the operator's user name, from `sudo` or the login session.
 fn operator() -> String {
     let named = ["SUDO_USER", "LOGNAME", "USER"].into_iter().filter_map(|key| std::env::var(key).ok());
     named.into_iter().find(|name| !name.is_empty()).unwrap_or_else(|| "an operator".to_owned())
 }
 
-/// Has the cluster paused, and waits until it is.
+/// Requests a pause and waits until it is active.
 pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     let request =
@@ -112,7 +113,7 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
                     let until = &seen.until;
                     writeln!(
                         pipe::stdout(),
-                        "paused until {until}: nobody takes over, and PostgreSQL may be restarted"
+                        "paused until {until}: automatic failover is off, and PostgreSQL may be restarted"
                     )?;
                 }
                 return Ok(Exit::Ok);
@@ -125,11 +126,13 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
             None => {}
         }
     }
-    anstream::eprintln!("pgfo: the cluster is not paused yet, and may still be; see `pgfo status`");
+    anstream::eprintln!(
+        "pgfo: the cluster is not paused yet, but the pause may still take effect; see `pgfo status`"
+    );
     Ok(Exit::Unknown)
 }
 
-/// Ends a pause, and waits until a primary leads: the same, or another if that one is down.
+/// Ends a pause and waits until there is a primary. If the paused primary is down, a standby takes over.
 pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     match ask(&config, &Request::Resume { vouched: args.paused_primary_is_gone }) {
@@ -155,7 +158,7 @@ pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
             return Ok(Exit::Ok);
         }
     }
-    anstream::eprintln!("pgfo: no primary leads yet; `pgfo status` says why");
+    anstream::eprintln!("pgfo: there is no primary yet; `pgfo status` shows why");
     Ok(Exit::Unknown)
 }
 

@@ -1,9 +1,9 @@
-//! Where commands tell. Whoever reads it may have seen enough: a pipe that is closed is no error, and ends what would only
-//! be told.
+//! Standard output for commands. A reader may stop early, so a closed pipe is not an error. It ends only commands whose
+//! remaining work is output.
 
 use std::io::{self, Write};
 
-/// Standard output, with colours where somebody sees them.
+/// Standard output, with colours if it is a terminal.
 type Stdout = anstream::AutoStream<Box<dyn Write>>;
 
 /// Returns standard output.
@@ -11,13 +11,13 @@ pub fn stdout() -> Pipe<Stdout> {
     Pipe::new(coloured(io::stdout()))
 }
 
-/// Says a line. A reader that is gone ends no work, and neither does a full disk that the output goes to.
+/// Prints a line and ignores errors. Neither a closed pipe nor a full disk may abort the command's work.
 pub(crate) fn say(line: &str) {
     let mut out = stdout();
     let _untold = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-/// Returns standard output for much at once: nobody sees it before it is flushed.
+/// Returns buffered standard output for large amounts of text. Nothing is visible until it is flushed.
 pub fn buffered() -> Stdout {
     coloured(io::BufWriter::new(io::stdout()))
 }
@@ -26,7 +26,7 @@ fn coloured(raw: impl Write + 'static) -> Stdout {
     anstream::AutoStream::new(Box::new(raw), anstream::AutoStream::choice(&io::stdout()))
 }
 
-/// A writer that takes everything once its reader is gone.
+/// A writer that discards all output once its reader has closed the pipe.
 pub struct Pipe<W> {
     to: W,
     closed: bool,
@@ -37,7 +37,7 @@ impl<W: Write> Pipe<W> {
         Self { to, closed: false }
     }
 
-    /// Returns whether nobody reads any more.
+    /// Returns whether the reader has closed the pipe.
     pub const fn is_closed(&self) -> bool {
         self.closed
     }

@@ -1,5 +1,5 @@
-//! `pgfo postgres start|stop|reload`: operates the PostgreSQL beside this daemon by the configured commands.
-//! A start asks the guard's question first (L9), where no service manager does.
+//! `pgfo postgres start|stop|reload`: operates this member's PostgreSQL with the configured commands. A start first runs the
+//! check of `pgfo guard` (L9), for hosts where no service manager does.
 
 use super::exit::Exit;
 use super::{Target, guard, load, pipe};
@@ -16,25 +16,25 @@ const START_MAX: Duration = Duration::from_secs(600);
 /// How long a stop or a reload may take.
 const STOP_MAX: Duration = Duration::from_secs(120);
 
-/// What is to be done.
+/// The action to perform.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// Starts it; sealed, unless this member holds a standing lease.
+    /// Starts PostgreSQL. It starts read-only unless this member holds a valid lease.
     Start,
-    /// Stops it cleanly; of a primary, the best placed standby takes over.
+    /// Stops PostgreSQL with a fast shutdown. If it is the primary, a standby takes over.
     Stop,
-    /// Has it read its configuration again.
+    /// Reloads PostgreSQL's configuration.
     Reload,
 }
 
 /// Arguments of `pgfo postgres`.
 #[derive(clap::Args, Debug)]
 pub struct PostgresArgs {
-    /// What is to be done.
+    /// The action to perform.
     what: What,
     #[command(flatten)]
     target: Target,
-    /// Says what would be done, and does nothing.
+    /// Shows what would be done without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -67,13 +67,14 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         hint_at_unit(&runtime, postgres);
     }
     if args.what == What::Start && postgres.start_command.is_none() {
-        // pg_ctl names no log when it refers to one.
+        // pg_ctl refers to the log without naming the file.
         return done.with_context(|| format!("see {}", postgres.data_directory.join(START_LOG).display()));
     }
     done
 }
 
-/// The service manager doesn't know of a PostgreSQL that it didn't start: it neither stops it in order, nor starts it again.
+/// Warns that the service manager does not know an instance that it did not start. It neither stops that instance cleanly nor
+/// restarts it.
 fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
     if !Path::new("/run/systemd/system").exists() {
         return;
@@ -82,13 +83,13 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
         StartOptions::find(&postgres.bin_directory, &postgres.data_directory, Instant::now() + STOP_MAX);
     if let Some(unit) = runtime.block_on(look).ok().and_then(|options| options.debian_unit()) {
         anstream::eprintln!(
-            "pgfo: started by pg_ctl, so that its unit {unit} does not know of it; \
-             write start_command = \"sudo systemctl start {unit}\" into [postgres]"
+            "pgfo: PostgreSQL was started with pg_ctl, so its unit {unit} does not manage it; set start_command = \
+             \"sudo systemctl start {unit}\" in [postgres]"
         );
     }
 }
 
-/// Returns how a configuration has PostgreSQL started, stopped and reloaded.
+/// Returns the configured commands to start, stop and reload PostgreSQL.
 pub(super) fn control(postgres: &crate::config::Postgres) -> anyhow::Result<PgCtl> {
     let defaults = PgCtlCommands::default();
     let or = |own: &Option<crate::config::CommandLine>, default: String| {
@@ -100,7 +101,7 @@ pub(super) fn control(postgres: &crate::config::Postgres) -> anyhow::Result<PgCt
         reload: or(&postgres.reload_command, defaults.reload),
     };
     PgCtl::new(&postgres.bin_directory, &postgres.data_directory, commands)
-        .context("the start, stop or reload command")
+        .context("invalid start, stop or reload command")
 }
 
 fn tell(report: &CommandReport) -> anyhow::Result<Exit> {
@@ -118,7 +119,9 @@ fn tell(report: &CommandReport) -> anyhow::Result<Exit> {
             anyhow::bail!("the command could not be started: system error {code}")
         }
         CommandEnd::TimedOut => {
-            anstream::eprintln!("the command was ended at its deadline: whether it took effect is unknown");
+            anstream::eprintln!(
+                "the command timed out and was terminated: whether it took effect is unknown"
+            );
             Ok(Exit::Unknown)
         }
     }

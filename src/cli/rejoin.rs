@@ -1,5 +1,6 @@
-//! `pgfo rejoin`: makes the old primary beside this daemon a standby of the new one. It asks the daemon who leads, has PostgreSQL
-//! stopped, the data made whole, and PostgreSQL started, and waits until that streams. Another member's daemon runs it there.
+//! `pgfo rejoin`: makes a former primary a standby of the new primary. It asks the daemon for the primary, stops PostgreSQL,
+//! rewinds or rebuilds the data, starts PostgreSQL and waits for replication. For another member, that member's daemon runs the
+//! command.
 
 mod reporter;
 pub(super) mod told;
@@ -29,50 +30,50 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use told::Teller;
 
-/// How long an orderly stop may take.
+/// Timeout for a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(600);
-/// How long a start may take: what the new primary wrote since the fork is replayed first.
+/// Timeout for a start, which first replays the WAL that the new primary has written since the fork.
 const START_MAX: Duration = Duration::from_secs(600);
-/// A service manager starts what has ended within seconds.
+/// A service manager restarts a stopped service within seconds.
 const UNIT_MAX: Duration = Duration::from_secs(20);
-/// The exit code that a shell gives to what SIGINT ends.
+/// The exit code that a shell reports for a process that SIGINT terminated.
 const INTERRUPTED: i32 = 130;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo rejoin`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 it streams from the primary, 5 refused, and why, 6 it was not seen streaming in time, 7 the daemon \
-    or the primary can't be asked, 70 it could not go on: run it again."
+    after_help = "Exit codes: 0 the member streams from the primary; 5 refused; 6 timed out waiting for replication; 7 the daemon \
+         or the primary is unreachable; 70 failed, run the command again."
 )]
 pub struct RejoinArgs {
-    /// Whose data; otherwise that of this member. Another member's rejoin goes on if this command is interrupted.
+    /// Member to rejoin. The default is this member. The rejoin of another member continues if this command is interrupted.
     name: Option<String>,
     #[command(flatten)]
     target: Target,
-    /// Says what would be done, what is lost, and how long it would take, and does nothing.
+    /// Shows the plan, the transactions that would be lost and the estimated duration, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Replaces the data by a new base backup, even if it could be rewound; the old data stays beside it.
+    /// Replaces the data with a new base backup even if a rewind is possible. The old data is kept next to it.
     #[arg(long)]
     rebuild: bool,
-    /// How long to wait, at the end, until it streams.
+    /// How long to wait for replication to start at the end.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
-    /// Prints one JSON object a line.
+    /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
-    /// How the daemon that starts this command knows its reports.
+    /// The ID by which the daemon that started this command recognizes its reports.
     #[arg(long, hide = true)]
     run: Option<u64>,
-    /// The daemon has waited for other members' rejoins, and no pause held it back: waiting here would outlast that.
-    /// Such a rejoin is automatic, and discards only what R4 allows.
+    /// Marks an automatic rejoin, which discards only what R4 allows. The daemon has already waited for the other members'
+    /// rejoins and checked that no pause is active. Waiting again here could outlast that check.
     #[arg(long, hide = true)]
     in_turn: bool,
-    /// Another command runs this one, so R4 applies. A copy is kept of data that must not be discarded.
+    /// Marks a rejoin that another command started, so R4 applies. Data that must not be discarded is copied first.
     #[arg(long, hide = true)]
     implicit: bool,
-    /// Only records with the daemon how many commits the primary lacks.
+    /// Only reports to the daemon how many local commits the primary lacks.
     #[arg(long, hide = true)]
     count_loss: bool,
 }
@@ -97,14 +98,14 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
         if !args.dry_run {
-            say_if_interrupted(format!("the rejoin of {name} goes on: `pgfo status` shows how far it is"))?;
+            say_if_interrupted(format!("the rejoin of {name} continues: `pgfo status` shows its progress"))?;
         }
         return Ok(rejoin_there(args, &config, name));
     }
     let Some(postgres) = &config.postgres else {
         let file = args.target.config.display();
         anyhow::bail!(
-            "{file}: this member is a witness; it has no PostgreSQL: name another, `pgfo rejoin NAME`"
+            "{file}: this member is a witness; it has no PostgreSQL: specify another member with `pgfo rejoin NAME`"
         );
     };
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
@@ -120,15 +121,16 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
         ];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         command.args(args.run.map(|run| format!("--run={run}")));
-        return Err(command.exec()).context("running this as the owner of the data directory by setpriv");
+        return Err(command.exec())
+            .context("could not run this command as the owner of the data directory with setpriv");
     }
     if args.count_loss {
         return Ok(count_loss(&config, postgres).map_or_else(|refusal| refusal.told(), |()| Exit::Ok));
     }
     if !args.dry_run {
-        say_if_interrupted("PostgreSQL may stay stopped: run `pgfo rejoin` again, which goes on".to_owned())?;
+        say_if_interrupted("PostgreSQL may stay stopped: run `pgfo rejoin` again to continue".to_owned())?;
     }
-    // A dry run here is nobody else's business.
+    // A local dry run is not reported to the daemon.
     let run = args.run.or_else(|| (!args.dry_run).then(rand::random));
     let reporter = run.map(|run| Reporter::start(&config, RunId(run)));
     let mut teller = Teller::new(args.json, &config.node.name).reporting(reporter);
@@ -147,7 +149,7 @@ fn control_socket(config: &Config) -> std::path::PathBuf {
     config.node.run_directory.join(super::CONTROL_SOCKET)
 }
 
-/// Has the daemon here ask that of another member, and tells what the rejoin there tells.
+/// Asks the local daemon to forward the request to another member, and prints the reports of that member's rejoin.
 fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
     let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
     let request = Request::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
@@ -206,7 +208,8 @@ fn rejoin(
     let lock = Lock::take(&job.state_dir)?;
     if plan.is_none() && runs(&job)? {
         return refused(format!(
-            "PostgreSQL runs in {}, though an earlier rejoin was interrupted: somebody put other data there; remove {} if it is to stay",
+            "PostgreSQL is running in {} although an earlier rejoin was interrupted, so the data must have been \
+             replaced; to keep that data, remove {}",
             job.data_dir.display(),
             rejoin::noted_in(&job.state_dir).display()
         ));
@@ -214,27 +217,30 @@ fn rejoin(
     nobody_else_works_there(&job)?;
     let held = rejoin::hold_wal(&job);
     if let Err(why) = &held {
-        // The primary may keep enough anyway.
-        teller.tell(&News::Note(format!("no replication slot keeps WAL meanwhile: {why}")));
+        // The primary may retain enough WAL anyway.
+        teller.tell(&News::Note(format!(
+            "could not create a replication slot to retain WAL during the rejoin: {why}"
+        )));
     }
     let unit = unit(&job)?;
-    // R1: the primary may have failed while it was asked, and this member have won since.
+    // R1: the primary may have failed during the queries above, and this member may have been elected since.
     let stop_standby = |teller: &mut Teller| match self::primary(config)? {
         now if now == primary => stop(&job, postgres, teller),
-        now => refused(format!("{now} has taken over from {primary} meanwhile: run it again")),
+        now => refused(format!("{now} has taken over from {primary} in the meantime: run the command again")),
     };
     stop_standby(teller)?;
     let mut done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
-    // A start that the daemon was allowed just before the lock was taken may only come now. Nothing was changed.
+    // A start that was allowed just before the lock was taken may have happened only now. Nothing was changed, so retry.
     if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {
         stop_standby(teller)?;
         done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
     }
     drop(lock);
-    // What is whole starts, as it was or as it is by now.
-    let whole = rejoin::standing(&job.state_dir).context("looking for the rejoin")? == Standing::Free;
+    // Start PostgreSQL if the data is consistent, whether or not it was changed.
+    let whole =
+        rejoin::standing(&job.state_dir).context("could not read the rejoin state")? == Standing::Free;
     if done.is_err() && whole {
-        let note = "the data is as it was: PostgreSQL starts again, read-only";
+        let note = "the data is unchanged: starting PostgreSQL again, read-only";
         teller.tell(&News::Note(note.to_owned()));
     }
     let started = if whole {
@@ -253,19 +259,19 @@ fn rejoin(
         Err(seen) => Err(Refusal {
             exit: Exit::Unknown,
             why: format!(
-                "{} was not seen streaming in time, and may still: {seen}; look at `pgfo status`",
+                "timed out waiting for {} to stream, but replication may still start: {seen}; check `pgfo status`",
                 job.member
             ),
         }),
     }
 }
 
-/// Tells what a rejoin would do.
+/// Prints what a rejoin would do.
 fn foresee(job: &Job, teller: &mut Teller, outcome: &mut Outcome) -> Result<(), Refusal> {
-    let news = match rejoin::standing(&job.state_dir).context("looking for a rejoin")? {
-        Standing::UnderWay => return refused("a rejoin is under way: `pgfo status` shows how far it is"),
+    let news = match rejoin::standing(&job.state_dir).context("could not read the rejoin state")? {
+        Standing::UnderWay => return refused("a rejoin is in progress: `pgfo status` shows how far it is"),
         Standing::Interrupted { doing } => News::Note(format!(
-            "an earlier rejoin was interrupted while {doing}: this one would go on from there"
+            "an earlier rejoin was interrupted while {doing}: this rejoin would continue from there"
         )),
         Standing::Free => {
             let plan = rejoin::look(job)?.plan;
@@ -277,11 +283,12 @@ fn foresee(job: &Job, teller: &mut Teller, outcome: &mut Outcome) -> Result<(), 
     Ok(())
 }
 
-/// Ends the program at Ctrl-C, with a word on what that leaves.
+/// Exits on Ctrl-C, with a message about the state that the interruption leaves.
 fn say_if_interrupted(leaves: String) -> anyhow::Result<()> {
     let runtime = runtime()?;
-    let mut interrupts =
-        runtime.block_on(async { signal(SignalKind::interrupt()) }).context("awaiting Ctrl-C")?;
+    let mut interrupts = runtime
+        .block_on(async { signal(SignalKind::interrupt()) })
+        .context("could not install the SIGINT handler")?;
     std::thread::spawn(move || {
         runtime.block_on(interrupts.recv());
         anstream::eprintln!("\npgfo: interrupted; {leaves}");
@@ -290,11 +297,11 @@ fn say_if_interrupted(leaves: String) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns whether an earlier one has begun: what it left can only be gone on with.
+/// Returns whether an earlier rejoin has started. Its work can only be continued.
 pub(super) fn begun(job: &Job, teller: &mut Teller) -> Result<bool, Refusal> {
-    let standing = rejoin::standing(&job.state_dir).context("looking for a rejoin")?;
+    let standing = rejoin::standing(&job.state_dir).context("could not read the rejoin state")?;
     if let Standing::Interrupted { doing } = standing {
-        let note = format!("an earlier rejoin was interrupted while {doing}: this one goes on");
+        let note = format!("an earlier rejoin was interrupted while {doing}: continuing from there");
         teller.tell(&News::Note(note));
     }
     Ok(standing != Standing::Free)
@@ -303,18 +310,20 @@ pub(super) fn begun(job: &Job, teller: &mut Teller) -> Result<bool, Refusal> {
 fn status(config: &Config) -> Result<Report, Refusal> {
     let me = &config.node.name;
     let answer = connect(config).and_then(|mut client| client.call(&Request::Status));
-    let answer = answer
-        .map_err(|why| Refusal { exit: Exit::Unreachable, why: format!("the daemon of {me}: {why}") })?;
-    Ok(Report::deserialize(&answer).context("the daemon runs another version than this program")?)
+    let answer = answer.map_err(|why| Refusal {
+        exit: Exit::Unreachable,
+        why: format!("could not query the daemon of {me}: {why}"),
+    })?;
+    Ok(Report::deserialize(&answer).context("the daemon runs a different pgfo version than this command")?)
 }
 
-/// Asks the daemon who leads; that must be another member.
+/// Asks the daemon for the primary, which must be another member.
 fn primary(config: &Config) -> Result<String, Refusal> {
     let (me, report) = (&config.node.name, status(config)?);
     if report.mode == "shadow" {
-        return refused("its daemon is a shadow, and who leads is somebody else's business");
+        return refused("the daemon runs in shadow mode, so pgfo does not manage this cluster");
     }
-    let Some(primary) = report.primary else { return refused("there is no primary that it could follow") };
+    let Some(primary) = report.primary else { return refused("there is no primary to follow") };
     let holds_lease = report.members.iter().any(|m| m.name == *me && m.lease_left_ms.is_some());
     match primary == *me || holds_lease {
         true => refused(format!("{me} is the primary")),
@@ -322,7 +331,7 @@ fn primary(config: &Config) -> Result<String, Refusal> {
     }
 }
 
-/// Returns what is to be done to have this member follow `primary`.
+/// Returns the job that makes this member follow `primary`.
 pub(super) fn job(
     config: &Config,
     postgres: &Postgres,
@@ -356,13 +365,14 @@ pub(super) fn job(
     })
 }
 
-/// A shell in the data directory, or a backup of it, would meet data that moves away.
+/// Refuses if another process, such as a shell or a backup, uses the data directory. The rejoin would move the data away under
+/// that process.
 fn nobody_else_works_there(job: &Job) -> Result<(), Refusal> {
-    let others = scan(&job.data_dir).context("looking who works in the data directory")?;
+    let others = scan(&job.data_dir).context("could not list the processes that use the data directory")?;
     match others.iter().find(|process| !names_postgres(&process.name)) {
         None => Ok(()),
         Some(other) => refused(format!(
-            "{} (process {}) works in {}: end it first",
+            "{} (process {}) is using {}: stop that process first",
             other.name,
             other.pid,
             job.data_dir.display()
@@ -373,7 +383,7 @@ fn nobody_else_works_there(job: &Job) -> Result<(), Refusal> {
 /// Returns the service manager's unit that runs PostgreSQL.
 fn unit(job: &Job) -> Result<Option<String>, Refusal> {
     match Postmaster::open(&job.data_dir) {
-        Ok(postmaster) => Ok(unit_of(postmaster.pid()).context("looking for PostgreSQL's unit")?),
+        Ok(postmaster) => Ok(unit_of(postmaster.pid()).context("could not find PostgreSQL's systemd unit")?),
         Err(PostmasterError::NotRunning { .. }) => Ok(None),
         Err(why) => Err(anyhow::Error::from(why).into()),
     }
@@ -399,7 +409,7 @@ fn stop(job: &Job, postgres: &Postgres, teller: &mut Teller) -> Result<(), Refus
     let control = control(postgres)?;
     let report = runtime()?
         .block_on(async { control.stop(StopMode::Fast, tokio::time::Instant::now() + STOP_MAX).await });
-    let report = report.context("stopping PostgreSQL")?;
+    let report = report.context("could not stop PostgreSQL")?;
     match runs(job)? {
         false => Ok(()),
         true => Err(Refusal {
@@ -409,14 +419,14 @@ fn stop(job: &Job, postgres: &Postgres, teller: &mut Teller) -> Result<(), Refus
     }
 }
 
-/// As `pgfo postgres start`; what a unit ran, that starts again.
+/// Starts PostgreSQL like `pgfo postgres start`. If a systemd unit ran PostgreSQL, waits for that unit to restart it.
 fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) -> Result<(), Refusal> {
     if let Some(unit) = unit.filter(|_| postgres.start_command.is_none()) {
         let until = Instant::now() + UNIT_MAX;
         while !runs(job)? {
             if Instant::now() >= until {
                 let why =
-                    format!("{unit} does not start PostgreSQL again by itself: run `systemctl start {unit}`");
+                    format!("{unit} did not restart PostgreSQL automatically: run `systemctl start {unit}`");
                 return Err(Refusal { exit: Exit::Unknown, why });
             }
             std::thread::sleep(LOOK_INTERVAL);
@@ -426,8 +436,8 @@ fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) ->
     guard::decided(config, false)?;
     let control = control(postgres)?;
     let started = runtime()?.block_on(async { control.start(tokio::time::Instant::now() + START_MAX).await });
-    let report = started.context("starting PostgreSQL")?;
-    // Another may have been faster.
+    let report = started.context("could not start PostgreSQL")?;
+    // Another process may have started PostgreSQL first.
     if report.end == CommandEnd::Exited(0) || runs(job)? {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! Owns `pgfo replay`: reads logs, re-derives every decision, tells the story and the verdict. It
-//! must never change a log, nor call one identical that was not wholly read and derived anew.
+//! `pgfo replay`: reads logs, derives every decision again, and prints the events and the verdict. It must never change a log.
+//! It must never call a log identical unless the whole log was read and derived again.
 
 pub(crate) mod args;
 mod differing;
@@ -13,18 +13,18 @@ use crate::cli::exit::Exit;
 use crate::cli::pipe;
 use std::io::{self, Write};
 
-/// Runs `pgfo replay`, writing to standard output; what `--what-if` asks, the laboratory answers.
+/// Runs `pgfo replay`, writing to standard output. The laboratory handles `--what-if`.
 ///
 /// # Errors
-/// When the output can't be written; what is wrong with a log is told and returned as [`Exit`].
+/// Returns an error if the output cannot be written. A problem with a log is printed and returned as [`Exit`].
 pub fn run(args: &ReplayArgs) -> anyhow::Result<Exit> {
     run_to(args, &mut pipe::buffered(), &mut anstream::stderr())
 }
 
-/// Runs `pgfo replay`, writing to `out`, and what is wrong with the command line to `err`.
+/// Runs `pgfo replay`, writing the report to `out` and usage errors to `err`.
 ///
 /// # Errors
-/// When `out` can't be written. A closed pipe is none: whoever reads has seen enough.
+/// Returns an error if `out` cannot be written. A closed pipe is not an error, because the reader needs no more output.
 pub fn run_to(args: &ReplayArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
     let logs = match open_all(args) {
         Ok(logs) => logs,
@@ -76,7 +76,7 @@ fn open_all(args: &ReplayArgs) -> Result<Vec<Log>, String> {
     Ok(logs)
 }
 
-/// Returns the worst verdict's code: unreadable, then diverged, then diverged from another revision.
+/// Returns the exit code of the worst verdict. From worst to best: unreadable, diverged, diverged from another revision.
 pub fn worst<'a>(logs: impl IntoIterator<Item = &'a Log>) -> Exit {
     let found: Vec<Exit> = logs.into_iter().map(|log| Exit::from(log.audit.verdict())).collect();
     [Exit::Unreadable, Exit::Degraded, Exit::OtherRevision]

@@ -1,5 +1,5 @@
-//! `pgfo restart`: starts PostgreSQL anew for settings that take effect only so: one standby after the other, and the primary by a
-//! switchover, or in place within a pause.
+//! `pgfo restart`: restarts PostgreSQL to apply settings that require a restart. Standbys are restarted one at a time. The
+//! primary is restarted by a switchover, or in place during a pause.
 
 use super::exit::{Exit, Refusal};
 use super::pause::{PauseArgs, ResumeArgs, pause, resume};
@@ -16,48 +16,50 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// An order takes effect sooner.
+/// How often the restart request is repeated. A request that arrives takes effect sooner than this.
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "If you interrupt it while it restarts a primary in place, the cluster stays paused until --timeout has passed, the start has failed, or you run `pgfo resume`.\n\n\
-    Exit code: 0 done, 5 refused, and why, 6 one did not start or come back in time: standbys after it were left alone, and a primary is \
-    replaced, 7 the daemon can't be asked."
+    after_help = "If you interrupt the command while it restarts a primary in place, the cluster stays paused until --timeout has \
+         passed, the start has failed, or you run `pgfo resume`.\n\nExit codes: 0 done; 5 refused; 6 an instance did not \
+         start or come back in time (later standbys are not restarted, and a primary is replaced by failover); 7 the \
+         daemon is unreachable."
 )]
 pub struct RestartArgs {
-    /// Whose PostgreSQL; otherwise that of this member. If it is the primary, nobody can write until it is back.
+    /// Member whose PostgreSQL to restart. The default is this member. If it is the primary, writes are unavailable until it is
+    /// back.
     #[arg(conflicts_with = "all")]
     name: Option<String>,
-    /// Restarts each standby, then has the primary give over to one of them, which restarts the old primary, too. Within a
-    /// pause the primary is restarted in place.
+    /// Restarts each standby, then switches over to one of them, which also restarts the former primary. During a pause, the
+    /// primary is restarted in place.
     #[arg(long)]
     all: bool,
-    /// Only checks the configuration, and says what would be restarted for which settings.
+    /// Only checks the configuration, and lists the members to restart with their pending settings.
     #[arg(long)]
     dry_run: bool,
-    /// Does not check first whether PostgreSQL would start with its configuration.
+    /// Skips the check of whether PostgreSQL would start with its configuration.
     #[arg(long)]
     no_check: bool,
-    /// How long each may take until it is back.
+    /// How long to wait for each instance to come back.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
-    /// Prints one JSON object a line.
+    /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     target: Target,
 }
 
-/// One run of a member's PostgreSQL, as its daemon tells.
+/// One run of a member's PostgreSQL, as the daemon reports it.
 #[derive(Deserialize)]
 struct Run {
     started: i64,
     in_recovery: bool,
     streams: bool,
     pending: String,
-    /// How long ago its daemon was last heard to say that it streams.
+    /// The age of the member's last heartbeat, if that heartbeat reported streaming.
     heard_ms_ago: Option<u64>,
 }
 
@@ -73,7 +75,7 @@ impl<E: Into<anyhow::Error>> From<E> for End {
     }
 }
 
-/// Restarts one after the other, and ends at the first that does not come back.
+/// Restarts the instances one at a time, and stops at the first that does not come back.
 pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
     match restart(args, &load(&args.target.config)?) {
         Ok(()) => Ok(Exit::Ok),
@@ -94,14 +96,14 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         }
     }
     if standbys.is_empty() && primary.is_none() {
-        // The daemon says whether there is no such member, or it has no PostgreSQL.
+        // The daemon reports whether the member does not exist or has no PostgreSQL.
         look(config, named, true)?;
     }
     if !args.no_check {
-        // M8: all are checked before the first one is stopped.
+        // M8: all members are checked before the first one is stopped.
         standbys.iter().copied().chain(primary).try_for_each(|name| check(config, name))?;
     }
-    // Who paused the cluster wants the primary to stay.
+    // An operator who paused the cluster wants the primary to stay where it is.
     let hands_over = args.all && !standbys.is_empty() && status.pause.is_none();
     let mut out = pipe::stdout();
     if args.dry_run {
@@ -117,11 +119,11 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
             }
             let how = match (Some(name) == primary, hands_over) {
                 (false, _) => "would be restarted",
-                (true, true) => "would give over, and be restarted",
-                (true, false) => "would be restarted in place: nobody could write meanwhile",
+                (true, true) => "would be restarted by a switchover",
+                (true, false) => "would be restarted in place, with writes unavailable meanwhile",
             };
-            let pending = if run.pending.is_empty() { "no setting".to_owned() } else { run.pending };
-            writeln!(out, "{name} {how}; waiting for it: {pending}")?;
+            let pending = if run.pending.is_empty() { "none".to_owned() } else { run.pending };
+            writeln!(out, "{name} {how}; settings pending restart: {pending}")?;
         }
         return Ok(());
     }
@@ -132,7 +134,9 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     let Some(name) = primary else { return Ok(()) };
     let now: Report = serde_json::from_value(told(config, &Request::Status)?)?;
     if now.primary.as_ref() != Some(name) {
-        anstream::eprintln!("pgfo: {name} is no longer the primary, and was left alone; see `pgfo status`");
+        anstream::eprintln!(
+            "pgfo: {name} is no longer the primary, and was not restarted; see `pgfo status`"
+        );
         return Err(End::As(Exit::Refused));
     }
     if hands_over {
@@ -144,7 +148,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         }
         return Ok(());
     }
-    // Somebody else's pause is his to end.
+    // A pause that an operator started is left for that operator to end.
     if now.pause.is_some() {
         return in_place(args, config, name).inspect_err(|_| {
             anstream::eprintln!("pgfo: the cluster is still paused; `pgfo resume` lets a standby take over");
@@ -153,19 +157,19 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     match pause(&PauseArgs::of(args.target.clone(), args.timeout, PlannedPause::FOR_RESTART, args.json))? {
         Exit::Ok => {}
         other => {
-            // It may have begun all the same.
+            // The pause may have started anyway.
             resume(&ResumeArgs::of(args.target.clone(), args.json))?;
             return Err(End::As(other));
         }
     }
     let restarted = in_place(args, config, name);
-    // Whatever came of it: a primary that is not back is replaced.
+    // Resume regardless of the result, so that a primary that is not back is replaced.
     let resumed = resume(&ResumeArgs::of(args.target.clone(), args.json))?;
     restarted?;
     if resumed == Exit::Ok { Ok(()) } else { Err(End::As(resumed)) }
 }
 
-/// Has a member check whether its PostgreSQL would start.
+/// Asks a member to check whether its PostgreSQL would start.
 fn check(config: &Config, name: &str) -> Result<(), End> {
     if told(config, &Request::CheckStart { name: name.to_owned() })?["checked"] == false {
         anstream::eprintln!("pgfo: {name} runs an earlier release, which cannot check its configuration");
@@ -178,8 +182,8 @@ fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> 
     back(args, config, name, &before, true)
 }
 
-/// Waits until another run of it streams, or accepts writes. With `ordered`, the one before is told again as long as it answers: its
-/// daemon may have been busy, or the word lost.
+/// Waits until a new run of the instance streams or accepts writes. With `ordered`, the restart request is repeated while the
+/// old run still answers, because its daemon may have been busy or the request may have been lost.
 fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: bool) -> Result<(), End> {
     let begun = Instant::now();
     let (mut told_at, mut answers, mut back_at) = (begun, false, None);
@@ -189,7 +193,7 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
         if again {
             told_at = Instant::now();
         }
-        // It does not answer while it is down.
+        // The instance does not answer while it is down.
         let request = Request::Restart { name: name.to_owned(), dry_run: !again };
         let answer = ask(config, &request);
         if let Err(ClientError::Refused(why)) = &answer
@@ -209,7 +213,7 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
             answers = now.started == before.started;
             let is_back = now.started != before.started && (now.streams || !now.in_recovery);
             back_at = is_back.then(|| back_at.unwrap_or_else(Instant::now));
-            // Members go by heartbeats: whatever the operator does next, they have to know that it is back.
+            // Members rely on heartbeats. They have to know that the instance is back before the operator's next command.
             let is_heard =
                 |at: Instant| now.heard_ms_ago.is_some_and(|ms| u128::from(ms) <= at.elapsed().as_millis());
             if back_at.is_some_and(|at| !now.in_recovery || is_heard(at)) {
@@ -225,13 +229,13 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
             }
         }
         if begun.elapsed() >= Duration::from_nanos(args.timeout.0) {
-            anstream::eprintln!("pgfo: {name} is not back after {}; `pgfo status` says why", args.timeout);
+            anstream::eprintln!("pgfo: {name} is not back after {}; `pgfo status` shows why", args.timeout);
             return Err(End::As(Exit::Unknown));
         }
     }
 }
 
-/// Tells the current run of a member's PostgreSQL, and has it restarted unless `dry_run`.
+/// Returns the current run of a member's PostgreSQL, and requests its restart unless `dry_run` is set.
 fn look(config: &Config, name: &str, dry_run: bool) -> Result<Run, End> {
     let told = told(config, &Request::Restart { name: name.to_owned(), dry_run })?;
     Ok(serde_json::from_value(told)?)

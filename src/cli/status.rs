@@ -1,4 +1,4 @@
-//! `pgfo status`: asks one daemon how the cluster is, and prints it.
+//! `pgfo status`: queries one daemon for the state of the cluster and prints it.
 
 mod page;
 pub(crate) mod report;
@@ -13,7 +13,7 @@ use serde::Deserialize as _;
 use std::io::Write;
 use std::time::Duration;
 
-/// How often `--watch` looks.
+/// The refresh interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `pgfo status`.
@@ -24,12 +24,13 @@ pub struct StatusArgs {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
-    /// Shows it again every second, until interrupted.
+    /// Refreshes the status every second until interrupted.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
 }
 
-/// Asks the daemon and prints. What keeps it from that has an exit code of its own: 2 is a cluster without a primary.
+/// Queries the daemon and prints the status. Failures exit with `Exit::Unreachable`, because exit code 2 means a cluster
+/// without a primary here.
 pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     let config = match load(&args.target.config) {
         Ok(config) => config,
@@ -54,7 +55,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
     let answer = match connect(config).and_then(|mut client| client.call(&Request::Status)) {
         Ok(answer) => answer,
         Err(why) => {
-            anstream::eprintln!("the daemon of {name} can't be asked: {why}");
+            anstream::eprintln!("could not query the daemon of {name}: {why}");
             return Ok(Exit::Unreachable);
         }
     };
@@ -62,9 +63,9 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
     match report {
         Some(Ok(report)) => page::print(&report, width(), out)?,
         Some(Err(why)) => {
-            // Between an upgrade and the restart of the daemon; what it says may be needed all the same.
+            // This happens between an upgrade and the restart of the daemon. The operator may still need the raw answer.
             anstream::eprintln!(
-                "the daemon of {name} runs another version than this program, and says ({why}):"
+                "the daemon of {name} runs a different pgfo version than this command ({why}); its raw answer follows:"
             );
             writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
         }
@@ -75,7 +76,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
         Ok(Health::Degraded) => Exit::Degraded,
         Ok(Health::NoPrimary) => Exit::NO_PRIMARY,
         Err(why) => {
-            anstream::eprintln!("the daemon of {name} does not say how the cluster is: {why}");
+            anstream::eprintln!("the daemon of {name} did not report the cluster's health: {why}");
             Exit::Unreachable
         }
     })

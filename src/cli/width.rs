@@ -1,18 +1,18 @@
-//! How wide a page for people may be, and text that is broken to fit. Nothing is ever cut: what has no room on one line goes on in the
-//! next.
+//! Determines the width of text output and wraps text to fit. Text is never truncated: it continues on the next line.
 
 use std::io;
 
 const WIDTH: usize = 80;
 
-/// Returns how many characters a line may have: as `COLUMNS` says, else as the terminal is wide, else 80.
+/// Returns the line width: the value of `COLUMNS`, else the terminal's width, else 80.
 pub(crate) fn width() -> usize {
     let said = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
     let seen = || rustix::termios::tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col));
     said.filter(|width| *width > 0).or_else(|| seen().filter(|width| *width > 0)).unwrap_or(WIDTH)
 }
 
-/// Returns the text in lines of at most `width`. The first begins with `mark`, the others are indented by as much.
+/// Wraps the text into lines of at most `width` characters. The first line begins with `mark`, and the others are indented by
+/// its length.
 pub fn wrapped(mark: &str, text: &str, width: usize) -> String {
     let indent = mark.chars().count();
     let (mut lines, mut used) = (mark.to_owned(), indent);
@@ -32,7 +32,8 @@ pub fn wrapped(mark: &str, text: &str, width: usize) -> String {
     lines
 }
 
-/// Returns what is not to be broken: words, and commands in backticks, which people copy, if a line has room for them.
+/// Splits the text into unbreakable units: words, and commands in backticks that fit on one line. Commands stay whole because
+/// readers copy them.
 fn units(text: &str, room: usize) -> Vec<String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let has_one_tick = |word: &str| word.matches('`').count() % 2 == 1;

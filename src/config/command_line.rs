@@ -1,6 +1,6 @@
-//! A configured command, with passwords in it kept out of sight.
+//! A configured shell command whose passwords are masked for display.
 //!
-//! It must never be run from here, nor shown but masked.
+//! This module must never run the command, and must only display it in masked form.
 
 use super::conninfo::mask_ranges;
 use std::fmt;
@@ -14,17 +14,17 @@ impl CommandLine {
         Self(text.to_owned())
     }
 
-    /// Returns the text itself, secrets included: for running, never for showing.
+    /// Returns the unmasked text, including secrets. Use it to run the command, never to display it.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Returns the text with the mask in the place of what looks like a password.
+    /// Returns the text with anything that looks like a password masked.
     pub fn masked(&self) -> String {
         mask(&self.0)
     }
 
-    /// Returns whether something in it looks like a password.
+    /// Returns whether the command contains something that looks like a password.
     pub fn has_secret(&self) -> bool {
         self.masked() != self.0
     }
@@ -42,8 +42,8 @@ impl fmt::Display for CommandLine {
     }
 }
 
-/// Returns `command` with the mask in the place of what follows `password=` (as in `PGPASSWORD=…`), up to
-/// the next space outside quotes.
+/// Returns `command` with the value after `password=` masked (as in `PGPASSWORD=…`). The value ends at the next space outside
+/// quotes.
 fn mask(command: &str) -> String {
     const WORD: &str = "password";
     let lower = command.to_ascii_lowercase();

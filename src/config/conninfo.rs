@@ -1,36 +1,36 @@
-//! A libpq connection string as configured, with its secrets kept out of sight.
+//! A configured libpq connection string whose secrets are masked for display.
 //!
-//! Owns the masking of passwords. It must never print one: `Debug` and `Display` are masked, and
-//! only [`Conninfo::expose`] returns the text itself. What the keywords mean is not known here.
+//! This module masks passwords and must never print one: `Debug` and `Display` are masked, and only [`Conninfo::expose`]
+//! returns the unmasked text. The module does not interpret the keywords.
 
 use std::fmt;
 use std::ops::Range;
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret.
 pub const MASK: &str = "********";
 
 /// A libpq connection string: `keyword=value …` or `postgresql://…`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Conninfo(String);
 
-/// A text is not a libpq connection string.
+/// The reason why a text is not a libpq connection string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConninfoError {
     #[error("the connection string is empty")]
     Empty,
     /// A word without `=`.
-    #[error("a keyword of the connection string has no \"=\" behind it")]
+    #[error("missing \"=\" after a keyword in the connection string")]
     NoEquals,
     /// A quote that is not closed.
-    #[error("a quoted value of the connection string is not closed")]
+    #[error("unterminated quoted value in the connection string")]
     Unclosed,
 }
 
 impl Conninfo {
-    /// Takes a connection string whose form is right; its keywords are not judged.
+    /// Accepts a syntactically valid connection string. The keywords are not checked.
     ///
     /// # Errors
-    /// [`ConninfoError`] when it is empty, or not in the form `keyword=value` or a URI.
+    /// Returns a [`ConninfoError`] if the text is empty, or is neither in `keyword=value` form nor a URI.
     pub fn new(text: &str) -> Result<Self, ConninfoError> {
         if text.trim().is_empty() {
             return Err(ConninfoError::Empty);
@@ -41,17 +41,17 @@ impl Conninfo {
         Ok(Self(text.to_owned()))
     }
 
-    /// Returns the text itself, secrets included: for connecting, never for showing.
+    /// Returns the unmasked text, including secrets. Use it to connect, never for display.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Returns the text with [`MASK`] in the place of every password.
+    /// Returns the text with every password replaced by [`MASK`].
     pub fn masked(&self) -> String {
         mask_ranges(&self.0, &secret_ranges(&self.0))
     }
 
-    /// Returns it without any password.
+    /// Returns the connection string with all passwords removed.
     pub fn without_secrets(&self) -> String {
         let text = &self.0;
         if uri_rest(text).is_none() {
@@ -62,7 +62,7 @@ impl Conninfo {
         let mut out = String::with_capacity(text.len());
         let mut from = 0;
         for secret in secret_ranges(text) {
-            // A parameter goes with its name, a password with its colon.
+            // Remove a query parameter together with its name, and a password together with its colon.
             let before = text[..secret.start].rfind(['?', '&', ':']).unwrap_or(secret.start);
             out.push_str(&text[from..before]);
             from = secret.end;
@@ -75,7 +75,7 @@ impl Conninfo {
         out
     }
 
-    /// Returns whether a password is written in it.
+    /// Returns whether the connection string contains a password.
     pub fn has_secret(&self) -> bool {
         secret_ranges(&self.0).iter().any(|range| !range.is_empty())
     }
@@ -105,25 +105,25 @@ pub(super) fn mask_ranges(text: &str, ranges: &[Range<usize>]) -> String {
     out
 }
 
-/// Returns the byte ranges of the secrets, in order; of a malformed text, all of it.
+/// Returns the byte ranges of the secrets, in order. A malformed text counts as one secret.
 fn secret_ranges(text: &str) -> Vec<Range<usize>> {
     if let Some(start) = uri_rest(text) {
         return uri_secret_ranges(text, start);
     }
     match keyword_values(text) {
         Ok(pairs) => pairs.into_iter().filter(|(key, _)| is_secret(key)).map(|(_, value)| value).collect(),
-        // A text whose form is not understood may hold a password anywhere.
+        // A text that cannot be parsed may contain a password anywhere.
         Err(_) => std::iter::once(0..text.len()).collect(),
     }
 }
 
-/// `password` and `sslpassword`, `oauth_client_secret`, and what may be added in their likeness.
+/// Matches `password`, `sslpassword`, `oauth_client_secret`, and similar keywords that libpq may add.
 fn is_secret(keyword: &str) -> bool {
     let keyword = keyword.to_ascii_lowercase();
     keyword.contains("password") || keyword.contains("secret")
 }
 
-/// Returns where the authority of a URI begins.
+/// Returns the offset at which the authority of a URI begins.
 fn uri_rest(text: &str) -> Option<usize> {
     ["postgresql://", "postgres://"]
         .iter()
@@ -135,8 +135,8 @@ fn uri_secret_ranges(text: &str, start: usize) -> Vec<Range<usize>> {
     let mut ranges = Vec::new();
     let authority_end = text[start..].find('/').map_or(text.len(), |slash| start + slash);
     let query_start = text[start..].find('?').map_or(text.len(), |question| start + question);
-    // libpq ends the user part at the first "@" before the first "/". A password that holds a raw "@"
-    // or "/" is against the rules, but must be hidden all the same: hence the last "@".
+    // libpq ends the user part at the first "@" before the first "/". A password that contains an unescaped "@" or "/" is
+    // invalid, but must still be masked, so use the last "@".
     let user_end = text[start..authority_end].rfind('@').or_else(|| text[start..query_start].rfind('@'));
     if let Some(at) = user_end.map(|offset| start + offset)
         && let Some(colon) = text[start..at].find(':')
@@ -149,7 +149,7 @@ fn uri_secret_ranges(text: &str, start: usize) -> Vec<Range<usize>> {
         let end = text[from..].find('&').map_or(text.len(), |ampersand| from + ampersand);
         if let Some(equals) = text[from..end].find('=') {
             let key = &text[from..from + equals];
-            // A percent sign may spell "password" so that it is not recognised.
+            // Percent-encoding can disguise the keyword "password".
             if is_secret(key) || key.contains('%') {
                 ranges.push(from + equals + 1..end);
             }
@@ -159,7 +159,7 @@ fn uri_secret_ranges(text: &str, start: usize) -> Vec<Range<usize>> {
     ranges
 }
 
-/// Splits `keyword = value` pairs by libpq's rules; the range is that of the value, quotes included.
+/// Splits `keyword = value` pairs by libpq's rules. Each range covers the value, including its quotes.
 fn keyword_values(text: &str) -> Result<Vec<(&str, Range<usize>)>, ConninfoError> {
     let mut pairs = Vec::new();
     let mut rest = 0;

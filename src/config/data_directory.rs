@@ -1,5 +1,5 @@
-//! Whether `data_directory` is one that a PostgreSQL of this member can run in, as far as files tell (I2): a member that names
-//! another one neither leads nor fences. It never changes a file.
+//! Checks, from the files alone, whether this member's PostgreSQL instance can run in `data_directory` (I2). A member that is
+//! configured with the wrong directory can neither be the primary nor fence. This module never changes a file.
 
 use super::schema::Postgres;
 use crate::postgres::program_major;
@@ -9,63 +9,70 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Longest `PG_VERSION`, and longest line that names Debian's data directory, in bytes.
+/// Maximum number of bytes read from `PG_VERSION`, and from the file that names Debian's data directory.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// Something that is wrong with the data directory.
+/// A problem with the data directory.
 pub(super) struct Doubt {
     pub(super) problem: String,
     pub(super) remedy: String,
-    /// Whether it can't become right while the daemon runs, as an empty one does when it is cloned.
+    /// Whether the problem is permanent. An empty directory is not: cloning can fill it while the daemon runs.
     pub(super) for_good: bool,
 }
 
-/// Looks at the data directory and what belongs to it. A rejoin notes in `state_dir` that it has taken the data aside.
+/// Checks the data directory and the programs that belong to it. A rejoin records in `state_dir` that it has moved the data
+/// aside.
 pub(super) fn doubts(postgres: &Postgres, state_dir: &Path) -> Vec<Doubt> {
     let data = &postgres.data_directory;
     let doubt = |problem: String, remedy: &str| Doubt { problem, remedy: remedy.to_owned(), for_good: false };
     let Ok(metadata) = std::fs::metadata(data) else { return Vec::new() };
     if !metadata.is_dir() {
-        let problem = format!("{data:?} is no directory");
-        let remedy = "name the directory that `SHOW data_directory` tells".to_owned();
+        let problem = format!("{data:?} is not a directory");
+        let remedy = "specify the directory that `SHOW data_directory` reports".to_owned();
         return vec![Doubt { problem, remedy, for_good: true }];
     }
     let mut found = Vec::new();
     let own = rustix::process::geteuid();
     if !own.is_root() && metadata.uid() != own.as_raw() {
-        let problem =
-            format!("{data:?} belongs to user {}, and this is user {}", metadata.uid(), own.as_raw());
+        let problem = format!(
+            "{data:?} is owned by user {}, but pgfo is running as user {}",
+            metadata.uid(),
+            own.as_raw()
+        );
         found.push(doubt(problem, "run the daemon and its guard as the user that PostgreSQL runs as"));
     }
     let version = match read(&data.join("PG_VERSION")) {
         Ok(version) => version.trim().to_owned(),
         Err(e) if e.kind() == ErrorKind::NotFound => {
-            // The configuration stays behind then, and only a daemon can tell the rejoin whom to follow.
+            // A rejoin leaves the configuration files in place. The daemon must be able to start, because the rejoin asks it
+            // for the current primary.
             found.push(match noted_in(state_dir).exists() {
                 true => doubt(
-                    format!("a rejoin has taken the data out of {data:?}"),
-                    "if none runs, `pgfo rejoin` goes on",
+                    format!("a rejoin has moved the data out of {data:?}"),
+                    "if no rejoin is running, run `pgfo rejoin` to resume it",
                 ),
                 false => without_version(data),
             });
             return found;
         }
-        // Its owner was told above.
+        // A wrong owner has already been reported above.
         Err(_) => return found,
     };
     let programs = program_major(&mut Command::new(postgres.bin_directory.join("pg_controldata")));
     if let Some(programs) = programs.filter(|programs| programs.to_string() != version) {
-        let problem =
-            format!("{data:?} is of PostgreSQL {version}, and bin_directory has the programs of {programs}");
-        found.push(doubt(problem, "after a major upgrade, name the new data directory and the new programs"));
+        let problem = format!(
+            "{data:?} was initialized by PostgreSQL {version}, but bin_directory contains the programs of PostgreSQL {programs}"
+        );
+        found.push(doubt(problem, "after a major upgrade, update both data_directory and bin_directory"));
     }
     if let Some(stale) = crate::guard::identity::stale_lock(data) {
-        found.push(doubt(stale, "remove postmaster.pid once no PostgreSQL runs there"));
+        found
+            .push(doubt(stale, "make sure that PostgreSQL is not running there, then remove postmaster.pid"));
     }
     found
 }
 
-/// Says what a directory is that has no `PG_VERSION`.
+/// Describes a directory that has no `PG_VERSION`.
 fn without_version(data: &Path) -> Doubt {
     let settings = read(&data.join("postgresql.conf"));
     if let Ok(settings) = settings {
@@ -74,17 +81,19 @@ fn without_version(data: &Path) -> Doubt {
             value.trim_start().strip_prefix('\'')?.split('\'').next().map(str::to_owned)
         });
         let remedy = match named {
-            Some(directory) => format!("its postgresql.conf names the data directory: {directory:?}"),
-            None => "name the directory that `SHOW data_directory` tells".to_owned(),
+            Some(directory) => {
+                format!("use the data directory that its postgresql.conf specifies: {directory:?}")
+            }
+            None => "specify the directory that `SHOW data_directory` reports".to_owned(),
         };
-        let problem = format!("{data:?} holds PostgreSQL's configuration, not its data");
+        let problem = format!("{data:?} contains PostgreSQL's configuration, not its data");
         return Doubt { problem, remedy, for_good: true };
     }
     let empty = std::fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_none());
-    let what = if empty { "is empty" } else { "is no data directory: there is no PG_VERSION in it" };
+    let what = if empty { "is empty" } else { "is not a data directory: it has no PG_VERSION file" };
     Doubt {
         problem: format!("{data:?} {what}"),
-        remedy: "clone this member, or name the directory that `SHOW data_directory` tells".to_owned(),
+        remedy: "clone this member, or specify the directory that `SHOW data_directory` reports".to_owned(),
         for_good: false,
     }
 }

@@ -1,6 +1,6 @@
-//! What a reload would change, and whether it can be applied while the daemon runs.
+//! Computes the changes of a reload, and whether they can be applied while the daemon runs.
 //!
-//! A reload is all or nothing: one key that needs a restart refuses the whole.
+//! A reload is all or nothing: if one key needs a restart, the whole reload is refused.
 
 use super::effective::{Applies, Entry, entries};
 use super::schema::Config;
@@ -8,14 +8,14 @@ use crate::runbook::Heading;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// One key that differs between two configurations, secrets masked.
+/// One key that differs between two configurations, with secrets masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// Dotted path, such as `lease.duration` or `member.node1.address`.
     pub key: String,
-    /// The old value as TOML; `None` if the key had none.
+    /// The old value as TOML, or `None` if the key was not set.
     pub old: Option<String>,
-    /// The new value as TOML; `None` if the key has none.
+    /// The new value as TOML, or `None` if the key is not set.
     pub new: Option<String>,
     pub applies: Applies,
 }
@@ -33,13 +33,13 @@ impl fmt::Display for Change {
             Applies::Live => Ok(()),
             Applies::NeedsRestart => f.write_str(" (needs a restart)"),
             Applies::NeedsAllStopped => {
-                write!(f, " (change it by `pgfo member`: see {})", Heading::MembersChanged)
+                write!(f, " (use `pgfo member` to change it: see {})", Heading::MembersChanged)
             }
         }
     }
 }
 
-/// Returns the keys that differ, in the order of their paths.
+/// Returns the keys that differ, sorted by path.
 pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let (old, new) = (by_path(old), by_path(new));
     let mut changes = BTreeMap::new();
@@ -59,13 +59,13 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     changes.into_values().collect()
 }
 
-/// A reload was refused, because these keys need a restart; never empty.
+/// A reload was refused because these keys need a restart. The list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ReloadRefused(pub Vec<Change>);
 
 impl fmt::Display for ReloadRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nothing was reloaded; restart the daemon, or take these changes back:")?;
+        f.write_str("no changes were applied; restart the daemon, or revert these changes:")?;
         self.0.iter().try_for_each(|change| write!(f, "\n  {change}"))
     }
 }

@@ -1,6 +1,7 @@
-//! The effective configuration: every key with its value, defaults included, in one canonical order.
+//! The effective configuration: every key with its value, including defaults, in one canonical order.
 //!
-//! Secrets are masked in what is shown. It is the one list of keys: text, digest and diff come from it.
+//! Secrets are masked in displayed values. This is the only list of keys: the text, the digest and the diff are all derived
+//! from it.
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
@@ -16,10 +17,10 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applies {
     Live,
-    /// Only when the daemon starts again.
+    /// The change takes effect only when the daemon restarts.
     NeedsRestart,
-    /// Only when every member's daemon was stopped before the first starts again: members with different ones refuse each
-    /// other.
+    /// The change requires stopping the daemons of all members before starting any of them again, because members with
+    /// different values reject each other.
     NeedsAllStopped,
 }
 
@@ -27,12 +28,12 @@ pub enum Applies {
 pub(super) struct Entry {
     /// The header of its section, such as `[lease]` or `[[member]]`.
     pub(super) section: &'static str,
-    /// Dotted path; a member's keys carry its name.
+    /// Dotted path of the key. The keys of a member include the member's name.
     pub(super) path: String,
     key: &'static str,
-    /// The value as TOML, secrets masked.
+    /// The value as TOML, with secrets masked.
     pub(super) shown: String,
-    /// The value as TOML, as it is: compared, never shown.
+    /// The unmasked value as TOML. It is only compared, never displayed.
     pub(super) compared: String,
     pub(super) applies: Applies,
 }
@@ -40,8 +41,7 @@ pub(super) struct Entry {
 /// The canonical text of a configuration, without secrets, and the digest of that text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// TOML, with every key that has a value; loading it gives the same configuration again, but for
-    /// masked secrets.
+    /// TOML with every key that has a value. Loading it yields the same configuration, except for masked secrets.
     pub text: String,
     /// SHA-256 of the text.
     pub digest: [u8; 32],
@@ -212,7 +212,8 @@ fn pace(config: &Config, out: &mut Entries) {
     out.duration("rank_delay", config.election.rank_delay);
     out.duration("retry_interval", config.election.retry_interval);
     out.duration("freeze_timeout", config.election.freeze_timeout);
-    // The guard holds deadlines of the old lease, and L4 ties a longer one to a flush: not on the fly.
+    // The lease cannot change at run time: the guard holds deadlines based on the old duration, and L4 requires a flush before
+    // a longer lease.
     out.section("[lease]", Applies::NeedsRestart);
     out.duration("duration", config.lease.duration);
     out.section("[fencing]", Applies::NeedsRestart);
@@ -229,7 +230,7 @@ fn membership(config: &Config, out: &mut Entries) {
         out.path("certificate", &tls.certificate);
         out.path("key", &tls.key);
     }
-    // What commands change takes effect at once, whatever the file says.
+    // Once the members are managed with commands, changes take effect immediately, regardless of the file.
     let applies = if config.membership.list().is_some() { Applies::Live } else { Applies::NeedsAllStopped };
     for member in config.membership.members().iter().filter(|m| !m.removed) {
         out.section("[[member]]", applies);

@@ -1,6 +1,7 @@
-//! What the configuration names in the file system: looked at when the daemon starts, not on loading.
+//! Checks the files and directories that the configuration refers to. The checks run when the daemon starts, not when the
+//! configuration is loaded.
 //!
-//! It must never change a file. A look is a moment's truth only; who uses a file checks again.
+//! This module must never change a file. A result can become outdated at any time, so code that uses a file checks it again.
 
 use super::data_directory;
 use super::finding::{ConfigError, ConfigErrors, Finding, LineColumn, Warning, locate};
@@ -9,11 +10,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use toml::de::DeTable;
 
-/// The programs of PostgreSQL that the daemon runs.
+/// The PostgreSQL programs that the daemon runs.
 const PROGRAMS: [&str; 4] = ["pg_ctl", "pg_controldata", "pg_rewind", "pg_basebackup"];
 
 impl Config {
-    /// Checks the files and directories that the configuration of `file` names.
+    /// Checks the files and directories that the configuration in `file` refers to.
     pub fn check_files(&self, file: &Path) -> Result<Vec<Warning>, ConfigErrors> {
         let mut look = Look::new(file);
         look.tls(self);
@@ -22,7 +23,7 @@ impl Config {
     }
 }
 
-/// What is found on this host about the keys of one file.
+/// Collects the problems found on this host with the keys of one configuration file.
 pub struct Look {
     file: PathBuf,
     errors: Vec<ConfigError>,
@@ -45,19 +46,19 @@ impl Look {
         }
     }
 
-    /// Reports what keeps the daemon from working until somebody changes it.
+    /// Reports a problem that prevents the daemon from working until the operator fixes it.
     pub fn error(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
         let finding = self.finding(key, problem, remedy);
         self.errors.push(ConfigError(finding));
     }
 
-    /// Reports what may pass by itself, or does harm later.
+    /// Reports a problem that may be temporary, or that only causes harm later.
     pub fn warn(&mut self, key: &str, problem: impl Into<String>, remedy: impl Into<String>) {
         let finding = self.finding(key, problem, remedy);
         self.warnings.push(Warning(finding));
     }
 
-    /// Returns the warnings when nothing is wrong, else the errors.
+    /// Returns the errors if there are any, and the warnings otherwise.
     pub fn finish(self) -> Result<Vec<Warning>, ConfigErrors> {
         if self.errors.is_empty() { Ok(self.warnings) } else { Err(ConfigErrors(self.errors)) }
     }
@@ -67,18 +68,18 @@ impl Look {
         for (key, path) in [("tls.ca", &tls.ca), ("tls.certificate", &tls.certificate), ("tls.key", &tls.key)]
         {
             if let Err(error) = std::fs::File::open(path) {
-                let remedy = "make it with `pgfo cert`, readable by the daemon's user";
-                self.error(key, format!("{path:?} cannot be read: {error}"), remedy);
+                let remedy = "create the file with `pgfo cert`, and make it readable by the daemon's user";
+                self.error(key, format!("could not read {path:?}: {error}"), remedy);
             }
         }
         if let Ok(metadata) = std::fs::metadata(&tls.key) {
             let mode = metadata.permissions().mode() & 0o777;
             if mode & 0o077 != 0 {
-                let problem = format!("{:?} is open to others (mode {mode:04o})", tls.key);
+                let problem = format!("{:?} has group or world access (mode {mode:04o})", tls.key);
                 self.error(
                     "tls.key",
                     problem,
-                    "chmod 0600 it, and make a new key if strangers could read it",
+                    "run chmod 0600 on the file, and create a new key if other users may have read it",
                 );
             }
         }
@@ -89,15 +90,14 @@ impl Look {
         for program in PROGRAMS {
             let path = postgres.bin_directory.join(program);
             if !path.is_file() {
-                let remedy =
-                    "name the directory of PostgreSQL's programs, such as /usr/lib/postgresql/15/bin";
-                self.error("postgres.bin_directory", format!("{path:?} is not there"), remedy);
+                let remedy = "specify the directory that contains the PostgreSQL programs, such as /usr/lib/postgresql/15/bin";
+                self.error("postgres.bin_directory", format!("could not find {path:?}"), remedy);
             }
         }
         let data = match postgres.data_directory.canonicalize() {
             Ok(data) => data,
             Err(error) => {
-                let problem = format!("{:?} cannot be opened: {error}", postgres.data_directory);
+                let problem = format!("could not open {:?}: {error}", postgres.data_directory);
                 let remedy = "clone this member, or correct the path";
                 self.warn("postgres.data_directory", problem, remedy);
                 return;
@@ -113,14 +113,19 @@ impl Look {
             [("log.directory", &config.log.directory), ("node.run_directory", &config.node.run_directory)];
         for (key, directory) in directories {
             if resolved(directory).starts_with(&data) {
-                let problem = format!("{directory:?} leads into the data directory {data:?}");
-                self.error(key, problem, "choose a directory outside, such as one below /var/lib/pgfo");
+                let problem = format!("{directory:?} resolves to a path inside the data directory {data:?}");
+                self.error(
+                    key,
+                    problem,
+                    "choose a directory outside the data directory, for example under /var/lib/pgfo",
+                );
             }
         }
     }
 }
 
-/// Returns where `key` is written, such as `postgres.conninfo`, `member.node1.conninfo` or `pooler.10.0.0.5:6432.conninfo`, if it is.
+/// Returns the position of `key` in the file, if the key is set there. Example keys: `postgres.conninfo`,
+/// `member.node1.conninfo`, `pooler.10.0.0.5:6432.conninfo`.
 fn place_of(file: &Path, key: &str) -> Option<LineColumn> {
     let text = crate::text::decode(&std::fs::read(file).ok()?).ok()?;
     let (table, _) = DeTable::parse_recoverable(&text);

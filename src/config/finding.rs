@@ -1,37 +1,37 @@
-//! Findings: what is wrong with, or doubtful in, a configuration, and how to put it right.
+//! Findings: the errors and warnings about a configuration, each with a remedy.
 //!
-//! Owns the place of a finding (file, line, column, key) and its wording. It must never carry a
-//! secret: values of conninfo strings do not enter a finding.
+//! This module defines the location of a finding (file, line, column, key) and its format. A finding must never contain a
+//! secret, so values from connection strings are never included.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Errors shown of one file; what follows is counted only, because nobody reads further at once.
+/// Maximum number of errors shown for one file. Further errors are only counted, because a longer list would not be read.
 pub const ERRORS_SHOWN_MAX: usize = 50;
 
-/// A line and a column of a file, both counted from 1, the column in characters.
+/// A position in a file. Line and column both start at 1, and the column is counted in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineColumn {
-    /// Line, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// Column in characters, from 1.
+    /// Column in characters, starting at 1.
     pub column: usize,
 }
 
-/// One finding: where, about which key, what, and the remedy.
+/// One finding: its location, the key, the problem and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The configuration file as it was named.
+    /// The path of the configuration file, as the operator specified it.
     pub file: PathBuf,
-    /// Where in the file; `None` when the finding is about the file or the world, not a place in it.
+    /// The position in the file, or `None` if the finding concerns the whole file or the environment.
     pub at: Option<LineColumn>,
     /// Dotted path of the key, such as `lease.duration` or `member.node1.address`; may be empty.
     pub key: String,
-    /// What was found, without a full stop.
+    /// The problem, without a final period.
     pub problem: String,
-    /// What to do about it, as an imperative.
+    /// The remedy, as an imperative.
     pub remedy: String,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Finding {
 #[error("{0}")]
 pub struct ConfigError(pub Finding);
 
-/// Something that works, but that the operator should know. Shown at start and by `pgfo daemon --check`.
+/// A setting that works, but that the operator should know about. Warnings are shown at startup and by `pgfo daemon --check`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning(pub Finding);
 
@@ -63,7 +63,7 @@ impl fmt::Display for Warning {
     }
 }
 
-/// All errors of one configuration, in the order of the file; never empty.
+/// All errors of one configuration, in file order. The list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors(pub(super) Vec<ConfigError>);
 
@@ -74,7 +74,7 @@ impl From<Finding> for ConfigErrors {
 }
 
 impl ConfigErrors {
-    /// Returns the errors, in the order of the file.
+    /// Returns the errors in file order.
     pub fn errors(&self) -> &[ConfigError] {
         &self.0
     }
@@ -95,12 +95,12 @@ impl fmt::Display for ConfigErrors {
     }
 }
 
-/// What a value parser reports; the reader adds the place and the key.
+/// A problem that a value parser reports. The reader adds the position and the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What was found, without a full stop.
+    /// The problem, without a final period.
     pub problem: String,
-    /// What to do about it, as an imperative.
+    /// The remedy, as an imperative.
     pub remedy: String,
 }
 
@@ -110,7 +110,7 @@ impl Fault {
     }
 }
 
-/// Returns a value for a message: quoted, or not at all if it may be a connection string gone astray.
+/// Quotes a value for a message. The value is withheld if it could be a misplaced connection string.
 pub(super) fn quote(value: &str) -> String {
     if value.contains(['@', '=']) { "the value".to_owned() } else { format!("{value:?}") }
 }
@@ -118,13 +118,13 @@ pub(super) fn quote(value: &str) -> String {
 /// A byte range of the source text.
 pub(super) type Span = Range<usize>;
 
-/// Where a key stands, and whether its value is sound.
+/// The position of a key, and whether its value is valid.
 struct KeyPlace {
     span: Span,
     sound: bool,
 }
 
-/// The text of one file, where its keys stand, and what was found in it so far.
+/// The text of one file, the positions of its keys, and the findings so far.
 pub(super) struct Findings<'a> {
     file: &'a Path,
     text: &'a str,
@@ -138,12 +138,12 @@ impl<'a> Findings<'a> {
         Self { file, text, places: BTreeMap::new(), errors: Vec::new(), warnings: Vec::new() }
     }
 
-    /// Remembers where a key stands; of a key that is not written, where its section does.
+    /// Records the position of a key. For a key that is not set, the caller passes the position of its section.
     pub(super) fn place(&mut self, key: &str, span: Span, sound: bool) {
         self.places.insert(key.to_owned(), KeyPlace { span, sound });
     }
 
-    /// Returns whether no error was reported of any of these keys, so that a check may build on them.
+    /// Returns whether none of these keys has an error, so that further checks can rely on their values.
     pub(super) fn are_sound<K: AsRef<str>>(&self, keys: &[K]) -> bool {
         keys.iter().all(|key| self.places.get(key.as_ref()).is_none_or(|place| place.sound))
     }
@@ -152,26 +152,26 @@ impl<'a> Findings<'a> {
         locate(self.text, self.span_of(key).start).line
     }
 
-    /// Reports an error at the place of `key`, and calls the key unsound.
+    /// Reports an error at the position of `key`, and marks the key as invalid.
     pub(super) fn error(&mut self, key: &str, fault: Fault) {
         let span = self.span_of(key);
         self.place(key, span.clone(), false);
         self.error_at(&span, key, fault);
     }
 
-    /// Reports an error about `key`, which is not written, at the place of `neighbour`.
+    /// Reports an error about the missing `key` at the position of `neighbour`.
     pub(super) fn error_near(&mut self, neighbour: &str, key: &str, fault: Fault) {
         let span = self.span_of(neighbour);
         self.error_at(&span, key, fault);
     }
 
-    /// Reports an error at a place of the text.
+    /// Reports an error at a position in the text.
     pub(super) fn error_at(&mut self, span: &Span, key: &str, fault: Fault) {
         let finding = self.finding(span, key.to_owned(), fault);
         self.errors.push(ConfigError(finding));
     }
 
-    /// Reports a warning at the place of `key`.
+    /// Reports a warning at the position of `key`.
     pub(super) fn warn(&mut self, key: &str, fault: Fault) {
         let finding = self.finding(&self.span_of(key), key.to_owned(), fault);
         self.warnings.push(Warning(finding));
@@ -186,7 +186,7 @@ impl<'a> Findings<'a> {
         Finding { file: self.file.to_path_buf(), at, key, problem: fault.problem, remedy: fault.remedy }
     }
 
-    /// Returns the warnings when nothing is wrong, else the errors, each in the order of the file.
+    /// Returns the errors if there are any, and the warnings otherwise. Both are in file order.
     pub(super) fn finish(mut self) -> Result<Vec<Warning>, ConfigErrors> {
         if !self.errors.is_empty() {
             return Err(self.into_errors());
@@ -195,14 +195,14 @@ impl<'a> Findings<'a> {
         Ok(self.warnings)
     }
 
-    /// Returns the errors in the order of the file.
+    /// Returns the errors in file order.
     pub(super) fn into_errors(mut self) -> ConfigErrors {
         self.errors.sort_by_key(|error| error.0.at);
         ConfigErrors(self.errors)
     }
 }
 
-/// Returns the line and column of byte `offset`; past the end counts as the end.
+/// Returns the line and column of byte `offset`. An offset past the end is treated as the end.
 pub(super) fn locate(text: &str, offset: usize) -> LineColumn {
     let mut offset = offset.min(text.len());
     while !text.is_char_boundary(offset) {

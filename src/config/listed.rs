@@ -1,5 +1,5 @@
-//! The members in force, once a command has changed them (M6). A file beside the event log names them. From then on the `[[member]]`
-//! sections count for nothing but the passwords in them.
+//! The effective member list after a command has changed the membership (M6). The list is stored in a file next to the event
+//! log. Once that file exists, the `[[member]]` sections are used only for their passwords.
 
 use super::conninfo::Conninfo;
 use super::membership::{Member, Membership, PeerAddress};
@@ -9,27 +9,29 @@ use crate::os::write_whole;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Where the file is: beside the log's directory, for people move that away, and a member without its log still has to know the others.
-/// Where nobody may write beside it, within it.
+/// Returns the possible locations of the file. The preferred one is next to the log directory, because operators move that
+/// directory away, and a member without its log still needs to know the other members. If that location is not writable, the
+/// file goes inside the log directory.
 fn places(directory: &Path) -> [PathBuf; 2] {
     let mut beside = directory.as_os_str().to_owned();
     beside.push(".members.json");
     [PathBuf::from(beside), directory.join("members.json")]
 }
 
-/// Returns where the file is looked for first.
+/// Returns the preferred location of the file.
 pub fn members_file(directory: &Path) -> PathBuf {
     let [beside, _] = places(directory);
     beside
 }
 
-/// Reads the list that the log in this directory was last known to hold, or that a new member was given; `None`: there is none.
+/// Reads the last known member list of the log in this directory, or the list that a new member received. Returns `None` if
+/// there is no list.
 pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
-    // Within it, there is one only if the other could not be written.
+    // The file inside the directory exists only if the file next to it could not be written.
     for path in places(directory).into_iter().rev() {
         match std::fs::read(&path) {
             Ok(text) => return Ok(Some(serde_json::from_slice(&text)?)),
-            // Whoever needs the directory says so.
+            // Code that needs the directory reports that it is missing.
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
             Err(e) => return Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
         }
@@ -37,7 +39,7 @@ pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
     Ok(None)
 }
 
-/// Keeps the list, and returns where; or removes it.
+/// Stores the list and returns its path. Removes the stored list if `list` is `None`.
 pub fn keep_members(directory: &Path, list: Option<&MemberList>) -> io::Result<Option<PathBuf>> {
     let [beside, within] = places(directory);
     let Some(list) = list else { return remove(&beside).and_then(|()| remove(&within)).map(|()| None) };
@@ -51,16 +53,17 @@ pub fn keep_members(directory: &Path, list: Option<&MemberList>) -> io::Result<O
     }
 }
 
-/// A copy in PostgreSQL's data directory, for whoever removes all that is pgfo's own. A primary whose configuration names nobody else
-/// would lead a cluster of its own then, beside the one that the others elect.
+/// A copy of the list in PostgreSQL's data directory, in case the operator deletes all of pgfo's own files. Without the copy, a
+/// primary whose configuration lists no other member would form its own cluster, alongside the primary that the other members
+/// elect.
 const COPY: &str = "pgfo.members.json";
 
-/// Reads the copy, if it is of a cluster that this member belongs to: data may have been restored elsewhere.
+/// Reads the copy if it lists this member. The data may have been restored on a host outside that cluster.
 pub(super) fn read_copy(data: &Path, me: &Member) -> io::Result<Option<MemberList>> {
     let path = data.join(COPY);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
-        // Who may not read there can't be the daemon, which wrote it.
+        // A process that is not allowed to read the file is not the daemon, because the daemon wrote it.
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
             return Ok(None);
         }
@@ -71,12 +74,12 @@ pub(super) fn read_copy(data: &Path, me: &Member) -> io::Result<Option<MemberLis
     Ok(list.members.iter().any(mine).then_some(list))
 }
 
-/// Keeps the copy as the list is, or removes it.
+/// Updates the copy to match the list. Removes the copy if `list` is `None`.
 pub fn copy_members(data: &Path, list: Option<&MemberList>) -> io::Result<()> {
     let path = data.join(COPY);
     let Some(list) = list else { return remove(&path) };
     let text = serde_json::to_vec_pretty(list)?;
-    // While data is rewound, its directory is away, and comes back with the new primary's copy.
+    // During a rewind the data directory is moved aside. It comes back with the new primary's copy.
     if !data.is_dir() || std::fs::read(&path).is_ok_and(|there| there == text) {
         return Ok(());
     }
@@ -84,7 +87,7 @@ pub fn copy_members(data: &Path, list: Option<&MemberList>) -> io::Result<()> {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    // A file system that is read-only refuses to remove even what is not there.
+    // On a read-only file system, even removing a file that does not exist fails.
     if path.symlink_metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
         return Ok(());
     }
@@ -95,7 +98,7 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 impl Member {
-    /// Returns the member as a list of members has it.
+    /// Returns this member as an entry of a member list.
     pub fn listed(&self) -> ListedMember {
         ListedMember {
             name: self.name.clone(),
@@ -109,7 +112,8 @@ impl Member {
         }
     }
 
-    /// Returns the member that a list names. `configured` has its section in the file, if there is one: its password is kept.
+    /// Builds a member from a list entry. `configured` is the member's section in the configuration file, if there is one. The
+    /// password in that section is preserved.
     fn of_list(listed: &ListedMember, configured: Option<&Self>) -> Result<Self, String> {
         let written = configured.and_then(|m| m.conninfo.as_ref());
         let same = |text: &String| written.filter(|c| c.without_secrets() == *text).cloned();
@@ -119,7 +123,7 @@ impl Member {
             name: listed.name.clone(),
             address: PeerAddress::parse(&listed.address)
                 .map_err(|why| format!("the address of {} {why}", listed.name))?,
-            conninfo: conninfo.map_err(|why| format!("the conninfo of {}: {why}", listed.name))?,
+            conninfo: conninfo.map_err(|why| format!("the conninfo of {} is invalid: {why}", listed.name))?,
             role: if listed.conninfo.is_some() { MemberRole::Data } else { MemberRole::Witness },
             location: listed.location.clone(),
             votes: listed.votes && !listed.removed,
@@ -131,10 +135,10 @@ impl Member {
 }
 
 impl Membership {
-    /// Returns the membership that a list names, with the passwords that the file has.
+    /// Builds the membership from a member list, with the passwords from the configuration file.
     ///
     /// # Errors
-    /// In words, if the list can't be used by this member.
+    /// Returns a message if this member cannot use the list.
     pub fn of_list(list: MemberList, configured: &Self) -> Result<Self, String> {
         let me = &configured.this_member().name;
         let section = |name: &str| configured.members().iter().find(|m| m.name == name);
@@ -142,19 +146,19 @@ impl Membership {
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let place = members.iter().position(|m| m.name == *me);
         let Some(place) = place.and_then(|place| u8::try_from(place).ok()) else {
-            return Err(format!("{me} is not among the members in force"));
+            return Err(format!("{me} is not in the current member list"));
         };
         Ok(Self::in_force(members, place, list))
     }
 }
 
-/// Returns where the file's sections say something else of a member than what is in force, in words.
+/// Describes each difference between the `[[member]]` sections and the effective member list.
 pub(super) fn contradictions(configured: &Membership, in_force: &Membership) -> Vec<String> {
     let mut found = Vec::new();
     for member in configured.members() {
         let name = &member.name;
         let Some(now) = in_force.members().iter().find(|m| m.name == *name && !m.removed) else {
-            found.push(format!("{name} is no member any more"));
+            found.push(format!("{name} is no longer a member"));
             continue;
         };
         let (one, other) = (member.listed(), now.listed());
@@ -222,7 +226,7 @@ mod tests {
         let members = vec![member("b", "host=b password=s3cret"), member("a", "host=a")];
         let configured = Membership::new(members, "b");
         let mut listed: Vec<_> = configured.members().iter().map(Member::listed).collect();
-        // Added later, though its name comes first.
+        // This member was added later, although its name sorts first.
         listed.push(ListedMember {
             name: "0".to_owned(),
             address: "10.0.0.9:7654".to_owned(),
@@ -243,7 +247,7 @@ mod tests {
         assert_eq!(read_members(&log).unwrap(), None);
         keep_members(&log, Some(&list)).unwrap();
         std::fs::remove_dir(&log).unwrap();
-        assert_eq!(read_members(&log).unwrap().as_ref(), Some(&list), "it outlives the log");
+        assert_eq!(read_members(&log).unwrap().as_ref(), Some(&list), "the list outlives the log");
         let in_force = Membership::of_list(list, &configured).unwrap();
         let names: Vec<_> = in_force.members().iter().map(|m| m.name.as_str()).collect();
         assert_eq!((names, in_force.me().0), (vec!["a", "b", "0"], 1));

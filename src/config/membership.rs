@@ -1,7 +1,7 @@
-//! The registered members: names, addresses, roles, votes; the digest.
+//! The registered members (names, addresses, roles, votes) and the membership digest.
 //!
-//! It must never depend on the order in which a file names the members: [`MemberId`] is the place in
-//! the order of names, the same on every member.
+//! Nothing here may depend on the order of the members in the file. A [`MemberId`] is the member's index when sorted by name,
+//! so it is the same on every member.
 
 use super::conninfo::Conninfo;
 use super::words::{MemberRole, word_of};
@@ -11,10 +11,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The most members: [`MemberId`] is one byte, and the last few values stay free.
+/// Maximum number of members. A [`MemberId`] is one byte, and the last few values are reserved.
 pub const MEMBERS_MAX: usize = 250;
 
-/// Where a member's daemon listens for its peers.
+/// The address at which a member's daemon listens for its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAddress {
     host: String,
@@ -22,12 +22,12 @@ pub struct PeerAddress {
 }
 
 impl PeerAddress {
-    /// Reads `host:port`, an IPv6 address in brackets.
+    /// Parses `host:port`. An IPv6 address must be in brackets.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (host, port) = text.rsplit_once(':').ok_or("has no port")?;
         let host = match host.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
             Some(Some(inner)) if inner.parse::<std::net::Ipv6Addr>().is_ok() => inner,
-            Some(_) => return Err("holds no IPv6 address in its brackets"),
+            Some(_) => return Err("does not have a valid IPv6 address in its brackets"),
             None if host.contains(':') => return Err("is an IPv6 address without brackets"),
             None => host,
         };
@@ -36,7 +36,7 @@ impl PeerAddress {
             return Err("has no valid host");
         }
         if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-            return Err("is no address that peers could connect to");
+            return Err("is a wildcard address that other members cannot connect to");
         }
         match port.parse() {
             Ok(port) if port > 0 => Ok(Self { host: host.to_ascii_lowercase(), port }),
@@ -53,7 +53,7 @@ impl PeerAddress {
         self.port
     }
 
-    /// Returns whether it can be reached from the same host only.
+    /// Returns whether the address is reachable only from the same host.
     pub fn is_loopback(&self) -> bool {
         self.host.parse::<IpAddr>().map_or(self.host == "localhost", |ip| ip.is_loopback())
     }
@@ -72,45 +72,47 @@ impl fmt::Display for PeerAddress {
 /// `[[member]]`: one member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// `name`: unique without regard to case, because PostgreSQL compares standby names so; required.
+    /// `name` (required): must be unique ignoring case, because PostgreSQL compares standby names case-insensitively.
     pub name: String,
-    /// `address`: where its daemon listens for peers; required.
+    /// `address` (required): the address at which the member's daemon listens for peers.
     pub address: PeerAddress,
-    /// `conninfo`: how the other members reach its PostgreSQL; required on data members, an error on a
-    /// witness.
+    /// `conninfo`: the connection string that the other members use to reach this member's PostgreSQL instance. It is required
+    /// for a data member and not allowed for a witness.
     pub conninfo: Option<Conninfo>,
-    /// `role`: default `data`.
+    /// `role`: data member or witness. Default: `data`.
     pub role: MemberRole,
-    /// `location`: a name for where it is; default `default`.
+    /// `location`: the name of the member's site. Default: `default`.
     pub location: String,
-    /// `votes`: whether its vote counts; default true.
+    /// `votes`: whether the member's vote counts. Default: true.
     pub votes: bool,
-    /// `upstream`: the standby from which it streams, if it is one itself; default: the primary.
+    /// `upstream`: the standby that this member streams from while it is a standby itself. Default: the primary.
     pub upstream: Option<String>,
-    /// What `pgfo member set` gave it instead of its own `failover.priority`.
+    /// The priority set with `pgfo member set`. It overrides the member's own `failover.priority`.
     pub priority: Option<u32>,
-    /// It left: only its number is still known.
+    /// Whether the member was removed. The entry only reserves its ID.
     pub removed: bool,
 }
 
-/// All members by number, and which of them this one is. As the file has them they are sorted by name.
+/// All members, indexed by ID, and the ID of the local member. Members that come from the configuration file are sorted by
+/// name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
     members: Vec<Member>,
     me: MemberId,
-    /// What commands made of the file's members (M6).
+    /// The member list after commands have changed the members of the file (M6).
     list: Option<Arc<MemberList>>,
-    /// What the file says of them nevertheless.
+    /// The differences between the file and that list.
     contradictions: Vec<String>,
 }
 
 impl Membership {
-    /// Takes validated members in any order: at most [`MEMBERS_MAX`], `me` among them.
+    /// Builds a membership from validated members in any order. There must be at most [`MEMBERS_MAX`] members, and `me` must be
+    /// one of them.
     pub(super) fn new(mut members: Vec<Member>, me: &str) -> Self {
-        assert!(members.len() <= MEMBERS_MAX, "validation bounds the members");
+        assert!(members.len() <= MEMBERS_MAX, "validation limits the number of members");
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let place = (0..=u8::MAX).zip(&members).find(|(_, member)| member.name == me).map(|(id, _)| id);
-        assert!(place.is_some(), "validation knows this member");
+        assert!(place.is_some(), "validation ensures that this member is listed");
         Self { members, me: MemberId(place.unwrap_or_default()), list: None, contradictions: Vec::new() }
     }
 
@@ -118,42 +120,43 @@ impl Membership {
         Self { members, me: MemberId(me), list: Some(Arc::new(list)), contradictions: Vec::new() }
     }
 
-    /// Takes the place of what the file says.
+    /// Replaces the configured membership, and records the differences.
     pub(super) fn instead_of(self, configured: &Self) -> Self {
         Self { contradictions: super::listed::contradictions(configured, &self), ..self }
     }
 
-    /// Returns the list that is in force; `None`: what the file says is.
+    /// Returns the effective member list, or `None` if the configuration file defines the members.
     pub fn list(&self) -> Option<&Arc<MemberList>> {
         self.list.as_ref()
     }
 
-    /// Returns whether this list is in force; `None`: whether what the file says is.
+    /// Returns whether `list` is the effective member list. With `None`, returns whether the configuration file defines the
+    /// members.
     pub fn is_by(&self, list: Option<&MemberList>) -> bool {
         self.list.as_deref() == list
     }
 
-    /// Returns in words where the file says something else than what is in force.
+    /// Returns a description of each difference between the file and the effective member list.
     pub fn contradictions(&self) -> &[String] {
         &self.contradictions
     }
 
-    /// Returns the stand-in while a file is read.
+    /// Returns a placeholder for use while the file is being read.
     pub(super) const fn empty() -> Self {
         Self { members: Vec::new(), me: MemberId(0), list: None, contradictions: Vec::new() }
     }
 
-    /// Returns the members; the one at index `i` is `MemberId(i)`.
+    /// Returns the members. The member at index `i` has `MemberId(i)`.
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Returns the members with their numbers.
+    /// Returns the members with their IDs.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Member)> {
         (0..=u8::MAX).map(MemberId).zip(&self.members)
     }
 
-    /// Returns this member's number.
+    /// Returns this member's ID.
     pub const fn me(&self) -> MemberId {
         self.me
     }
@@ -162,18 +165,19 @@ impl Membership {
         &self.members[usize::from(self.me.0)]
     }
 
-    /// Returns the number of the member of that name, if there is one.
+    /// Returns the ID of the member with this name, if there is one.
     pub fn id_of(&self, name: &str) -> Option<MemberId> {
         self.iter().find(|(_, member)| member.name == name).map(|(id, _)| id)
     }
 
-    /// Returns the SHA-256 over names, addresses, roles, votes and locations, in the order of names:
-    /// all that members of release 0.1.0 compare in the handshake.
+    /// Returns the SHA-256 of the names, addresses, roles, votes and locations, sorted by name. Members of release 0.1.0
+    /// compare only this digest in the handshake.
     pub fn digest(&self) -> [u8; 32] {
         self.digest_of(|member| Some(&member.location))
     }
 
-    /// As [`Self::digest`], but for what one member may have otherwise than another: where they are. Of a list it tells which one.
+    /// Like [`Self::digest`], but without the locations, which may differ between members. With a member list, the digest
+    /// identifies that list.
     pub fn digest_without_locations(&self) -> [u8; 32] {
         match &self.list {
             Some(list) => {
@@ -184,8 +188,8 @@ impl Membership {
         }
     }
 
-    /// Returns the SHA-256 over what decisions know of the members with whom this member began: names, roles and votes. What
-    /// else a file says of them is not in force once a command has changed the members.
+    /// Returns the SHA-256 of the initial members' attributes that affect decisions: names, roles and votes. The other
+    /// attributes in the file no longer apply once a command has changed the members.
     pub fn digest_of_first(&self) -> [u8; 32] {
         let configured = || self.members.iter().map(|m| m.listed().settings()).collect();
         let first: Vec<_> = self.list.as_ref().map_or_else(configured, |list| list.first.clone());
@@ -195,7 +199,7 @@ impl Membership {
 
     fn digest_of(&self, location: impl Fn(&Member) -> Option<&String>) -> [u8; 32] {
         if let Some(list) = &self.list {
-            // It tells with whom this member began: all that came since is agreed.
+            // The origin identifies the initial members. All later changes were agreed by the cluster.
             return list.origin;
         }
         let mut hash = Sha256::new();
@@ -209,7 +213,7 @@ impl Membership {
                 location(member).map(String::as_str),
             ];
             for part in parts.into_iter().flatten() {
-                // The length in front keeps neighbouring parts apart.
+                // The length prefix keeps adjacent parts distinct.
                 hash.update((part.len() as u64).to_be_bytes());
                 hash.update(part.as_bytes());
             }

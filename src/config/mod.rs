@@ -1,7 +1,7 @@
-//! Configuration: one TOML file, parsed, validated, resolved. Unknown keys are errors with a suggestion.
+//! Configuration: parses, validates and resolves one TOML file. An unknown key is an error, reported with a suggestion.
 //!
-//! Owns the file's form and its defaults. It must never start anything, nor show a password. Errors name
-//! file, line, column, key and remedy, and as many as possible are reported together.
+//! This module defines the file format and the defaults. It must never start anything or display a password. Each error gives
+//! the file, line, column, key and remedy, and as many errors as possible are reported together.
 
 mod command_line;
 mod conninfo;
@@ -53,26 +53,31 @@ use std::io::Read as _;
 use std::path::Path;
 use toml::de::DeTable;
 
-/// The largest file read: a hundred times what 250 members need, and small enough to hold in memory.
+/// Maximum file size. It is a hundred times the size needed for 250 members, and small enough to hold in memory.
 pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 impl Config {
-    /// Loads, validates and resolves the file at `path`. Certificates and directories need not exist:
-    /// see [`Config::check_files`].
+    /// Loads, validates and resolves the file at `path`. Certificates and directories do not have to exist: see
+    /// [`Config::check_files`].
     ///
     /// # Errors
-    /// [`ConfigErrors`]: all that is wrong, in the order of the file.
+    /// Returns [`ConfigErrors`] with all errors, in file order.
     pub fn load(path: &Path) -> Result<(Self, Vec<Warning>), ConfigErrors> {
         let mut bytes = Vec::new();
         let read =
             std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         if let Err(error) = read {
-            let remedy = "name a readable configuration file with --config";
-            return Err(about_file(path, "", Fault::new(format!("cannot be read: {error}"), remedy)).into());
+            let remedy = "specify a readable configuration file with --config";
+            return Err(about_file(
+                path,
+                "",
+                Fault::new(format!("could not read the file: {error}"), remedy),
+            )
+            .into());
         }
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            let problem = format!("is larger than {}", ByteCount(FILE_BYTES_MAX));
-            let fault = Fault::new(problem, "name the configuration file with --config");
+            let problem = format!("the file is larger than {}", ByteCount(FILE_BYTES_MAX));
+            let fault = Fault::new(problem, "specify the configuration file with --config");
             return Err(about_file(path, "", fault).into());
         }
         match decode(&bytes) {
@@ -86,27 +91,27 @@ impl Config {
         }
     }
 
-    /// Validates and resolves `text` as if it stood in the file `path`.
+    /// Validates and resolves `text` as the contents of the file `path`.
     pub fn parse(path: &Path, text: &str) -> Result<(Self, Vec<Warning>), ConfigErrors> {
         let mut findings = Findings::new(path, text);
         let (table, errors) = DeTable::parse_recoverable(text);
         if errors.is_empty() {
             return resolve::resolve(table.get_ref(), findings);
         }
-        // What a broken file says is not known: no further checks.
+        // The contents of a file with syntax errors are unreliable, so skip the other checks.
         for error in errors {
             let span = error.span().unwrap_or(0..0);
-            let problem = format!("not TOML: {}", error.message());
+            let problem = format!("invalid TOML: {}", error.message());
             let remedy = match odd_in_line(text, locate(text, span.start).line) {
-                Some(found) => format!("{found} is in this line: write {} instead", found.instead),
-                None => "correct the line; the form is key = value, texts in quotes".to_owned(),
+                Some(found) => format!("this line contains {found}: write {} instead", found.instead),
+                None => "correct the line; the syntax is key = value, with strings in quotes".to_owned(),
             };
             findings.error_at(&span, "", Fault::new(problem, remedy));
         }
         Err(findings.into_errors())
     }
 
-    /// Returns this member's number.
+    /// Returns this member's ID.
     pub const fn me(&self) -> MemberId {
         self.membership.me()
     }
@@ -121,7 +126,7 @@ impl Config {
     }
 }
 
-/// Has the members in force take the place of the file's, if a command has changed them.
+/// Replaces the members of the file with the effective member list, if a command has changed the membership.
 fn in_force(
     path: &Path,
     (mut config, mut warnings): (Config, Vec<Warning>),
@@ -138,33 +143,34 @@ fn in_force(
     match membership {
         Ok(None) => {}
         Ok(Some(membership)) => {
-            // What the file's sections would come to, were they what counts.
+            // Drop the warnings about the `[[member]]` sections, because those sections no longer apply.
             warnings.retain(|warning| !warning.0.key.starts_with("member["));
             let membership = membership.instead_of(&config.membership);
             if !membership.contradictions().is_empty() {
                 let what = membership.contradictions().join(", ");
-                let problem = format!("commands have changed the members, and that counts: {what}");
-                let fault = Fault::new(problem, "change members by `pgfo member`, not in this file");
+                let problem =
+                    format!("the members were changed with commands, which override this file: {what}");
+                let fault = Fault::new(problem, "change members with `pgfo member`, not in this file");
                 warnings.push(Warning(about_file(path, "member", fault)));
             }
             config.membership = membership;
             config.failover.priority = config.this_member().priority.unwrap_or(config.failover.priority);
         }
         Err(why) => {
-            let remedy = "run this as the daemon's user; if the file is damaged, copy it from another member";
-            let problem = format!("the members in force can't be read: {why}");
+            let remedy = "run this command as the daemon's user; if the member list file is damaged, copy it from another member";
+            let problem = format!("could not read the current member list: {why}");
             return Err(about_file(path, "member", Fault::new(problem, remedy)).into());
         }
     }
     Ok((config, warnings))
 }
 
-/// Reads a duration such as `300ms`, as the configuration file spells it.
+/// Parses a duration in the syntax of the configuration file, such as `300ms`.
 pub fn read_duration(text: &str) -> Result<crate::core::Nanos, String> {
     units::parse_duration(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 
-/// Reads a size such as `16MB`, as the configuration file spells it.
+/// Parses a size in the syntax of the configuration file, such as `16MB`.
 pub fn read_size(text: &str) -> Result<ByteCount, String> {
     units::parse_size(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }

@@ -1,4 +1,5 @@
-//! `[[pooler]]`: the connection poolers that are led to the primary. Reads and judges their keys; how one is driven is not known here.
+//! `[[pooler]]`: the connection poolers that pgfo points at the primary. This module reads and validates their keys. It does
+//! not control the poolers.
 
 use super::conninfo::Conninfo;
 use super::finding::{Fault, Findings};
@@ -10,37 +11,38 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::de::DeValue;
 
-/// Where the members' files are on a pooler's host.
+/// Default path of the per-member files on a pooler's host.
 const CONFIG_FILE: &str = "/etc/pgbouncer/pgfo/%a.ini";
-/// How the console is logged in to.
+/// Default connection string for the admin console.
 const CONNINFO: &str = "user=pgfo";
-/// PgBouncer cuts longer names off.
+/// PgBouncer truncates longer names.
 const DATABASE_BYTES_MAX: usize = 63;
-/// Its console takes values of up to 255 bytes, and the longest name of a member has 63.
+/// PgBouncer's console accepts values of up to 255 bytes, and a member name has at most 63.
 const CONFIG_FILE_BYTES_MAX: usize = 180;
 
-/// One PgBouncer.
+/// One PgBouncer instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pooler {
-    /// `address`: where its console is reached; required.
+    /// `address` (required): the address of the admin console.
     pub address: PeerAddress,
-    /// `conninfo`: how the console is logged in to; default `user=pgfo`. It names no server.
+    /// `conninfo`: the login for the admin console. It must not specify a server. Default: `user=pgfo`.
     pub conninfo: Conninfo,
-    /// `config_file`: the file on its host that leads to a member, whose name is `%a`.
+    /// `config_file`: the file on the pooler's host that points the pooler at a member. `%a` is replaced with the member's
+    /// name.
     pub config_file: PathBuf,
-    /// `databases`: those of its databases that belong to the cluster; default: all.
+    /// `databases`: the pooler's databases that belong to this cluster. Default: all.
     pub databases: Vec<String>,
 }
 
 impl Pooler {
-    /// Returns the connection string of its console, secrets included.
+    /// Returns the connection string for the admin console, including secrets.
     pub fn console(&self, database: &str) -> Result<String, crate::postgres::ConnInfoError> {
         ConnInfo::at(self.conninfo.expose(), self.address.host(), self.address.port(), database)
     }
 
-    /// Returns the file that leads to `member`.
+    /// Returns the path of the file that points the pooler at `member`.
     pub fn file_of(&self, member: &str) -> String {
-        // It was tried when it was read, and no member's name has anything to quote.
+        // The expansion was tested when the configuration was read, and member names never need quoting.
         expand(&self.config_file.to_string_lossy(), &[('a', member)]).unwrap_or_default()
     }
 }
@@ -54,7 +56,7 @@ pub(super) fn read(mut section: Section<'_, '_>) -> Pooler {
     }
 }
 
-/// Reports what is wrong with poolers whose single values are right.
+/// Runs the checks across poolers, for values that are individually valid.
 pub(super) fn validate(poolers: &[Pooler], findings: &mut Findings<'_>) {
     let mut first_places = BTreeMap::new();
     for (index, pooler) in poolers.iter().enumerate() {
@@ -66,8 +68,8 @@ pub(super) fn validate(poolers: &[Pooler], findings: &mut Findings<'_>) {
         match first_places.get(&address) {
             Some(first) => {
                 let line = findings.line_of(&key(*first, "address"));
-                let problem = format!("{address:?} is taken by the pooler at line {line}");
-                let remedy = "name each pooler once, with all of its databases";
+                let problem = format!("{address:?} is already used by the pooler at line {line}");
+                let remedy = "list each pooler once, with all of its databases";
                 findings.error(&key(index, "address"), Fault::new(problem, remedy));
             }
             None => {
@@ -79,36 +81,39 @@ pub(super) fn validate(poolers: &[Pooler], findings: &mut Findings<'_>) {
 
 fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, Fault> {
     let conninfo = values::conninfo(value)?;
-    // Any server does: whether the string names one itself is asked.
+    // The server is arbitrary: this only checks that the string does not specify a server itself.
     match ConnInfo::at(conninfo.expose(), "localhost", 1, "x") {
         Ok(_) => Ok(conninfo),
-        Err(error) => Err(Fault::new(error.to_string(), "leave it out: address says where the console is")),
+        Err(error) => Err(Fault::new(
+            error.to_string(),
+            "remove it: the address key specifies the console's host and port",
+        )),
     }
 }
 
 fn config_file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     let remedy =
-        format!("write a path such as {CONFIG_FILE:?}, where %a is the name of the member that leads");
+        format!("use a path such as {CONFIG_FILE:?}, where %a is replaced with the name of the primary");
     let path = values::path(value)?;
     let text = path.to_string_lossy();
     let of = |member: &str| expand(&text, &[('a', member)]).map_err(|error| error.to_string());
     let problem = match (of("a"), of("b")) {
         (Err(error), _) | (_, Err(error)) => error,
-        (Ok(one), Ok(other)) if one == other => "it is the same file for every member".to_owned(),
+        (Ok(one), Ok(other)) if one == other => "the path is the same for every member".to_owned(),
         _ if text.len() > CONFIG_FILE_BYTES_MAX => format!("a path of {} bytes is too long", text.len()),
-        _ if text.contains(char::is_control) => "it holds a control character".to_owned(),
-        _ if Path::new(&*text).file_name().is_none() => "it names no file".to_owned(),
+        _ if text.contains(char::is_control) => "the path contains a control character".to_owned(),
+        _ if Path::new(&*text).file_name().is_none() => "the path has no file name".to_owned(),
         _ => return Ok(path),
     };
     Err(Fault::new(problem, remedy))
 }
 
 fn databases(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let remedy = "write a list of names, such as [\"app\"], or leave the key out for all";
+    let remedy = "use a list of names, such as [\"app\"], or omit the key to select all databases";
     let refused = |name: &str| {
         let is_name =
             !name.is_empty() && name.len() <= DATABASE_BYTES_MAX && !name.contains(char::is_control);
-        (!is_name || name == crate::pooler::CONSOLE).then_some("is no database of a pooler")
+        (!is_name || name == crate::pooler::CONSOLE).then_some("is not a valid pooler database")
     };
     let names = values::list(value, "names", remedy, refused)?;
     if names.is_empty() {

@@ -1,7 +1,7 @@
-//! Reads the tables of a parsed file key by key, and remembers which keys exist.
+//! Reads the tables of a parsed file key by key, and records which keys are known.
 //!
-//! It must never stop at the first fault: a faulty key yields a stand-in and is marked unsound, so
-//! that the rest is still read, and checks that build on the key are skipped.
+//! The reader must never stop at the first error. An invalid key yields a placeholder value and is marked as invalid. The rest
+//! of the file is still read, and checks that depend on the key are skipped.
 
 use super::finding::{Fault, Findings, Span};
 use std::cell::RefCell;
@@ -11,12 +11,12 @@ use toml::de::{DeTable, DeValue};
 /// Reads one value.
 pub(super) type Parse<T> = fn(&DeValue<'_>) -> Result<T, Fault>;
 
-/// One table of the file while it is read.
+/// One table of the file that is being read.
 pub(super) struct Section<'r, 'f> {
     /// Dotted path, such as `heartbeat` or `member[1]`; empty for the whole file.
     path: String,
     table: Option<&'r DeTable<'r>>,
-    /// Where the table begins; where the file begins if the table is not written.
+    /// The start of the table, or the start of the file if the table is absent.
     span: Span,
     findings: &'r RefCell<Findings<'f>>,
     known: Vec<&'static str>,
@@ -28,12 +28,12 @@ impl<'r, 'f> Section<'r, 'f> {
         Self { path: String::new(), table: Some(table), span: 0..0, findings, known: Vec::new() }
     }
 
-    /// Returns whether the section is written in the file.
+    /// Returns whether the section is present in the file.
     pub(super) fn is_written(&self) -> bool {
         self.table.is_some()
     }
 
-    /// Returns the sub-table `key`, empty if it is not written.
+    /// Returns the sub-table `key`, which is empty if it is absent from the file.
     pub(super) fn section(&mut self, key: &'static str) -> Self {
         let value = self.lookup(key);
         let table = value.and_then(|value| {
@@ -54,7 +54,7 @@ impl<'r, 'f> Section<'r, 'f> {
     /// Returns the elements of the array of tables `key`, numbered from 1 in messages.
     pub(super) fn sections(&mut self, key: &'static str) -> Vec<Self> {
         let Some(value) = self.lookup(key) else { return Vec::new() };
-        let remedy = format!("write one section [[{key}]] for each, in two brackets");
+        let remedy = format!("write one [[{key}]] section for each entry, with double brackets");
         let Some(array) = value.get_ref().as_array() else {
             self.not_a_section(key, value, "a list of sections", &remedy);
             return Vec::new();
@@ -71,12 +71,12 @@ impl<'r, 'f> Section<'r, 'f> {
         sections
     }
 
-    /// Reads `key`; when it is not written, the value is `default`.
+    /// Reads `key`, or returns `default` if the key is not set.
     pub(super) fn or<T>(&mut self, key: &'static str, parse: Parse<T>, default: T) -> T {
         self.optional(key, parse).unwrap_or(default)
     }
 
-    /// Reads `key`; when it is not written, that is an error. A stand-in in case of errors.
+    /// Reads `key`, and reports an error if the key is not set. Returns a placeholder value after an error.
     pub(super) fn required<T: Default>(&mut self, key: &'static str, parse: Parse<T>) -> T {
         if self.is_absent(key) {
             let section = match self.path.split_once('[') {
@@ -93,7 +93,7 @@ impl<'r, 'f> Section<'r, 'f> {
         self.optional(key, parse).unwrap_or_default()
     }
 
-    /// Reads `key`; when it is not written or faulty, the value is `None`.
+    /// Reads `key`, or returns `None` if the key is not set or is invalid.
     pub(super) fn optional<T>(&mut self, key: &'static str, parse: Parse<T>) -> Option<T> {
         let path = self.key_path(key);
         let value = self.lookup(key);
@@ -112,7 +112,7 @@ impl<'r, 'f> Section<'r, 'f> {
         }
     }
 
-    /// Reports the keys that nobody asked for.
+    /// Reports the keys that were never looked up.
     fn report_unknown(&self) {
         let Some(table) = self.table else { return };
         for key in table.keys() {
@@ -122,13 +122,13 @@ impl<'r, 'f> Section<'r, 'f> {
             }
             let meant = crate::text::closest(name, self.known.iter().copied());
             if let Some(meant) = meant.filter(|meant| !table.contains_key(*meant)) {
-                // Its default stands in for what was meant: not a value to judge.
+                // The intended key has its default instead of the operator's value, so do not validate it.
                 let path = self.key_path(meant);
                 self.findings.borrow_mut().place(&path, key.span(), false);
             }
             let remedy = match meant {
                 Some(meant) => format!("did you mean `{meant}`?"),
-                None => format!("remove it; known here: {}", self.known.join(", ")),
+                None => format!("remove it; valid keys here: {}", self.known.join(", ")),
             };
             let path = self.key_path(name);
             self.findings.borrow_mut().error_at(&key.span(), &path, Fault::new("unknown key", remedy));
@@ -156,7 +156,7 @@ impl<'r, 'f> Section<'r, 'f> {
     }
 
     fn not_a_section(&self, key: &str, value: &Spanned<DeValue<'_>>, expected: &str, remedy: &str) {
-        let problem = format!("{expected} is expected, not {}", type_name(value.get_ref()));
+        let problem = format!("expected {expected}, found {}", type_name(value.get_ref()));
         let path = self.key_path(key);
         let mut findings = self.findings.borrow_mut();
         findings.place(&path, value.span(), false);
@@ -164,14 +164,14 @@ impl<'r, 'f> Section<'r, 'f> {
     }
 }
 
-/// By then, all known keys were asked for.
+/// When a section is dropped, all of its known keys have been looked up.
 impl Drop for Section<'_, '_> {
     fn drop(&mut self) {
         self.report_unknown();
     }
 }
 
-/// Returns a type with its article.
+/// Returns the name of the value's type, with its article.
 pub(super) fn type_name(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",

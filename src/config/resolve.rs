@@ -1,6 +1,6 @@
-//! From a parsed file to a [`Config`]: reads every key, applies the defaults, has it validated.
+//! Builds a [`Config`] from a parsed file: reads every key, applies the defaults and runs the validation.
 //!
-//! The defaults stand here and nowhere else; `schema.rs` tells them.
+//! The defaults are defined only here. `schema.rs` documents them.
 
 use super::finding::{ConfigErrors, Findings, Warning};
 use super::membership::{Member, Membership};
@@ -19,11 +19,12 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use toml::de::DeTable;
 
-/// Sockets of a running daemon; systemd's `RuntimeDirectory=` makes and removes it.
+/// The directory for the sockets of a running daemon. systemd's `RuntimeDirectory=` creates and removes it.
 const RUN_DIRECTORY: &str = "/run/pgfo";
-/// Event logs; systemd's `StateDirectory=` makes it.
+/// The directory for event logs. systemd's `StateDirectory=` creates it.
 const STATE_DIRECTORY: &str = "/var/lib/pgfo";
-/// Times that differ from the defaults may have been chosen for the lease that earlier releases gave them.
+/// The default lease duration when other timing settings are customized. Those settings may have been chosen for this default
+/// of earlier releases.
 const LEASE_BESIDE_OWN_TIMES: Nanos = Nanos::from_millis(5_000);
 
 /// Reads, resolves and validates a parsed file.
@@ -40,7 +41,7 @@ pub(super) fn resolve(
     Ok((config, warnings))
 }
 
-/// Returns the configuration with an empty membership, and the members in the order of the file.
+/// Returns the configuration with an empty membership, and the members in file order.
 fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Config, Vec<Member>) {
     let mut root = Section::root(table, findings);
     let cluster = cluster(root.section("cluster"));

@@ -1,6 +1,6 @@
 //! The resolved configuration: every key with its meaning, its unit and its default.
 //!
-//! Plain data. It must never be changed after loading; a reload makes another one.
+//! This is plain data. It must never be changed after loading; a reload builds a new value.
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
@@ -15,177 +15,179 @@ use std::path::PathBuf;
 /// The whole configuration of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `[cluster]`: what all members have in common.
+    /// `[cluster]`: the settings shared by all members.
     pub cluster: Cluster,
     /// `[node]`: this member.
     pub node: Node,
     /// `[log]`: the event log and the text log.
     pub log: Log,
-    /// `[postgres]`: the PostgreSQL beside this daemon; `None` on a witness.
+    /// `[postgres]`: the local PostgreSQL instance, or `None` on a witness.
     pub postgres: Option<Postgres>,
-    /// `[failover]`: what happens when the primary is down, and what this member may become.
+    /// `[failover]`: the actions taken when the primary is down, and whether this member can be promoted.
     pub failover: Failover,
-    /// `[rejoin]`: how an old primary is made whole again.
+    /// `[rejoin]`: how a former primary rejoins the cluster.
     pub rejoin: Rejoin,
     /// `[heartbeat]`: the regular probes of the primary and of the peers.
     pub heartbeat: Heartbeat,
     /// `[escalation]`: the extra probes after a heartbeat failed.
     pub escalation: Escalation,
-    /// `[election]`: the pace of an election.
+    /// `[election]`: the timing of an election.
     pub election: Election,
     /// `[lease]`: the right to accept writes.
     pub lease: Lease,
-    /// `[fencing]`: who stops PostgreSQL when the lease runs out.
+    /// `[fencing]`: which process stops PostgreSQL when the lease expires.
     pub fencing: Fencing,
-    /// `[replication]`: what an acknowledged commit means.
+    /// `[replication]`: the durability of an acknowledged commit.
     pub replication: Replication,
-    /// `[tls]`: the identity among peers; `None` only when all members are on loopback.
+    /// `[tls]`: this member's identity toward its peers. It is `None` only if all members use loopback addresses.
     pub tls: Option<Tls>,
-    /// `[[member]]`: all members, sorted by name, and which of them this one is.
+    /// `[[member]]`: all members, sorted by name, and the ID of the local member.
     pub membership: Membership,
-    /// `[[pooler]]`: the connection poolers that are led to the primary, in the order of the file.
+    /// `[[pooler]]`: the connection poolers that pgfo points at the primary, in file order.
     pub poolers: Vec<Pooler>,
-    /// Whether it is a shadow's, which changes nothing: `pgfo daemon --shadow`.
+    /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.
     pub shadow: bool,
 }
 
 /// `[cluster]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// `name`: the cluster's name; required. The handshake compares it.
+    /// `name` (required): the name of the cluster. The handshake compares it.
     pub name: String,
 }
 
 /// `[node]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// `name`: the name of the `[[member]]` that this host is; required.
+    /// `name` (required): the name of this host's `[[member]]` section.
     pub name: String,
-    /// `run_directory`: control and guard sockets; default `/run/pgfo/<cluster.name>`.
+    /// `run_directory`: the directory for the control and guard sockets. Default: `/run/pgfo/<cluster.name>`.
     pub run_directory: PathBuf,
-    /// `listen`: where this daemon listens for its peers, where that is not the address that they are told, as behind NAT or
-    /// published ports; default: the member's `address`.
+    /// `listen`: the address on which this daemon listens, if it differs from the address that peers connect to, for example
+    /// behind NAT or with published container ports. Default: the member's `address`.
     pub listen: Option<SocketAddr>,
 }
 
 /// `[log]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// `directory`: `events.db` lives below; default `/var/lib/pgfo/<cluster.name>`. Never inside the
-    /// data directory, which a rewind or a base backup overwrites.
+    /// `directory`: the directory that contains `events.db`. It must not be inside the data directory, which a rewind or a base
+    /// backup overwrites. Default: `/var/lib/pgfo/<cluster.name>`.
     pub directory: PathBuf,
-    /// `level`: the least severe text log line written; default `info`.
+    /// `level`: the minimum severity written to the text log. Default: `info`.
     pub level: LogLevel,
-    /// `format`: lines for people or JSON lines; default `terminal`.
+    /// `format`: human-readable lines or JSON lines. Default: `terminal`.
     pub format: LogFormat,
-    /// `age_max`: older records are removed, behind a checkpoint; default 30 days, at least
+    /// `age_max`: records older than this are removed once a checkpoint covers them. Default: 30 days. Minimum:
     /// [`LOG_AGE_MIN`].
     pub age_max: Nanos,
-    /// `size_max`: the oldest records are removed to keep `events.db` below this: the records' own bytes
-    /// below a quarter of it, the rest is the store's; default 1 GB, at least [`LOG_SIZE_MIN`].
+    /// `size_max`: the oldest records are removed to keep `events.db` below this size. The records themselves may use a quarter
+    /// of it; the rest is for storage overhead. Default: 1 GB. Minimum: [`LOG_SIZE_MIN`].
     pub size_max: ByteCount,
-    /// `incidents_max`: files of incidents, which are kept whatever their age; default 100.
+    /// `incidents_max`: the maximum number of incident files, which are kept regardless of their age. Default: 100.
     pub incidents_max: u32,
-    /// `incidents_size_max`: size of all of them together, the newest stays; default 256 MB.
+    /// `incidents_size_max`: the maximum total size of the incident files. The newest file is always kept. Default: 256 MB.
     pub incidents_size_max: ByteCount,
 }
 
 /// `[postgres]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Postgres {
-    /// `conninfo`: how the daemon reaches the PostgreSQL beside it; required.
+    /// `conninfo` (required): the connection string for the local PostgreSQL instance.
     pub conninfo: Conninfo,
-    /// `data_directory`: required.
+    /// `data_directory` (required): the data directory of the local PostgreSQL instance.
     pub data_directory: PathBuf,
-    /// `bin_directory`: where `pg_ctl`, `pg_rewind`, `pg_basebackup` are; required.
+    /// `bin_directory` (required): the directory that contains `pg_ctl`, `pg_rewind` and `pg_basebackup`.
     pub bin_directory: PathBuf,
-    /// `start_command`: starts PostgreSQL; default: `pg_ctl start`.
+    /// `start_command`: starts PostgreSQL. Default: `pg_ctl start`.
     pub start_command: Option<CommandLine>,
-    /// `stop_command`: stops it cleanly; default: `pg_ctl stop -m fast`.
+    /// `stop_command`: stops PostgreSQL cleanly. Default: `pg_ctl stop -m fast`.
     pub stop_command: Option<CommandLine>,
-    /// `reload_command`: makes it read its settings again; default: `pg_ctl reload`.
+    /// `reload_command`: makes PostgreSQL reload its configuration. Default: `pg_ctl reload`.
     pub reload_command: Option<CommandLine>,
 }
 
 /// `[failover]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// `mode`: `automatic`, or `manual` (this member never stands by itself); default `automatic`.
+    /// `mode`: `automatic` or `manual`. In manual mode, this member never runs for election on its own. Default: `automatic`.
     pub mode: FailoverMode,
-    /// `priority`: breaks ties between equally placed standbys, the higher wins; 0 = never promote;
-    /// default 100, at most [`PRIORITY_MAX`].
+    /// `priority`: breaks ties between standbys with the same WAL position; the higher value wins. A member with priority 0 is
+    /// never promoted. Default: 100. Maximum: [`PRIORITY_MAX`].
     pub priority: u32,
-    /// `locations`: where the next primary is wanted, the best first; default: where the last one was.
+    /// `locations`: the preferred locations for the next primary, best first. Default: the location of the last primary.
     pub locations: Vec<String>,
-    /// `lag_max`: a standby further behind the last heard primary position is not electable;
-    /// default: no limit.
+    /// `lag_max`: a standby that lags further than this behind the primary's last known position cannot be elected. Default: no
+    /// limit.
     pub lag_max: Option<ByteCount>,
-    /// `promote_command`: instead of `pg_promote`; default: none.
+    /// `promote_command`: runs instead of `pg_promote`. Default: none.
     pub promote_command: Option<CommandLine>,
-    /// `follow_command`: instead of pointing `primary_conninfo` at the winner; default: none.
+    /// `follow_command`: runs instead of pointing `primary_conninfo` at the new primary. Default: none.
     pub follow_command: Option<CommandLine>,
-    /// `validation_command`: asked before this member is promoted, a failure vetoes; default: none.
+    /// `validation_command`: runs before this member is promoted. If it fails, the promotion is vetoed. Default: none.
     pub validation_command: Option<CommandLine>,
-    /// `promote_timeout`: after this, the outcome of a promotion (command included) is unknown;
-    /// default 60 s.
+    /// `promote_timeout`: after this time, the outcome of a promotion (including its command) is considered unknown. Default:
+    /// 60 s.
     pub promote_timeout: Nanos,
-    /// `follow_timeout`: the same for following; default 60 s.
+    /// `follow_timeout`: after this time, the outcome of following the new primary is considered unknown. Default: 60 s.
     pub follow_timeout: Nanos,
-    /// `validation_timeout`: after this the validation counts as a veto; default, and at most, half of
-    /// `promote_timeout`, which ends both.
+    /// `validation_timeout`: after this time, the validation counts as a veto. The default and the maximum are half of
+    /// `promote_timeout`, which covers both validation and promotion.
     pub validation_timeout: Nanos,
 }
 
 /// `[rejoin]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejoin {
-    /// `mode`: what may be done to data that went past the fork; default `manual`.
+    /// `mode`: the action that is allowed on data that diverged from the new primary. Default: `manual`.
     pub mode: RejoinMode,
-    /// `keep`: what stays of the old data; default `wal`.
+    /// `keep`: the part of the old data that is preserved. Default: `wal`.
     pub keep: Keep,
-    /// `loss_max`: the most committed WAL that an automatic rejoin discards; default 16 MB.
+    /// `loss_max`: the maximum amount of committed WAL that an automatic rejoin discards. Default: 16 MB.
     pub loss_max: ByteCount,
-    /// `loss_span_max`: the longest time between the first and the last commit that it discards; default 10 s.
+    /// `loss_span_max`: the maximum time between the first and the last commit that an automatic rejoin discards. Default: 10
+    /// s.
     pub loss_span_max: Nanos,
 }
 
 /// `[heartbeat]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// `interval`: between two probes, and between two lease requests; default 1 s.
+    /// `interval`: the time between two probes, and between two lease requests. Default: 1 s.
     pub interval: Nanos,
-    /// `timeout`: deadline of one probe, all its steps together; default 1 s.
+    /// `timeout`: the timeout for one probe, including all of its steps. Default: 1 s.
     pub timeout: Nanos,
-    /// `reconnect_interval`: the probe's persistent connection is renewed this often, because a frozen
-    /// postmaster still serves old sessions (D1); default 10 s.
+    /// `reconnect_interval`: how often the probe's persistent connection is reopened. A hung postmaster is not visible
+    /// otherwise, because existing sessions keep working (D1). Default: 10 s.
     pub reconnect_interval: Nanos,
 }
 
 /// `[escalation]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Escalation {
-    /// `attempts`: heart massages before the primary is called unreachable; default 3, at most
+    /// `attempts`: the number of heart massages before the primary is considered unreachable. Default: 3. Maximum:
     /// [`ATTEMPTS_MAX`].
     pub attempts: u32,
-    /// `interval`: between the starts of two attempts; default 300 ms.
+    /// `interval`: the time between the starts of two attempts. Default: 300 ms.
     pub interval: Nanos,
-    /// `timeout`: deadline of one attempt, which opens a fresh connection; default 1 s.
+    /// `timeout`: the timeout for one attempt, which opens a new connection. Default: 1 s.
     pub timeout: Nanos,
-    /// `sign_of_life_max`: how long "too many clients", "starting up" and the like count as life when
-    /// the daemon beside that PostgreSQL does not vouch for it (D2), and how long a primary may take to shut down, or
-    /// to recover from a crash without getting on (I4); default 60 s.
+    /// `sign_of_life_max`: how long responses such as "too many clients" and "starting up" count as a sign of life when the
+    /// primary's own daemon does not confirm that the instance is alive (D2). It also limits how long a primary may take to
+    /// shut down, or spend in crash recovery without progress (I4). Default: 60 s.
     pub sign_of_life_max: Nanos,
-    /// `not_serving_max`: how long a primary that lives may commit nothing, or end every session with an error of its
-    /// own, before another takes over (I4); default 10 s.
+    /// `not_serving_max`: how long a running primary may fail to commit, or end every session with an internal error, before
+    /// another member takes over (I4). Default: 10 s.
     pub not_serving_max: Nanos,
-    /// `recovery_max`: how long a primary may recover from a crash while it gets on (I4); default 5 min.
+    /// `recovery_max`: the maximum time for crash recovery on the primary while it makes progress (I4). Default: 5 min.
     pub recovery_max: Nanos,
-    /// `proof_interval`: between two commits that show that the primary serves, unless nobody else writes; default 30 s.
+    /// `proof_interval`: the time between two test commits that prove that the primary accepts writes. They are skipped while
+    /// no client writes. Default: 30 s.
     pub proof_interval: Nanos,
 }
 
 impl Escalation {
-    /// Returns the longest time from the first attempt's start to the last one's deadline.
+    /// Returns the maximum time from the start of the first attempt to the deadline of the last one.
     pub const fn total(&self) -> Nanos {
         let gaps = self.attempts.saturating_sub(1) as u64;
         Nanos(self.interval.0.saturating_mul(gaps).saturating_add(self.timeout.0))
@@ -195,27 +197,28 @@ impl Escalation {
 /// `[election]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
-    /// `testimony_timeout`: how long a pre-vote waits for the voters' testimonies (E1); default 150 ms.
+    /// `testimony_timeout`: how long a pre-vote waits for the voters' responses (E1). Default: 150 ms.
     pub testimony_timeout: Nanos,
-    /// `rank_delay`: the candidate of rank n waits n times this (E5); default 200 ms.
+    /// `rank_delay`: a candidate of rank n waits n times this delay (E5). Default: 200 ms.
     pub rank_delay: Nanos,
-    /// `retry_interval`: the least time between two candidacies of one member; default 1 s.
+    /// `retry_interval`: the minimum time between two candidacies of one member. Default: 1 s.
     pub retry_interval: Nanos,
-    /// `freeze_timeout`: how long to wait for the WAL receiver to be seen gone (E2); default 2 s.
+    /// `freeze_timeout`: how long to wait for the WAL receiver to exit (E2). Default: 2 s.
     pub freeze_timeout: Nanos,
 }
 
 /// `[lease]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// `duration`: what the primary asks of the voters; it counts 98 % of it (L1); default 4 s, or 5 s beside other times.
+    /// `duration`: the lease duration that the primary requests from the voters. The primary relies on only 98% of it (L1).
+    /// Default: 4 s, or 5 s if other timing settings are customized.
     pub duration: Nanos,
-    /// Whether the file leaves it out.
+    /// Whether `duration` is absent from the file.
     pub is_default: bool,
 }
 
 impl Lease {
-    /// Returns what the holder counts on: 98 % of the duration, for clocks that run apart (L1).
+    /// Returns the time that the lease holder relies on: 98% of the duration, to allow for clock drift (L1).
     pub const fn counted(&self) -> Nanos {
         Nanos(self.duration.0 / 100 * 98)
     }
@@ -224,41 +227,41 @@ impl Lease {
 /// `[fencing]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fencing {
-    /// `mode`: who fences; default `guard`.
+    /// `mode`: which process fences. Default: `guard`.
     pub mode: FencingMode,
-    /// `reserve`: the end of the lease that is kept for the fence itself (L7); default 500 ms.
+    /// `reserve`: the time at the end of the lease that is reserved for fencing (L7). Default: 500 ms.
     pub reserve: Nanos,
 }
 
 /// `[replication]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// `mode`: default `asynchronous`.
+    /// `mode`: the replication mode. Default: `asynchronous`.
     pub mode: ReplicationMode,
 }
 
-/// `[tls]`: PEM files; all three are required where the section is present.
+/// `[tls]`: PEM files. If the section is present, all three are required.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
     /// `ca`: the cluster's own certificate authority.
     pub ca: PathBuf,
-    /// `certificate`: names this member.
+    /// `certificate`: the certificate that identifies this member.
     pub certificate: PathBuf,
     /// `key`: the certificate's private key, readable by the daemon's user only.
     pub key: PathBuf,
 }
 
-/// The shortest `log.age_max`: what surrounds an incident is cut out of the log long before.
+/// Minimum `log.age_max`. The records of an incident are copied out of the log long before they reach this age.
 pub const LOG_AGE_MIN: Nanos = Nanos(3600 * 1_000_000_000);
 
-/// The smallest `log.size_max`: below it the store's own overhead leaves no room for records.
+/// Minimum `log.size_max`. Below this size, the storage overhead leaves no room for records.
 pub const LOG_SIZE_MIN: ByteCount = ByteCount(64 << 20);
 
-/// The highest number of incidents' files: a directory is read whole.
+/// Maximum number of incident files. The limit exists because the whole directory is read at once.
 pub const INCIDENTS_MAX: u32 = 100_000;
 
-/// The highest priority: far more ranks than there can be members.
+/// Maximum priority. It allows far more distinct values than there can be members.
 pub const PRIORITY_MAX: u32 = 1_000_000;
 
-/// The most heart massages: beyond it a slip of the pen is likelier than a wish.
+/// Maximum number of heart massages. A higher value is probably a typo.
 pub const ATTEMPTS_MAX: u32 = 100;

@@ -1,16 +1,16 @@
-//! The configuration of a shadow: a daemon that watches and votes as any other, and changes nothing.
+//! The configuration for shadow mode, in which a daemon monitors and votes as usual but changes nothing.
 
 use super::schema::Config;
 use super::words::RejoinMode;
 use crate::core::Nanos;
 use crate::events::SHADOW;
 
-/// How long whoever else looks after PostgreSQL may take to promote one.
+/// How long the tool that actually manages PostgreSQL may take to promote a standby.
 const OTHERS_TAKE_MAX: Nanos = Nanos::from_millis(3_600_000);
 
 impl Config {
-    /// Has a shadow go by this configuration. Its log lies beside the daemon's own, which begins without what was only supposed; and it
-    /// knows no command that changes anything.
+    /// Converts this configuration to shadow mode. The shadow log is stored next to the regular log, so that the regular log
+    /// starts without hypothetical decisions. All commands that change anything are removed.
     #[must_use]
     pub fn into_shadow(mut self) -> Self {
         self.shadow = true;
@@ -28,9 +28,9 @@ impl Config {
         self
     }
 
-    /// Returns what the cluster is called in logs and reports.
+    /// Returns the name of the cluster as it appears in logs and reports.
     pub fn cluster_title(&self) -> String {
-        // No name has a space.
+        // The suffix is unambiguous, because a cluster name cannot contain a space.
         format!("{}{}", self.cluster.name, if self.shadow { SHADOW } else { "" })
     }
 }

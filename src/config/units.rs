@@ -1,32 +1,32 @@
-//! Durations and sizes as people write them, and their one canonical spelling.
+//! Parses durations and sizes as operators write them, and formats them in one canonical form.
 //!
-//! It must never guess a unit: a bare number is an error that names the units.
+//! This module must never guess a unit. A number without a unit is an error that lists the units.
 
 use super::finding::{Fault, quote};
 use crate::core::Nanos;
 use std::fmt;
 use std::time::Duration;
 
-/// The longest duration accepted: a longer one is a slip of the unit, and sums and products of
-/// durations below it stay far inside 64 bits.
+/// Maximum accepted duration. A longer one is probably a mistake in the unit. The limit also keeps sums and products of
+/// durations well within 64 bits.
 pub const DURATION_MAX: Nanos = Nanos(24 * 3600 * 1_000_000_000);
 
 /// A number of bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteCount(pub u64);
 
-/// PostgreSQL's units of memory and WAL, 1024-based and case-sensitive, the largest first.
+/// PostgreSQL's units for memory and WAL sizes, largest first. They are 1024-based and case-sensitive.
 const SIZE_UNITS: [(&str, u64); 5] =
     [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("kB", 1 << 10), ("B", 1)];
 
-/// Spellings of whole durations, the longest unit first.
+/// The units for formatting durations, largest first.
 const DURATION_UNITS: [(&str, u64); 4] = [("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)];
 
-/// The longest age accepted: with it, a log is bounded by its size alone.
+/// Maximum accepted age. With this age, a log is effectively limited only by its size.
 const AGE_MAX: Nanos = Nanos(36_525 * DAY_NANOS);
 const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 
-/// Spellings of whole ages, the longest unit first.
+/// The units for formatting ages, largest first.
 const AGE_UNITS: [(&str, u64); 4] =
     [("d", DAY_NANOS), ("h", DAY_NANOS / 24), ("s", 1_000_000_000), ("ns", 1)];
 
@@ -36,7 +36,7 @@ impl fmt::Display for ByteCount {
     }
 }
 
-/// Returns the canonical spelling, such as `300ms`, that [`parse_duration`] reads back.
+/// Returns the canonical form of a duration, such as `300ms`, which [`parse_duration`] accepts.
 pub(super) fn duration_text(length: Nanos) -> String {
     in_largest_unit(length.0, &DURATION_UNITS)
 }
@@ -49,12 +49,12 @@ fn in_largest_unit(amount: u64, units: &[(&str, u64)]) -> String {
         .map_or_else(|| amount.to_string(), |(unit, size)| format!("{}{unit}", amount / size))
 }
 
-/// Reads a duration such as `300ms`, `5s` or `1m 30s`: above zero and at most [`DURATION_MAX`].
+/// Parses a duration such as `300ms`, `5s` or `1m 30s`. It must be greater than zero and at most [`DURATION_MAX`].
 pub(super) fn parse_duration(text: &str) -> Result<Nanos, Fault> {
     let remedy = "write a number and a unit, such as \"300ms\", \"5s\" or \"1m 30s\"";
     let length = parse_span(text, bare_number, "a duration", remedy)?;
     if length.is_zero() {
-        return Err(Fault::new("the duration is zero", "write a duration above zero, such as \"1s\""));
+        return Err(Fault::new("the duration is zero", "write a duration greater than zero, such as \"1s\""));
     }
     match u64::try_from(length.as_nanos()) {
         Ok(nanos) if nanos <= DURATION_MAX.0 => Ok(Nanos(nanos)),
@@ -62,7 +62,7 @@ pub(super) fn parse_duration(text: &str) -> Result<Nanos, Fault> {
     }
 }
 
-/// Reads what is called `what`; `bare` is the fault of a number alone.
+/// Parses a time span that messages call `what`. `bare` builds the error for a number without a unit.
 fn parse_span(text: &str, bare: fn(&str) -> Fault, what: &str, remedy: &str) -> Result<Duration, Fault> {
     if text.trim().parse::<f64>().is_ok() {
         return Err(bare(text.trim()));
@@ -70,12 +70,12 @@ fn parse_span(text: &str, bare: fn(&str) -> Fault, what: &str, remedy: &str) -> 
     humantime::parse_duration(text).map_err(|_| Fault::new(format!("{} is not {what}", quote(text)), remedy))
 }
 
-/// Returns the canonical spelling of an age, such as `30d`, that [`parse_age`] reads back.
+/// Returns the canonical form of an age, such as `30d`, which [`parse_age`] accepts.
 pub(super) fn age_text(age: Nanos) -> String {
     in_largest_unit(age.0, &AGE_UNITS)
 }
 
-/// Reads an age such as `30d` or `12h`: at most [`AGE_MAX`].
+/// Parses an age such as `30d` or `12h`. It must be at most [`AGE_MAX`].
 pub(super) fn parse_age(text: &str) -> Result<Nanos, Fault> {
     let remedy = "write a number and a unit, such as \"30d\" or \"12h\"";
     let age = parse_span(text, bare_age, "an age", remedy)?;
@@ -85,7 +85,7 @@ pub(super) fn parse_age(text: &str) -> Result<Nanos, Fault> {
     }
 }
 
-/// Returns the fault of an age without a unit.
+/// Returns the error for an age without a unit.
 pub(super) fn bare_age(number: &str) -> Fault {
     Fault::new(
         format!("an age needs a unit, and {number} has none"),
@@ -93,7 +93,7 @@ pub(super) fn bare_age(number: &str) -> Fault {
     )
 }
 
-/// Returns the fault of a duration without a unit.
+/// Returns the error for a duration without a unit.
 pub(super) fn bare_number(number: &str) -> Fault {
     Fault::new(
         format!("a duration needs a unit, and {number} has none"),
@@ -101,7 +101,7 @@ pub(super) fn bare_number(number: &str) -> Fault {
     )
 }
 
-/// Reads a size such as `16MB`, in PostgreSQL's units.
+/// Parses a size such as `16MB`, in PostgreSQL's units.
 pub(super) fn parse_size(text: &str) -> Result<ByteCount, Fault> {
     let trimmed = text.trim();
     let digits = trimmed.len() - trimmed.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -121,21 +121,21 @@ pub(super) fn parse_size(text: &str) -> Result<ByteCount, Fault> {
         let meant = SIZE_UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
         let remedy =
             meant.map_or_else(|| units.to_owned(), |(name, _)| format!("write \"{number}{name}\"; {units}"));
-        return Err(Fault::new(format!("{} is not a unit of size", quote(unit)), remedy));
+        return Err(Fault::new(format!("{} is not a valid size unit", quote(unit)), remedy));
     };
     let bytes = number.parse::<u64>().ok().and_then(|n| n.checked_mul(*factor));
     bytes.map(ByteCount).ok_or_else(|| {
         Fault::new(
             format!("{} does not fit into 64 bits", quote(text)),
-            "write a smaller size, or leave the key out",
+            "write a smaller size, or omit the key",
         )
     })
 }
 
-/// Returns the fault of a size without a unit.
+/// Returns the error for a size without a unit.
 pub(super) fn bare_size(number: &str) -> Fault {
     Fault::new(
         format!("a size needs a unit, and {number} has none"),
-        format!("write \"{number}MB\", or another of B, kB, GB, TB"),
+        format!("write \"{number}MB\", or use one of the units B, kB, GB and TB"),
     )
 }

@@ -1,6 +1,6 @@
-//! Checks across keys: membership, paths, secrets. What a single value must look like is not known here.
+//! Checks that involve several keys: membership, paths and secrets. Individual values are validated elsewhere.
 //!
-//! A check is skipped when a key that it builds on is faulty already: one slip, one error.
+//! A check is skipped if it depends on a key that is already invalid, so that one mistake causes only one error.
 
 use super::conninfo::Conninfo;
 use super::finding::{Fault, Findings};
@@ -12,10 +12,10 @@ use crate::text::{closest, look_alike};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// A Unix socket's path ends at 107 bytes; the rest is for the names of the sockets.
+/// The path of a Unix socket is limited to 107 bytes. The remaining bytes are reserved for the socket names.
 const RUN_DIRECTORY_LENGTH_MAX: usize = 85;
 
-/// Reports what is wrong or doubtful in a configuration whose single values are right.
+/// Reports the errors and warnings of a configuration whose individual values are valid.
 pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
     names_and_addresses(members, findings);
     roles(members, findings);
@@ -39,24 +39,27 @@ fn names_and_addresses(members: &[Member], findings: &mut Findings<'_>) {
     if members.is_empty() && findings.are_sound(&["member"]) {
         findings.error(
             "member",
-            Fault::new("no members", "add a [[member]] section for each member of the cluster"),
+            Fault::new(
+                "no members are configured",
+                "add a [[member]] section for each member of the cluster",
+            ),
         );
     }
     if members.len() > MEMBERS_MAX {
-        let problem = format!("{} members are more than {MEMBERS_MAX}", members.len());
+        let problem = format!("{} members exceed the maximum of {MEMBERS_MAX}", members.len());
         findings
-            .error(&format!("member[{}]", MEMBERS_MAX + 1), Fault::new(problem, "register fewer members"));
+            .error(&format!("member[{}]", MEMBERS_MAX + 1), Fault::new(problem, "configure fewer members"));
     }
     let by_name = |member: &Member| member.name.to_ascii_lowercase();
     unique(
         members,
         findings,
         "name",
-        "give each member a name of its own; PostgreSQL ignores case here",
+        "give each member a unique name; PostgreSQL compares these names case-insensitively",
         by_name,
     );
     let by_address = |member: &Member| member.address.to_string();
-    unique(members, findings, "address", "give each member a host and port of its own", by_address);
+    unique(members, findings, "address", "give each member a unique host and port", by_address);
 }
 
 fn unique(
@@ -74,7 +77,7 @@ fn unique(
         let value = of(member);
         if let Some(first) = first_places.get(&value) {
             let line = findings.line_of(&key(*first, what));
-            let fault = Fault::new(format!("{value:?} is taken by the member at line {line}"), remedy);
+            let fault = Fault::new(format!("{value:?} is already used by the member at line {line}"), remedy);
             findings.error(&key(index, what), fault);
         } else {
             first_places.insert(value, index);
@@ -90,18 +93,20 @@ fn roles(members: &[Member], findings: &mut Findings<'_>) {
         }
         match (member.role, &member.conninfo) {
             (MemberRole::Data, None) => {
-                let remedy =
-                    "add the conninfo by which the other members reach its PostgreSQL, or role = \"witness\"";
+                let remedy = "add the conninfo that the other members use to reach its PostgreSQL instance, or set role = \"witness\"";
                 findings.error(&conninfo, Fault::new("a data member needs a conninfo", remedy));
             }
             (MemberRole::Witness, Some(_)) => {
-                let remedy = "remove the conninfo, or write role = \"data\"";
-                findings.error(&conninfo, Fault::new("a witness has no PostgreSQL to connect to", remedy));
+                let remedy = "remove the conninfo, or set role = \"data\"";
+                findings.error(
+                    &conninfo,
+                    Fault::new("a witness has no PostgreSQL instance to connect to", remedy),
+                );
             }
             (MemberRole::Witness, None) if !member.votes => {
                 let fault = Fault::new(
-                    "a witness without a vote does nothing",
-                    "write votes = true, or remove the member",
+                    "a witness without a vote has no effect",
+                    "set votes = true, or remove the member",
                 );
                 findings.warn(&key(index, "votes"), fault);
             }
@@ -125,16 +130,17 @@ fn upstreams(members: &[Member], findings: &mut Findings<'_>) {
     }
 }
 
-/// Says why a member can't stream from another, with the remedy.
+/// Returns the problem and the remedy if member `name` cannot stream from `upstream`.
 pub(super) fn wrong_upstream(name: &str, upstream: &str, members: &[Member]) -> Option<(String, String)> {
     let data = || members.iter().filter(|m| m.role == MemberRole::Data && !m.removed && m.name != name);
     if data().any(|m| m.name == upstream) {
         return None;
     }
-    let problem = format!("{name:?} can't stream from {upstream:?}: that is no other data member");
+    let problem =
+        format!("{name:?} cannot stream from {upstream:?}: the upstream must be another data member");
     let remedy = match closest(upstream, data().map(|m| m.name.as_str())) {
         Some(meant) => format!("did you mean {meant:?}?"),
-        None => "name another data member, or leave it out for the primary".to_owned(),
+        None => "specify another data member, or omit the upstream to stream from the primary".to_owned(),
     };
     Some((problem, remedy))
 }
@@ -149,9 +155,10 @@ fn this_member(config: &Config, members: &[Member], findings: &mut Findings<'_>)
         let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         let remedy = match closest(name, names.iter().copied()) {
             Some(meant) => format!("did you mean {meant:?}?"),
-            None => format!("write one of {}, or add a [[member]] section of that name", names.join(", ")),
+            None => format!("use one of {}, or add a [[member]] section with that name", names.join(", ")),
         };
-        findings.error("node.name", Fault::new(format!("{name:?} is no [[member]]"), remedy));
+        findings
+            .error("node.name", Fault::new(format!("no [[member]] section has the name {name:?}"), remedy));
         return;
     };
     if !findings.are_sound(&[key(index, "role"), "postgres".to_owned()]) {
@@ -159,13 +166,13 @@ fn this_member(config: &Config, members: &[Member], findings: &mut Findings<'_>)
     }
     match (members[index].role, &config.postgres) {
         (MemberRole::Data, None) => {
-            let problem = format!("{name:?} is a data member, and the section [postgres] is missing");
+            let problem = format!("{name:?} is a data member, but the [postgres] section is missing");
             let remedy = "add [postgres] with conninfo, data_directory and bin_directory";
             findings.error_near("node.name", "postgres", Fault::new(problem, remedy));
         }
         (MemberRole::Witness, Some(_)) => {
-            let problem = format!("{name:?} is a witness, which has no PostgreSQL");
-            let remedy = "remove the section [postgres], or give the member role = \"data\"";
+            let problem = format!("{name:?} is a witness, which has no PostgreSQL instance");
+            let remedy = "remove the [postgres] section, or set role = \"data\" for the member";
             findings.error("postgres", Fault::new(problem, remedy));
         }
         _ => {}
@@ -182,33 +189,36 @@ fn voters(members: &[Member], findings: &mut Findings<'_>) {
     let voting_data = members.iter().filter(|member| member.votes && member.role == MemberRole::Data).count();
     let quorum = voters / 2 + 1;
     if data == 0 {
-        let remedy = "write role = \"data\" for the members that run PostgreSQL";
+        let remedy = "set role = \"data\" for the members that run PostgreSQL";
         findings.error("member[1]", Fault::new("no data member: there is nothing to promote", remedy));
     } else if voting_data == 0 {
         let problem = format!(
-            "no data member votes ({voters} of {} members do): nobody could be elected",
+            "no data member has a vote ({voters} of {} members vote), so no member could be elected",
             members.len()
         );
-        findings.error("member[1]", Fault::new(problem, "write votes = true for the data members"));
+        findings.error("member[1]", Fault::new(problem, "set votes = true for the data members"));
     } else if data == 1 {
         let remedy = "add a second data member for failover";
-        findings.warn("member[1]", Fault::new("one data member: nobody can take over from it", remedy));
+        findings.warn(
+            "member[1]",
+            Fault::new("there is only one data member, so no standby can take over", remedy),
+        );
     } else if voters == 1 {
-        let remedy = "give an odd number of members, three or more, a vote";
-        findings
-            .warn("member[1]", Fault::new("one voter: when its host is down, nobody can take over", remedy));
+        let remedy = "give a vote to an odd number of members, at least three";
+        findings.warn(
+            "member[1]",
+            Fault::new("there is only one voter: if its host is down, no standby can take over", remedy),
+        );
     } else if voters == 2 {
-        let problem =
-            "two voters: when a whole host is lost, the other is no quorum and nobody can take over";
+        let problem = "there are only two voters: if one host is lost, the remaining voter has no quorum and no standby can take over";
         findings.warn("member[1]", Fault::new(problem, "add a witness, or a third data member"));
     } else if voters % 2 == 0 {
         let problem = format!(
-            "{voters} voters need {quorum} for a quorum and so survive the loss of {}, no more than {} voters would",
+            "{voters} voters need {quorum} for a quorum, so they tolerate the loss of {}, the same as {} voters",
             voters - quorum,
             voters - 1
         );
-        findings
-            .warn("member[1]", Fault::new(problem, "add a witness, or write votes = false for one member"));
+        findings.warn("member[1]", Fault::new(problem, "add a witness, or set votes = false for one member"));
     }
 }
 
@@ -220,14 +230,17 @@ fn transport(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
         findings.are_sound(&[key(*index, "address")]) && !member.address.is_loopback()
     });
     if let Some((index, member)) = exposed {
-        let problem =
-            format!("{} is not on loopback, and without [tls] anybody could speak to it", member.address);
-        let remedy = "make certificates with `pgfo cert` and add [tls] with ca, certificate and key";
+        let problem = format!(
+            "{} is not a loopback address, and without [tls] it would accept unauthenticated connections",
+            member.address
+        );
+        let remedy = "create certificates with `pgfo cert` and add [tls] with ca, certificate and key";
         findings.error(&key(index, "address"), Fault::new(problem, remedy));
     } else if let Some(listen) = config.node.listen.filter(|address| !address.ip().is_loopback()) {
-        let problem = format!("{listen} is not on loopback, and without [tls] anybody could speak to it");
-        let remedy =
-            "make certificates with `pgfo cert` and add [tls] with ca, certificate and key, or leave it out";
+        let problem = format!(
+            "{listen} is not a loopback address, and without [tls] it would accept unauthenticated connections"
+        );
+        let remedy = "create certificates with `pgfo cert` and add [tls] with ca, certificate and key, or remove node.listen";
         findings.error("node.listen", Fault::new(problem, remedy));
     }
 }
@@ -235,7 +248,7 @@ fn transport(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
 fn directories(config: &Config, findings: &mut Findings<'_>) {
     let run = config.node.run_directory.as_os_str().len();
     if run > RUN_DIRECTORY_LENGTH_MAX {
-        let problem = format!("the path has {run} bytes, and a socket's path ends at 107");
+        let problem = format!("the path is {run} bytes long, and socket paths are limited to 107 bytes");
         let remedy = format!("choose a path of at most {RUN_DIRECTORY_LENGTH_MAX} bytes");
         findings.error("node.run_directory", Fault::new(problem, remedy));
     }
@@ -250,7 +263,10 @@ fn directories(config: &Config, findings: &mut Findings<'_>) {
             );
             findings.error(
                 key,
-                Fault::new(problem, "choose a directory outside, such as one below /var/lib/pgfo"),
+                Fault::new(
+                    problem,
+                    "choose a directory outside the data directory, for example under /var/lib/pgfo",
+                ),
             );
         }
     };
@@ -260,12 +276,15 @@ fn directories(config: &Config, findings: &mut Findings<'_>) {
 
 fn retention(config: &Config, findings: &mut Findings<'_>) {
     if config.log.age_max < LOG_AGE_MIN {
-        let remedy = "write at least \"1h\"; incidents are kept apart, whatever their age";
-        findings.error("log.age_max", Fault::new("records would be gone within the hour", remedy));
+        let remedy = "set it to at least \"1h\"; incidents are stored separately, regardless of their age";
+        findings.error("log.age_max", Fault::new("records would be removed in less than an hour", remedy));
     }
     if config.log.size_max < LOG_SIZE_MIN {
-        let remedy = format!("write at least \"{LOG_SIZE_MIN}\"");
-        findings.error("log.size_max", Fault::new("the store's overhead leaves no room for records", remedy));
+        let remedy = format!("set it to at least \"{LOG_SIZE_MIN}\"");
+        findings.error(
+            "log.size_max",
+            Fault::new("the storage overhead would leave no room for records", remedy),
+        );
     }
 }
 
@@ -276,20 +295,21 @@ fn fencing(config: &Config, findings: &mut Findings<'_>) {
     let problem = match config.fencing.mode {
         FencingMode::Guard => return,
         FencingMode::Daemon => {
-            "the daemon is the only guard: while it is dead or stuck, an isolated primary goes on accepting writes"
+            "only the daemon fences: while the daemon is down or hung, an isolated primary keeps accepting writes"
         }
         FencingMode::Off => {
-            "neither lease nor seal: an isolated primary goes on accepting writes beside the new one, and they are lost"
+            "fencing is disabled: an isolated primary keeps accepting writes alongside the new primary (split \
+             brain), and those writes are lost"
         }
     };
-    findings.warn("fencing.mode", Fault::new(problem, "write \"guard\" unless that risk is wanted"));
+    findings.warn("fencing.mode", Fault::new(problem, "set it to \"guard\" unless you accept this risk"));
 }
 
 fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
     let check = |key: &str, conninfo: &Conninfo, findings: &mut Findings<'_>| {
         if conninfo.has_secret() {
-            let problem = "a password is written in the configuration";
-            let remedy = "remove it, and write it to ~/.pgpass (mode 0600) of the daemon's user";
+            let problem = "a password is written in the configuration file";
+            let remedy = "move the password to the ~/.pgpass file (mode 0600) of the daemon's user";
             findings.warn(key, Fault::new(problem, remedy));
         }
     };
@@ -306,13 +326,19 @@ fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
     }
     for (key, command) in config.commands() {
         if let Some(found) = command.expose().chars().find_map(look_alike) {
-            let problem = format!("{found} is in the command, which the shell takes for a letter");
-            findings
-                .warn(key, Fault::new(problem, format!("write {} instead, if that is meant", found.instead)));
+            let problem =
+                format!("the command contains {found}, which the shell treats as an ordinary character");
+            findings.warn(
+                key,
+                Fault::new(problem, format!("write {} instead, if that is what you meant", found.instead)),
+            );
         }
         if command.has_secret() {
             let problem = "a password is written in the command, where `ps` shows it";
-            findings.warn(key, Fault::new(problem, "let the command read it from ~/.pgpass (mode 0600)"));
+            findings.warn(
+                key,
+                Fault::new(problem, "make the command read the password from ~/.pgpass (mode 0600)"),
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The arithmetic of the lease: one lost heartbeat must not fence, and the fence must fit.
+//! Checks the lease timing: one lost heartbeat must not cause a fence, and fencing must fit within the lease.
 
 use super::finding::{Fault, Findings};
 use super::schema::{Config, Lease};
@@ -6,10 +6,10 @@ use super::units::duration_text;
 use super::words::FencingMode;
 use crate::core::Nanos;
 
-/// Remedies name durations in whole steps of this.
+/// Remedies suggest durations in multiples of this step.
 const STEP: Nanos = Nanos::from_millis(100);
 
-/// The keys that the arithmetic builds on.
+/// The keys that the lease checks depend on.
 const LEASE_KEYS: [&str; 5] =
     ["lease.duration", "fencing.mode", "fencing.reserve", "heartbeat.interval", "heartbeat.timeout"];
 const ESCALATION_KEYS: [&str; 3] = ["escalation.attempts", "escalation.interval", "escalation.timeout"];
@@ -30,8 +30,8 @@ pub(super) fn validate(config: &Config, findings: &mut Findings<'_>) {
     detection(config, findings);
 }
 
-/// One that hangs is a veto, after which the next member stands. Had the promotion's time run out before, nobody would know
-/// that PostgreSQL was never told, and it would be fenced.
+/// A validation that hangs counts as a veto, after which the next member runs for election. If the promotion timed out first,
+/// pgfo could not know that PostgreSQL never received the promote request, and would fence it.
 fn validation(config: &Config, findings: &mut Findings<'_>) {
     let failover = &config.failover;
     let most = Nanos(failover.promote_timeout.0 / 2);
@@ -42,7 +42,8 @@ fn validation(config: &Config, findings: &mut Findings<'_>) {
         return;
     }
     let problem = format!(
-        "the validation may take {}, more than half of failover.promote_timeout {}, which counts from before it",
+        "the validation may take {}, which is more than half of failover.promote_timeout {}; that timeout includes \
+         the validation",
         duration_text(failover.validation_timeout),
         duration_text(failover.promote_timeout),
     );
@@ -51,7 +52,7 @@ fn validation(config: &Config, findings: &mut Findings<'_>) {
     findings.error("failover.validation_timeout", Fault::new(problem, remedy));
 }
 
-/// The times that the arithmetic of a lease is about.
+/// The durations that the lease checks use.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTimes {
     /// `lease.duration`.
@@ -65,8 +66,8 @@ pub struct LeaseTimes {
 }
 
 impl Config {
-    /// Returns it as it is reloaded over `running`. Another default of the lease would take a restart, so the one in force stays where
-    /// the new times fit into it.
+    /// Adjusts this configuration for a reload over `running`. A change of the default lease duration would require a restart,
+    /// so the current duration is kept if the new timing settings fit within it.
     pub fn keeping_default_lease(mut self, running: &Self) -> Self {
         let times = LeaseTimes { lease: running.lease.duration, ..LeaseTimes::of(&self) };
         let fits = self.fencing.mode == FencingMode::Off || times.outlasts_one_lost_heartbeat().is_ok();
@@ -87,14 +88,14 @@ impl LeaseTimes {
         }
     }
 
-    /// The fence has its time within the lease, and leaves most of it.
+    /// Checks that the time reserved for fencing is less than half of the lease.
     pub fn reserve_fits(self) -> Result<(), Fault> {
         let Self { lease, reserve, .. } = self;
         if reserve.0.saturating_mul(2) < lease.0 {
             return Ok(());
         }
         let problem = format!(
-            "the reserve {} is not below half of lease.duration {}",
+            "the reserve {} is not less than half of lease.duration {}",
             duration_text(reserve),
             duration_text(lease)
         );
@@ -102,7 +103,7 @@ impl LeaseTimes {
         Err(Fault::new(problem, remedy))
     }
 
-    /// One lost heartbeat does not cost the lease.
+    /// Checks that the lease survives one lost heartbeat.
     pub fn outlasts_one_lost_heartbeat(self) -> Result<(), Fault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
         let counted = Lease { duration: lease, is_default: false }.counted();
@@ -112,8 +113,8 @@ impl LeaseTimes {
             return Ok(());
         }
         let problem = format!(
-            "the primary can use {} of the lease ({} × 0.98 - fencing.reserve {}), and one lost heartbeat takes {} \
-             (2 × heartbeat.interval {} + heartbeat.timeout {}): it would fence a healthy primary",
+            "the primary can use {} of the lease ({} × 0.98 - fencing.reserve {}), but one lost heartbeat takes {} \
+             (2 × heartbeat.interval {} + heartbeat.timeout {}), so one lost heartbeat would fence a healthy primary",
             duration_text(usable),
             duration_text(lease),
             duration_text(reserve),
@@ -131,7 +132,7 @@ impl LeaseTimes {
     }
 }
 
-/// A detection slower than the lease is safe, but then it, and not the lease, sets the pace.
+/// Warns if failure detection is slower than the lease. That is safe, but detection then determines the failover time.
 fn detection(config: &Config, findings: &mut Findings<'_>) {
     if !findings.are_sound(&ESCALATION_KEYS) {
         return;
@@ -142,8 +143,8 @@ fn detection(config: &Config, findings: &mut Findings<'_>) {
         return;
     }
     let problem = format!(
-        "a dead host is noticed after up to {} (heartbeat.interval {} + heartbeat.timeout {} + escalation {}), \
-         later than lease.duration {} ends",
+        "detecting a failed host takes up to {} (heartbeat.interval {} + heartbeat.timeout {} + escalation {}), \
+         which is longer than lease.duration {}",
         duration_text(Nanos(total)),
         duration_text(heartbeat.interval),
         duration_text(heartbeat.timeout),

@@ -1,6 +1,6 @@
-//! Parsers of single values: each takes one TOML value and says what is wrong with it.
+//! Parsers for individual values. Each one takes a TOML value and reports any problem with it.
 //!
-//! They must never quote a value that may hold a secret.
+//! A parser must never quote a value that may contain a secret.
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 use toml::de::{DeInteger, DeValue};
 
-/// The longest name of a member: PostgreSQL's identifiers, and a host name's label, end there.
+/// Maximum length of a member name. PostgreSQL identifiers and DNS labels have the same limit.
 const NAME_LENGTH_MAX: usize = 63;
 
 fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, Fault> {
@@ -25,17 +25,17 @@ fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, Fault> 
 
 fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, Fault> {
     let text = any_text(value, remedy)?;
-    // No name, number or address means one, and nobody sees it.
+    // An invisible character is never intended in a name, number or address, and the operator cannot see it.
     match text.chars().find_map(invisible) {
         Some(found) => {
-            Err(Fault::new(format!("{found} is in it"), format!("write {} instead", found.instead)))
+            Err(Fault::new(format!("the value contains {found}"), format!("write {} instead", found.instead)))
         }
         None => Ok(text),
     }
 }
 
 fn wrong_type(expected: &str, value: &DeValue<'_>, remedy: &str) -> Fault {
-    Fault::new(format!("{expected} is expected, not {}", type_name(value)), remedy)
+    Fault::new(format!("expected {expected}, found {}", type_name(value)), remedy)
 }
 
 pub(super) fn word<W: Word>(value: &DeValue<'_>) -> Result<W, Fault> {
@@ -91,35 +91,34 @@ fn whole(value: &DeValue<'_>, min: u32, max: u32) -> Result<u32, Fault> {
         .ok_or_else(|| Fault::new(format!("{number} is out of range"), remedy))
 }
 
-/// A name that can stand in a file name, a certificate, `application_name` and
-/// `synchronous_standby_names` alike.
+/// Parses a name that is valid in a file name, a certificate, `application_name` and `synchronous_standby_names`.
 pub(super) fn name(value: &DeValue<'_>) -> Result<String, Fault> {
     let remedy = format!(
-        "write 1 to {NAME_LENGTH_MAX} of a-z, A-Z, 0-9, \"-\", \"_\" and \".\", beginning with a letter or digit"
+        "use 1 to {NAME_LENGTH_MAX} characters from a-z, A-Z, 0-9, \"-\", \"_\" and \".\", beginning with a letter or digit"
     );
     let name = text(value, &remedy)?;
     if is_name(name) {
         Ok(name.to_owned())
     } else {
-        Err(Fault::new(format!("{} is not a name", quote(name)), remedy))
+        Err(Fault::new(format!("{} is not a valid name", quote(name)), remedy))
     }
 }
 
-/// Returns whether a member or a cluster can be called so.
+/// Returns whether `name` is a valid name for a member or a cluster.
 pub fn is_name(name: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     begins_well && name.len() <= NAME_LENGTH_MAX && name.chars().all(allowed)
 }
 
-/// Locations of members.
+/// Parses a list of member locations.
 pub(super) fn locations(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let remedy = "write a list of members' locations, the best first, such as [\"a\", \"b\"]";
-    let refused = |name: &str| (!is_name(name)).then_some("can't be a location");
+    let remedy = "write a list of member locations in order of preference, such as [\"a\", \"b\"]";
+    let refused = |name: &str| (!is_name(name)).then_some("is not a valid location");
     list(value, "locations", remedy, refused)
 }
 
-/// A list of texts, each once, none of them `refused` in words.
+/// Parses a list of unique strings. `refused` returns the reason if a string is not allowed.
 pub(super) fn list(
     value: &DeValue<'_>,
     what: &str,
@@ -134,14 +133,14 @@ pub(super) fn list(
             return Err(Fault::new(format!("{} {why}", quote(name)), remedy));
         }
         if names.iter().any(|other| other == name) {
-            return Err(Fault::new(format!("{} stands there twice", quote(name)), remedy));
+            return Err(Fault::new(format!("{} is listed twice", quote(name)), remedy));
         }
         names.push(name.to_owned());
     }
     Ok(names)
 }
 
-/// An absolute path in its plainest spelling.
+/// Parses an absolute path and normalizes it.
 pub(super) fn path(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     let remedy = "write a path that begins with \"/\"";
     let text = any_text(value, remedy)?;
@@ -150,14 +149,14 @@ pub(super) fn path(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
         return Err(Fault::new(format!("{} is a relative path", quote(text)), remedy));
     }
     if written.components().any(|part| part == Component::ParentDir) {
-        let remedy = "write the path that is meant, without \"..\"";
+        let remedy = "write the path without \"..\"";
         return Err(Fault::new(format!("{} contains \"..\"", quote(text)), remedy));
     }
     Ok(written.components().collect())
 }
 
 pub(super) fn command(value: &DeValue<'_>) -> Result<CommandLine, Fault> {
-    let remedy = "write a command line for the shell, or leave the key out";
+    let remedy = "write a shell command, or omit the key";
     let command = any_text(value, remedy)?;
     if command.trim().is_empty() {
         return Err(Fault::new("the command is empty", remedy));
@@ -166,8 +165,9 @@ pub(super) fn command(value: &DeValue<'_>) -> Result<CommandLine, Fault> {
 }
 
 pub(super) fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, Fault> {
-    let remedy = "write it as libpq takes it, such as \"host=10.0.0.1 port=5432 dbname=postgres user=pgfo\"";
-    // Its own rules for what can't be seen: a password may hold it.
+    let remedy =
+        "write a libpq connection string, such as \"host=10.0.0.1 port=5432 dbname=postgres user=pgfo\"";
+    // Connection strings have their own rules for invisible characters, because a password may contain them.
     let text = any_text(value, remedy)?;
     let conninfo = Conninfo::new(text).map_err(|error| Fault::new(error.to_string(), remedy))?;
     ConnInfo::check(text).map_err(|error| Fault::new(error.to_string(), error.remedy()))?;
@@ -178,7 +178,7 @@ pub(super) fn listen(value: &DeValue<'_>) -> Result<SocketAddr, Fault> {
     let remedy = "write IP:port, such as \"0.0.0.0:7654\" for all of this host's addresses, or \"[::]:7654\"";
     let address = text(value, remedy)?;
     let parsed = address.parse().ok().filter(|address: &SocketAddr| address.port() > 0);
-    parsed.ok_or_else(|| Fault::new(format!("{} is no address to listen on", quote(address)), remedy))
+    parsed.ok_or_else(|| Fault::new(format!("{} is not a valid listen address", quote(address)), remedy))
 }
 
 pub(super) fn address(value: &DeValue<'_>) -> Result<PeerAddress, Fault> {

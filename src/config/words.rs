@@ -1,14 +1,14 @@
-//! The closed vocabularies of the configuration: keys whose value is one of a few words.
+//! The enumerated settings: keys whose value is one of a fixed set of words.
 
 use super::finding::{Fault, quote};
 use crate::text::closest;
 
 /// A value that is written as one of a few words.
 pub(super) trait Word: Copy + Sized + PartialEq + 'static {
-    /// The words and what they mean, in the order in which a message names them.
+    /// The words and their values, in the order in which messages list them.
     const WORDS: &'static [(&'static str, Self)];
 
-    /// Returns a fault for a word that is known, but not available.
+    /// Returns an error for a word that is recognized but not supported.
     fn unavailable(_word: &str) -> Option<Fault> {
         None
     }
@@ -29,13 +29,13 @@ pub(super) fn parse_word<W: Word>(text: &str) -> Result<W, Fault> {
     let words: Vec<&str> = W::WORDS.iter().map(|(word, _)| *word).collect();
     let all = words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ");
     let remedy = match closest(text, words) {
-        Some(word) => format!("did you mean {word:?}? Possible: {all}"),
+        Some(word) => format!("did you mean {word:?}? Valid values: {all}"),
         None => format!("write one of {all}"),
     };
-    Err(Fault::new(format!("{} is not possible here", quote(text)), remedy))
+    Err(Fault::new(format!("{} is not valid for this key", quote(text)), remedy))
 }
 
-/// Defines vocabularies: what each value means, and the word that stands for it.
+/// Defines enumerated settings: each variant and the word that represents it.
 macro_rules! words {
     ($($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $meaning:ident = $word:literal,)+ })+) => {$(
         $(#[$about])*
@@ -51,72 +51,73 @@ macro_rules! words {
 }
 
 words! {
-    /// Whether this member stands by itself.
+    /// Whether this member runs for election automatically.
     FailoverMode {
-        /// It stands as soon as the rules allow.
+        /// The member runs for election as soon as the rules allow.
         Automatic = "automatic",
-        /// It votes and follows, but stands only when an operator says so.
+        /// The member votes and follows, but runs for election only on an operator's command.
         Manual = "manual",
     }
 
-    /// What may be done to data that the new primary's history lacks.
+    /// The action that is allowed on data that is not in the new primary's history.
     RejoinMode {
-        /// It is rewound.
+        /// The data is rewound.
         Rewind = "rewind",
-        /// The same, and where that is not possible a base backup takes its place; the old data stays beside it.
+        /// The data is rewound. If that is not possible, a base backup replaces it, and the old data is kept next to the new
+        /// data.
         Rebuild = "rebuild",
-        /// Nothing, unless an operator runs `pgfo rejoin`, which rewinds it.
+        /// Nothing happens until an operator runs `pgfo rejoin`, which rewinds the data.
         Manual = "manual",
     }
 
-    /// What a rejoin keeps of the data that it undoes.
+    /// The part of the discarded data that a rejoin preserves.
     Keep {
-        /// The WAL past the fork.
+        /// The WAL after the fork point.
         Wal = "wal",
-        /// A copy of all data, too, which PostgreSQL can open.
+        /// The WAL and a copy of all data, which PostgreSQL can open.
         Copy = "copy",
     }
 
-    /// Who stops PostgreSQL when the lease runs out (L6, L10).
+    /// Which process stops PostgreSQL when the lease expires (L6, L10).
     FencingMode {
-        /// A separate process, which fences whatever the daemon does.
+        /// A separate process, which fences regardless of the daemon's state.
         Guard = "guard",
-        /// The daemon itself: a dead daemon leaves PostgreSQL unguarded.
+        /// The daemon itself. If the daemon dies, nothing fences PostgreSQL.
         Daemon = "daemon",
-        /// Nobody: neither lease nor seal; two primaries are possible.
+        /// No fencing. There is no lease and no seal, so split brain is possible.
         Off = "off",
     }
 
-    /// The least severe text log line written.
+    /// The minimum severity written to the text log.
     LogLevel {
-        /// Something failed and needs a person.
+        /// A failure that needs the operator's attention.
         Error = "error",
         Warning = "warning",
-        /// What a person wants to read the day after.
+        /// Events that an operator wants to review later.
         Info = "info",
-        /// What a developer wants to read.
+        /// Details for developers.
         Debug = "debug",
     }
 
-    /// How text log lines look.
+    /// The format of the text log.
     LogFormat {
         Terminal = "terminal",
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = "json",
     }
 
-    /// What a member is made of.
+    /// Whether a member runs PostgreSQL.
     MemberRole {
         Data = "data",
-        /// Daemon only; it votes, and can never be promoted.
+        /// The member runs only the daemon. It votes, and can never be promoted.
         Witness = "witness",
     }
 }
 
-/// What an acknowledged commit means.
+/// The durability of an acknowledged commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationMode {
-    /// It is on the primary; a failover may lose the last of them, and says at most how many bytes.
+    /// The commit is durable on the primary. A failover may lose the latest commits, and reports an upper bound in bytes.
     Asynchronous,
 }
 
@@ -127,7 +128,7 @@ impl Word for ReplicationMode {
         (word == "quorum").then(|| {
             Fault::new(
                 "quorum commit is not available in this version",
-                "write \"asynchronous\", and mind that a failover may lose the last commits",
+                "use \"asynchronous\", and note that a failover may lose the latest commits",
             )
         })
     }

@@ -1,17 +1,17 @@
-//! Writes a configuration file for commands that set a member up. People go on with it, so it has comments, and only what differs from
-//! the defaults.
+//! Writes a configuration file for the commands that set up a member. Operators edit the file afterwards, so it has comments
+//! and contains only the settings that differ from the defaults.
 
 use crate::events::ListedMember;
 use std::fmt::Write as _;
 
-/// The text of a configuration file, from its top down.
+/// Builds the text of a configuration file from top to bottom.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigWriter {
     text: String,
 }
 
 impl ConfigWriter {
-    /// Writes lines for people; an empty one in `text` ends a paragraph.
+    /// Writes comment lines. An empty line in `text` ends a paragraph.
     pub fn comment(&mut self, text: &str) -> &mut Self {
         for line in text.lines() {
             self.text.push_str(format!("# {line}").trim_end());
@@ -30,10 +30,10 @@ impl ConfigWriter {
         self
     }
 
-    /// Writes a key of the section.
+    /// Writes a key in the current section.
     pub fn key(&mut self, key: &str, value: impl Into<toml::Value>) -> &mut Self {
         let written = writeln!(self.text, "{key} = {}", value.into());
-        debug_assert!(written.is_ok(), "a String takes all");
+        debug_assert!(written.is_ok(), "writing to a String cannot fail");
         self
     }
 

@@ -1,4 +1,4 @@
-//! The command line's end of the control socket: plain blocking calls with deadlines.
+//! The client side of the control socket: blocking calls with timeouts.
 
 use crate::control::protocol::{CHUNK_BYTES_MAX, ControlError, REPLY_LINE_BYTES_MAX, ReplyLine, Request};
 use crate::control::socket;
@@ -9,32 +9,34 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long to wait for each piece of a reply: longer than the daemon takes to give up on its own
-/// answer, so that its word about the outcome arrives.
+/// Timeout for each part of a reply. It is longer than the daemon's own timeout, so that the daemon's report about the outcome
+/// still arrives.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// A call to the daemon did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("no daemon listens on {}: start it, or name its socket ({cause})", path.display())]
+    #[error("no daemon is listening on {}: start the daemon, or specify its configuration with --config ({cause})", path.display())]
     NotRunning { path: PathBuf, cause: io::Error },
     /// The socket belongs to another user.
-    #[error("{} belongs to another user: run this as the user of the daemon, or as root", path.display())]
+    #[error("{} belongs to another user: run this command as the daemon's user or as root", path.display())]
     Forbidden { path: PathBuf },
-    /// The daemon does not take connections.
-    #[error("the daemon on {} is alive but takes no connection: is it stopped or overloaded?", path.display())]
+    /// The daemon does not accept connections.
+    #[error("the daemon on {} is running but does not accept connections: it may be suspended or overloaded", path.display())]
     Stuck { path: PathBuf },
-    /// The daemon refused, and says why.
+    /// The daemon refused the request and gave a reason.
     #[error(transparent)]
     Refused(ControlError),
-    /// The connection ended or timed out in the middle: whether the request had effect is unknown.
-    #[error("the daemon on {} went silent, the outcome is unknown: {cause}; look at \"pgfo status\"", path.display())]
+    /// The connection closed or timed out during the call, so it is unknown whether the request took effect.
+    #[error("the daemon on {} stopped responding, so the outcome is unknown: {cause}; check \"pgfo status\"", path.display())]
     Unknown { path: PathBuf, cause: io::Error },
-    /// What streamed in could not be stored by the caller.
-    #[error("cannot store what the daemon sent: {0}")]
+    /// The caller could not store the streamed data.
+    #[error("could not store the data from the daemon: {0}")]
     Sink(io::Error),
-    /// The reply holds what this version does not understand.
-    #[error("the reply is not understood ({0}): use the pgfo command of the daemon's release")]
+    /// The reply contains something that this version does not understand.
+    #[error(
+        "could not understand the daemon's reply ({0}): use the pgfo command from the same release as the daemon"
+    )]
     Reply(String),
 }
 
@@ -54,12 +56,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects; does not wait for a daemon that takes no connection.
+    /// Connects to the daemon. Fails immediately if the daemon does not accept connections.
     pub fn connect(path: &Path) -> Result<Self, ClientError> {
         Self::connect_with(path, REPLY_TIMEOUT)
     }
 
-    /// As [`Client::connect`], waiting at most `reply_timeout` for each piece of a reply.
+    /// Like [`Client::connect`], but waits at most `reply_timeout` for each part of a reply.
     pub fn connect_with(path: &Path, reply_timeout: Duration) -> Result<Self, ClientError> {
         let owned = path.to_owned();
         let stream = socket::connect(path).map_err(|cause| match cause.kind() {
@@ -76,10 +78,10 @@ impl Client {
         Ok(Self { path: owned, stream: BufReader::new(stream) })
     }
 
-    /// Asks, and returns the result.
+    /// Sends a request and returns the result.
     ///
     /// # Errors
-    /// [`ClientError`]; also when the reply is a stream.
+    /// Returns a [`ClientError`] if the call fails or the reply is a stream.
     pub fn call(&mut self, request: &Request) -> Result<Value, ClientError> {
         let mut streamed = false;
         let value = self.stream(request, |_| {
@@ -89,11 +91,11 @@ impl Client {
         if streamed { Err(ClientError::Reply("a stream was not expected".to_owned())) } else { Ok(value) }
     }
 
-    /// Asks, gives each piece of the reply to `sink`, and returns the result at its end. After an
-    /// error the client is of no use any more.
+    /// Sends a request, passes each part of the reply to `sink`, and returns the final result. After an error the client is
+    /// unusable.
     ///
     /// # Errors
-    /// [`ClientError`]; [`ClientError::Sink`] with what `sink` returned.
+    /// Returns a [`ClientError`] if the call fails. An error from `sink` is returned as [`ClientError::Sink`].
     pub fn stream(
         &mut self,
         request: &Request,
@@ -101,7 +103,7 @@ impl Client {
     ) -> Result<Value, ClientError> {
         let mut line = serde_json::to_vec(request).map_err(|e| ClientError::Reply(e.to_string()))?;
         line.push(b'\n');
-        // A server that refuses at once closes before it reads; what it said is still to be read.
+        // A server that refuses immediately closes the connection without reading. Its reply still has to be read.
         let written = self.stream.get_mut().write_all(&line);
         loop {
             match (self.read_line(), &written) {

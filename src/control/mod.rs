@@ -1,5 +1,5 @@
-//! The daemon's local control socket: a Unix socket of its owner alone, one JSON request a line.
-//! Carries requests and replies; decides nothing.
+//! The daemon's local control socket: a Unix socket that only its owner can access, with one JSON request per line. It carries
+//! requests and replies, and decides nothing.
 
 mod client;
 mod protocol;

@@ -1,9 +1,9 @@
-//! What is said over the control socket. Requests and the kinds of reply lines grow; what is there
-//! keeps its name, so that an old command line can talk to a new daemon.
+//! The protocol of the control socket. New requests and reply lines may be added, but existing ones keep their names, so that
+//! an old command can talk to a new daemon.
 //!
-//! A request is one line of JSON, `{"request":"status"}`. The reply is a sequence of lines:
-//! `{"item":…}`, one of several results; `{"chunk":n}`, after which `n` raw bytes follow; and at
-//! the end either `{"done":…}` or `{"error":{"code":…,"message":…,"remedy":…}}`.
+//! A request is one line of JSON, such as `{"request":"status"}`. The reply is a sequence of lines. `{"item":…}` is one of
+//! several results. `{"chunk":n}` is followed by `n` raw bytes. The last line is either `{"done":…}` or
+//! `{"error":{"code":…,"message":…,"remedy":…}}`.
 
 use crate::events::loss::{Divergence, Limit};
 use crate::events::{ListedMember, rejoin};
@@ -11,69 +11,69 @@ use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Longest request line, in bytes; requests carry a name or two numbers.
+/// The maximum length of a request line in bytes. Most requests carry only a name or a few numbers.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-/// Longest reply line, in bytes: the status of the largest cluster fits many times. What is larger
-/// goes in several lines or as chunks.
+/// The maximum length of a reply line in bytes. It is many times the size of the largest cluster's status. Larger replies are
+/// sent as several lines or as chunks.
 pub(crate) const REPLY_LINE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Largest chunk of raw bytes; both sides hold one at a time.
+/// The maximum size of a chunk of raw bytes. Each side holds one chunk at a time.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
-/// What can be asked of the daemon.
+/// The requests that the daemon accepts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// What this member knows of itself and of the cluster.
+    /// Returns this member's view of itself and of the cluster.
     Status,
     /// Makes the named member the primary of the first, or next, term (E10).
     Adopt {
         name: String,
-        /// The operator has made sure that nothing is left of the paused primary (M3).
+        /// The operator confirms that no process of the paused primary remains (M3).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         vouched: bool,
     },
     /// A forced adoption (O1, O2), or the dry run of any adoption.
     Adoption(Adoption),
-    /// Has the primary give over (G1); with `dry_run` it is only looked whether it could.
+    /// Starts a switchover (G1). With `dry_run`, only runs the checks.
     Switchover { to: Option<String>, drain_ms: u64, dry_run: bool },
-    /// Has the cluster paused for planned work (M5).
+    /// Pauses the cluster for planned maintenance (M5).
     Pause { lasts_ms: u64, by: String, reason: String },
     /// Ends a pause.
     Resume {
-        /// The operator has made sure that nothing is left of the paused primary (M3).
+        /// The operator confirms that no process of the paused primary remains (M3).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         vouched: bool,
     },
-    /// Has a member's PostgreSQL started anew; with `dry_run` it is only told which run of it is the current one.
+    /// Restarts a member's PostgreSQL. With `dry_run`, only returns its current run.
     Restart { name: String, dry_run: bool },
-    /// Has a member check whether its PostgreSQL would start with its current configuration (M8).
+    /// Asks a member to check whether its PostgreSQL would start with its current configuration (M8).
     CheckStart { name: String },
-    /// Has another member make its data whole; each item is one thing that it tells.
+    /// Asks another member to rejoin. Each item of the reply is one report of that rejoin.
     Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
-    /// What a rejoin of the local data tells.
+    /// A report from a rejoin of the local data.
     RejoinReport { report: Box<rejoin::Report> },
     /// Records the local WAL that the primary lacks. With a limit, the reply says whether it may be discarded (R4).
     Divergence { found: Divergence, limit: Option<Limit> },
     /// Acknowledges the lost commits that the status shows, and lists them (R5).
     AcknowledgeLosses { dry_run: bool },
-    /// Who the members are (M6).
+    /// Returns the member list (M6).
     Members,
-    /// Has the members agree that this one is as it is given, new or changed.
+    /// Asks the members to commit this new or changed member entry.
     ChangeMember {
         member: Box<ListedMember>,
-        /// Which edition of the members this is a change of.
+        /// The edition of the member list that the change is based on.
         edition: u32,
     },
     /// Withdraws the pending membership change (M9).
     WithdrawChange,
-    /// May the local PostgreSQL start unsealed (L9)? Asked by `pgfo guard`.
+    /// Asks whether the local PostgreSQL may start unsealed (L9). Sent by `pgfo guard`.
     MayStart,
-    /// A consistent copy of the event log, as chunks.
+    /// Returns a consistent copy of the event log as chunks.
     Export {
         from: Seq,
-        /// Last record; `None`: up to the last one now.
+        /// The last record to export. `None` means the current end of the log.
         to: Option<Seq>,
     },
     /// Version of the daemon's software.
@@ -85,25 +85,25 @@ pub enum Request {
 #[serde(deny_unknown_fields)]
 pub struct Adoption {
     pub name: String,
-    /// The operator has made sure that nothing is left of the paused primary (M3).
+    /// The operator confirms that no process of the paused primary remains (M3).
     pub vouched: bool,
     pub others_gone: bool,
     pub replace_history: bool,
     pub dry_run: bool,
 }
 
-/// A request was not fulfilled. The code is stable, for machines.
+/// A request failed. The code is stable, so scripts can rely on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}; {remedy}")]
 pub struct ControlError {
-    /// Stable word, such as `bad-request`.
+    /// A stable identifier, such as `bad-request`.
     pub code: String,
     pub message: String,
     pub remedy: String,
 }
 
 impl ControlError {
-    /// Returns an error of these three parts.
+    /// Creates an error from a code, a message and a remedy.
     pub fn new(code: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { code: code.to_owned(), message: message.into(), remedy: remedy.into() }
     }

@@ -1,15 +1,15 @@
-//! The handler's end of a reply: several items or chunks, then exactly one end.
+//! The handler's side of a reply: any number of items or chunks, followed by exactly one result.
 
 use crate::control::protocol::{CHUNK_BYTES_MAX, ControlError};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-/// Parts that wait for the client; the handler of a long export waits when the client is slow.
+/// How many parts are queued for the client. The handler of a long export blocks when the client is slow.
 const PARTS_MAX: usize = 8;
 
-/// The client went away, or was too slow; nobody reads the reply any more.
+/// The client disconnected or was too slow, so the reply is no longer read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the client is gone")]
+#[error("the client has disconnected")]
 pub struct ClientGone;
 
 pub(crate) enum Part {
@@ -17,14 +17,14 @@ pub(crate) enum Part {
     Chunk(Vec<u8>),
 }
 
-/// Answers one request. Dropped without an end, the client is told so.
+/// Answers one request. If it is dropped without a result, the client receives an error.
 #[derive(Debug)]
 pub struct Replier {
     parts: mpsc::Sender<Part>,
     end: oneshot::Sender<Result<Value, ControlError>>,
 }
 
-/// The socket's end of a reply.
+/// The socket's side of a reply.
 pub(crate) struct ReplyParts {
     pub(crate) parts: mpsc::Receiver<Part>,
     pub(crate) end: oneshot::Receiver<Result<Value, ControlError>>,
@@ -50,8 +50,7 @@ impl Replier {
         Ok(())
     }
 
-    /// As [`Replier::bytes`], for a handler on a thread of its own; must not be called inside a
-    /// runtime.
+    /// Like [`Replier::bytes`], for a handler on its own thread. Must not be called inside a runtime.
     pub fn blocking_bytes(&self, bytes: &[u8]) -> Result<(), ClientGone> {
         for chunk in bytes.chunks(CHUNK_BYTES_MAX) {
             self.parts.blocking_send(Part::Chunk(chunk.to_vec())).map_err(|_| ClientGone)?;

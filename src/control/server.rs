@@ -1,5 +1,5 @@
-//! Serves the control socket: few clients, short lines, a deadline for each wait.
-//! It hands requests over and writes replies; it must never answer one by itself, except to refuse.
+//! Serves the control socket, with limits on the number of clients, the line length and every wait. It passes requests to the
+//! daemon and writes the replies. It must never answer a request itself, except to refuse it.
 
 use crate::control::protocol::{ControlError, REPLY_LINE_BYTES_MAX, REQUEST_BYTES_MAX, ReplyLine, Request};
 use crate::control::replier::{Part, Replier, ReplyParts, channel};
@@ -14,21 +14,22 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-/// Clients at once: operators, a monitoring agent, a guard. One more is told so.
+/// The maximum number of concurrent clients, such as operators, a monitoring agent and a guard. Further clients receive a
+/// `busy` error.
 pub const CLIENTS_MAX: usize = 16;
 
-/// Requests that wait for the owner; each client has one at a time.
+/// How many requests are queued for the daemon. Each client has at most one request at a time.
 const INCOMING_MAX: usize = CLIENTS_MAX;
 
-/// Pause after the system refused to accept, for lack of descriptors for example.
+/// Delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Deadlines of the control socket.
+/// The timeouts of the control socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControlTiming {
-    /// For a client to send its next request whole, and to take each piece of the reply.
+    /// How long a client may take to send its next complete request, and to read each part of the reply.
     pub client_timeout: Duration,
-    /// For the daemon to produce the next piece of a reply.
+    /// How long the daemon may take to produce the next part of a reply.
     pub reply_timeout: Duration,
 }
 
@@ -38,16 +39,16 @@ impl Default for ControlTiming {
     }
 }
 
-/// A request, and the way to answer it.
+/// A request, and the handle for its reply.
 #[derive(Debug)]
 pub struct Incoming {
     pub request: Request,
-    /// User who asks, for the log; the socket's mode admits the daemon's own user and root only.
+    /// The client's user ID, for the log. The socket's mode admits only the daemon's user and root.
     pub uid: u32,
     pub reply: Replier,
 }
 
-/// The control socket; dropped, it is closed and its file removed.
+/// The control socket. Dropping it closes the socket and removes its file.
 #[derive(Debug)]
 pub struct ControlServer {
     task: JoinHandle<()>,
@@ -66,7 +67,7 @@ impl ControlServer {
         Self::start_with(path, ControlTiming::default())
     }
 
-    /// As [`ControlServer::start`], with other deadlines.
+    /// Like [`ControlServer::start`], with custom timeouts.
     pub fn start_with(
         path: &Path,
         timing: ControlTiming,
@@ -82,7 +83,7 @@ impl ControlServer {
 
 async fn accept(listener: UnixListener, requests: mpsc::Sender<Incoming>, timing: ControlTiming) {
     let mut clients = JoinSet::new();
-    // Those that are told to come back; dropped with the server, and few, by their own deadline.
+    // The tasks that send `busy` errors. They are dropped with the server, and their timeout keeps their number small.
     let mut refused = JoinSet::new();
     loop {
         tokio::select! {
@@ -105,14 +106,14 @@ async fn accept(listener: UnixListener, requests: mpsc::Sender<Incoming>, timing
 
 async fn refuse_busy(stream: UnixStream, timing: ControlTiming) {
     let (_, mut writer) = stream.into_split();
-    let message = format!("{CLIENTS_MAX} clients are connected already");
+    let message = format!("{CLIENTS_MAX} clients are already connected");
     let error = ControlError::new("busy", message, "try again in a moment");
     // The client may be gone; it is refused either way.
     let _refused = write_line(&mut writer, &ReplyLine::Error(error), timing).await;
 }
 
-/// Serves one client until it closes, errs or is too slow. Its end concerns nobody else, and what
-/// a handler did not finish to say is told to the handler as [`ClientGone`].
+/// Serves one client until it disconnects, fails or is too slow. Other clients are not affected. A handler that has not
+/// finished its reply receives [`ClientGone`].
 ///
 /// [`ClientGone`]: crate::control::ClientGone
 async fn serve(stream: UnixStream, requests: mpsc::Sender<Incoming>, timing: ControlTiming) {
@@ -127,7 +128,7 @@ async fn serve(stream: UnixStream, requests: mpsc::Sender<Incoming>, timing: Con
         let request = match parse(&line) {
             Ok(request) => request,
             Err(error) => {
-                // What follows a bad line can't be trusted to be a line.
+                // After an invalid line, the start of the next request is unknown, so the connection is closed.
                 let _gone = write_line(&mut writer, &ReplyLine::Error(error), timing).await;
                 return;
             }
@@ -151,11 +152,11 @@ async fn read_line(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Option<V
 fn parse(line: &[u8]) -> Result<Request, ControlError> {
     if line.len() > REQUEST_BYTES_MAX {
         let message = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
-        return Err(ControlError::new("too-large", message, "send a shorter one"));
+        return Err(ControlError::new("too-large", message, "send a shorter request"));
     }
     serde_json::from_slice(line).map_err(|e| {
-        let message = format!("the request is not understood: {e}");
-        ControlError::new("bad-request", message, "use the pgfo command of the daemon's release")
+        let message = format!("could not parse the request: {e}");
+        ControlError::new("bad-request", message, "use the pgfo command from the same release as the daemon")
     })
 }
 
@@ -166,11 +167,11 @@ async fn write_reply(
 ) -> io::Result<()> {
     let late = || {
         let message =
-            format!("no answer within {:?}; what became of the request is unknown", timing.reply_timeout);
+            format!("no answer within {:?}; the outcome of the request is unknown", timing.reply_timeout);
         ReplyLine::Error(ControlError::new(
             "unknown-outcome",
             message,
-            "look at \"pgfo status\" before trying again",
+            "check \"pgfo status\" before trying again",
         ))
     };
     loop {
@@ -192,8 +193,8 @@ async fn write_reply(
         Ok(Err(error)) => ReplyLine::Error(error),
         Err(_) => ReplyLine::Error(ControlError::new(
             "unanswered",
-            "the daemon dropped the request; what became of it is unknown",
-            "look at \"pgfo status\" and the daemon's log",
+            "the daemon dropped the request; its outcome is unknown",
+            "check \"pgfo status\" and the daemon's log",
         )),
     };
     write_line(writer, &end, timing).await

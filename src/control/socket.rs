@@ -1,5 +1,5 @@
-//! The socket file: made so that it is the owner's alone from the moment it can be found, taken
-//! over when its process is dead, and never from one that lives.
+//! The socket file. Only its owner can access it from the moment it appears. The socket of a dead process is replaced, but
+//! never that of a running process.
 
 use crate::os::if_there;
 use rustix::io::Errno;
@@ -10,20 +10,20 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt}
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-/// The control socket cannot be made.
+/// The control socket cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    #[error("another daemon listens on {}: stop it first, or give this one another socket", path.display())]
+    #[error("another daemon is listening on {}: stop it first, or give this daemon another run directory", path.display())]
     InUse { path: PathBuf },
-    /// Something else has the name.
-    #[error("{} exists and is no socket: move it away", path.display())]
+    /// The path exists and is not a socket.
+    #[error("{} exists and is not a socket: move it away", path.display())]
     NotASocket { path: PathBuf },
-    #[error("cannot make the control socket {}: {cause}; its directory must exist, be writable and have a short name", path.display())]
+    #[error("could not create the control socket {}: {cause}; its directory must exist, be writable and have a short path", path.display())]
     Io { path: PathBuf, cause: io::Error },
 }
 
-/// Connects without waiting: a daemon that is stopped and has a full backlog must not hang the
-/// caller. The stream blocks afterwards.
+/// Connects without blocking, because a suspended daemon with a full backlog must not hang the caller. The returned stream is
+/// blocking.
 pub(crate) fn connect(path: &Path) -> io::Result<UnixStream> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
@@ -33,7 +33,7 @@ pub(crate) fn connect(path: &Path) -> io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// A socket file that is removed when dropped, if it is still the same.
+/// A socket file that is removed on drop, unless it has been replaced.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
     path: PathBuf,
@@ -43,7 +43,7 @@ pub(crate) struct SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if identity(&self.path).is_ok_and(|now| now == self.identity) {
-            // A file that stays is found stale by the next start.
+            // If the removal fails, the next start detects the file as stale.
             let _stale = fs::remove_file(&self.path);
         }
     }
@@ -51,8 +51,8 @@ impl Drop for SocketFile {
 
 /// Listens on `path` with mode 0600.
 ///
-/// A socket's mode comes from the umask, which belongs to the whole process. So it is made in a
-/// directory that only the owner can enter, and then renamed into place.
+/// A socket's mode comes from the umask, which applies to the whole process. The socket is therefore created in a directory
+/// that only the owner can enter, and then renamed into place.
 pub(crate) fn listen(path: &Path) -> Result<(UnixListener, SocketFile), SocketError> {
     let io_error = |cause| SocketError::Io { path: path.to_owned(), cause };
     make_room(path)?;
@@ -70,7 +70,7 @@ pub(crate) fn listen(path: &Path) -> Result<(UnixListener, SocketFile), SocketEr
         Ok(listener)
     });
     if made.is_err() {
-        // Only there if the failure came after the bind.
+        // The file exists only if the failure came after the bind.
         let _absent = fs::remove_file(&born);
     }
     fs::remove_dir(&nursery).map_err(io_error)?;
@@ -79,7 +79,7 @@ pub(crate) fn listen(path: &Path) -> Result<(UnixListener, SocketFile), SocketEr
     Ok((listener, SocketFile { path: path.to_owned(), identity }))
 }
 
-/// Checks that nobody listens on `path`; a stale socket is left for the rename to replace.
+/// Checks that no process listens on `path`. A stale socket is left for the rename to replace.
 fn make_room(path: &Path) -> Result<(), SocketError> {
     let io_error = |cause| SocketError::Io { path: path.to_owned(), cause };
     let Some(found) = if_there(fs::symlink_metadata(path)).map_err(io_error)? else { return Ok(()) };
@@ -87,7 +87,7 @@ fn make_room(path: &Path) -> Result<(), SocketError> {
         return Err(SocketError::NotASocket { path: path.to_owned() });
     }
     match connect(path) {
-        // A full backlog has an owner, too.
+        // A full backlog also means that a process owns the socket.
         Ok(_) => Err(SocketError::InUse { path: path.to_owned() }),
         Err(e) if Errno::from_io_error(&e) == Some(Errno::AGAIN) => {
             Err(SocketError::InUse { path: path.to_owned() })

@@ -9,7 +9,7 @@ use crate::planted::{Plant, planted};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
-/// A random number drawn when a process starts: tells two runs of one member apart.
+/// A random number drawn when a process starts. It distinguishes two runs of the same member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProcessNonce(pub u64);
 
@@ -48,7 +48,7 @@ pub struct Known {
 pub enum AtAddress {
     /// This process answered under the member's name.
     Process(ProcessNonce),
-    /// The connection was accepted, but no hello came. A suspended daemon looks like this.
+    /// The connection was accepted, but no hello arrived. A suspended daemon behaves like this.
     Silent,
     /// The host is up, but the member does not listen there.
     Closed,
@@ -63,7 +63,7 @@ pub enum Objection {
     OtherProcess,
     /// The same process is connected from the member's address. If that connection stays open, the claim comes from a memory clone.
     ConnectedFromAddress,
-    /// The member is connected, and the address does not tell which process is the original.
+    /// The member is connected, and the address does not show which process is the original.
     Connected,
     /// A known process comes from a new source. Either its route has changed or it is a memory clone.
     NewSource,

@@ -1,26 +1,27 @@
-//! Owns what no decision may ever be, whatever the roles conclude: the cheap ones of the invariants, looked at once more
-//! before a decision is stored and acted upon. It must never decide anything, nor keep a state of its own.
+//! Checks the cheap invariants once more before a decision is stored and acted on, regardless of what the roles concluded. This
+//! module must not decide anything or keep state.
 //!
-//! The simulator and the model checker judge the whole cluster from outside; this is what one member can see of it.
+//! The simulator and the model checker check the whole cluster from outside. This module checks the part that one member can
+//! see.
 
 use super::{MemberView, Quorum};
 use crate::events::{CandidacyKind, Decision, Term};
 use crate::prelude::*;
 use core::fmt::Arguments;
 
-/// A decision that breaks an invariant: the code that made it is wrong.
+/// A decision that breaks an invariant. It indicates a bug in the code that made the decision.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant}: {how}")]
 pub struct Forbidden {
-    /// The invariant's name, as `docs/protocol.md` and the simulator have it.
+    /// The invariant's name, as used in `docs/protocol.md` and in the simulator.
     pub invariant: &'static str,
     pub how: String,
 }
 
-/// Looks at a decision with what the member knew before it.
+/// Checks a decision against the member's state before that decision.
 ///
 /// # Errors
-/// The invariant that it breaks. Nothing of its batch may be stored or done.
+/// Returns the invariant that the decision breaks. No part of its batch may then be stored or performed.
 pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forbidden> {
     match decision {
         Decision::VoteGranted { candidate, ask, .. } => {
@@ -29,32 +30,42 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
             rule(
                 term >= v.ask.term,
                 "S3",
-                format_args!("a vote in term {term} after one in term {}", v.ask.term),
+                format_args!("a vote in term {term} after a vote in term {}", v.ask.term),
             )?;
             let same = term > v.ask.term || (v.candidate, v.ask.process.nonce) == of;
             rule(same, "S4", format_args!("a second vote in term {term}"))?;
-            // It is told again: nobody is bound anew.
+            // The same vote is only sent again, so it creates no new promise.
             if v.ask == **ask { Ok(()) } else { remembers(view, "a vote", term) }
         }
         Decision::LeaseGranted { ask, .. } => remembers(view, "a lease", ask.term),
-        Decision::LeaseReleased { term, .. } => {
-            rule(term.0 > 0, "L8", format_args!("the release of a tenure that nobody can have had"))
-        }
+        Decision::LeaseReleased { term, .. } => rule(
+            term.0 > 0,
+            "L8",
+            format_args!("a lease release for term 0, in which no member can have been the primary"),
+        ),
         Decision::ElectionWon { term, voters, kind, until, .. } => {
             let stands = !view.leases() || *until > view.now;
-            rule(stands, "E8", format_args!("term {term} won with votes that are no lease any more"))?;
+            rule(
+                stands,
+                "E8",
+                format_args!("term {term} was won after the lease from its votes had expired"),
+            )?;
             let needed = Quorum::of(&view.settings).needed();
             let votes = view.settings.ids().filter(|m| view.settings.votes(*m) && voters.contains(m)).count();
             let before = view.voters_before();
             let before_voted = before.iter().filter(|m| voters.contains(m)).count();
             let enough = votes >= needed && (before.is_empty() || before_voted > before.len() / 2);
-            rule(enough, "S7", format_args!("term {term} won with {votes} votes, {needed} are needed"))?;
+            rule(
+                enough,
+                "S7",
+                format_args!("term {term} was won with {votes} votes, but {needed} are needed"),
+            )?;
             let may = *kind != CandidacyKind::Failover || view.paused.is_none();
-            rule(may, "S9", format_args!("term {term} won within a pause"))
+            rule(may, "S9", format_args!("term {term} was won during a pause"))
         }
         Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
             let leads = view.tenure == Some(*term) && view.lease_stands();
-            rule(leads, "E11", format_args!("a promotion in term {term} without its lease"))
+            rule(leads, "E11", format_args!("a promotion in term {term} without a valid lease for that term"))
         }
         Decision::PrimaryAnnounced(a) => {
             let second = view.history.iter().any(|w| w.term == a.term && w.primary != view.me());
@@ -65,7 +76,13 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
 }
 
 fn remembers(view: &MemberView, what: &str, term: Term) -> Result<(), Forbidden> {
-    rule(!view.forgetful, "S8", format_args!("{what} in term {term} by a log that may have forgotten"))
+    rule(
+        !view.forgetful,
+        "S8",
+        format_args!(
+            "{what} was granted in term {term} by a member whose event log may have been lost or rolled back"
+        ),
+    )
 }
 
 fn rule(holds: bool, invariant: &'static str, how: Arguments<'_>) -> Result<(), Forbidden> {

@@ -13,83 +13,84 @@ use crate::events::{
 use crate::prelude::*;
 use alloc::sync::Arc;
 
-/// What spoke for a stop may have changed after that.
+/// A switchover's shutdown must begin within this time. Later, the checks that allowed it may be outdated.
 const STOP_BEGINS_WITHIN: Nanos = Nanos::from_millis(5_000);
 
-/// What an actor is to do.
+/// An action that an actor must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     Send {
         to: MemberId,
         message: Message,
     },
-    /// Probe at once, over a fresh connection.
+    /// Probe immediately, over a fresh connection.
     Massage {
         target: MemberId,
         attempt: u8,
     },
     /// Probe this primary with every heartbeat from now on.
     WatchPrimary(Announcement),
-    /// Stop the WAL receiver, and observe it (E2).
+    /// Stop the WAL receiver, and verify that it has stopped (E2).
     Freeze {
         term: Term,
     },
-    /// Seal and stop PostgreSQL, and observe it (L7).
+    /// Seal and stop PostgreSQL, and verify that it has stopped (L7).
     Fence {
         why: FenceReason,
     },
-    /// Hand the guard its deadline (L6).
+    /// Give the guard its deadline (L6).
     ArmGuard {
         term: Term,
         until: BootNanos,
     },
-    /// Tell the guard that the tenure is over (L8).
+    /// Notify the guard that the tenure is over (L8).
     ReleaseGuard {
         term: Term,
     },
-    /// Let the guard stand down (L6).
+    /// Disarm the guard (L6).
     StandDownGuard,
     /// Promote (E8).
     Promote {
         term: Term,
-        /// When the postmaster started that is meant, microseconds since 1970; another one is not promoted.
-        /// `None`: whichever runs, as logs of earlier revisions have it.
+        /// The start time of the postmaster to promote, in microseconds since 1970. Any other postmaster is not promoted.
+        /// `None` means any running postmaster, and occurs in logs of earlier revisions.
         postmaster_started: Option<i64>,
     },
     Follow {
         term: Term,
         primary: MemberId,
     },
-    /// Stream what is missing from another standby, then freeze again (E7).
+    /// Stream the missing WAL from another standby, then freeze again (E7).
     CatchUp {
-        /// The term that was given up.
+        /// The term whose candidacy was abandoned.
         term: Term,
         from: MemberId,
         until: Lsn,
     },
-    /// Start PostgreSQL, sealed unless a lease stands (L9).
+    /// Start PostgreSQL. It starts sealed unless the member has a valid lease (L9).
     Start {
-        /// The unit that it ran in.
+        /// The systemd unit in which PostgreSQL ran.
         unit: Option<String>,
     },
-    /// Stop PostgreSQL in order, unless another postmaster runs by now.
+    /// Stop PostgreSQL cleanly, unless another postmaster is running by now.
     Restart {
         postmaster_started: i64,
     },
-    /// Let open transactions end, for so long, and have PostgreSQL write what it can beforehand (G2).
+    /// Wait up to `drain` for open transactions to end, and have PostgreSQL write out as much as possible before the shutdown
+    /// (G2).
     PrepareSwitchover {
         drain: Nanos,
     },
-    /// Seal PostgreSQL, and stop it in order (G3); not after that time, as a slow log would have it.
+    /// Seal PostgreSQL and stop it cleanly (G3). Do not begin after `until`, which a slow log could otherwise cause.
     SwitchOver {
         until: BootNanos,
     },
     Stop,
-    /// Tell the operator that the daemon stays.
+    /// Report to the operator that the daemon keeps running.
     StayRunning,
-    /// Start anew, with a log of another incarnation: this one was rolled back (M1).
+    /// Restart with a log of a new incarnation, because the current log was rolled back (M1).
     StartAnew,
-    /// Reach these members from now on (M6); `None`: those of the configuration.
+    /// Connect to these members from now on (M6). `None` means the members in the configuration.
     ChangeMembers(Option<Arc<ListedRoster>>),
     /// Run `pgfo rejoin` (R1).
     Rejoin(rejoin::Wish),
@@ -103,11 +104,12 @@ pub enum Effect {
 /// When effects may be performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// At once, and past whatever waits for the disk: heartbeats and renewals (L5), and a question that binds nobody (E3).
+    /// Immediately, ahead of effects that wait for the disk. This applies to heartbeats, to renewals (L5), and to a query that
+    /// binds no member (E3).
     Overtakes,
     /// In order, without a flush of its own.
     InOrder,
-    /// In order, once flushed: it binds this node (S5).
+    /// In order, after the decision is flushed, because the decision binds this node (S5).
     Durable,
 }
 
@@ -260,8 +262,9 @@ fn decision_urgency(decision: &Decision) -> Urgency {
     }
 }
 
-/// Returns whether a record orders the fence for a postmaster that its batch saw end. That need not wait for its own flush (L7): a crash
-/// that forgets the order leaves the postmaster gone, which brings the same one about.
+/// Returns whether a record orders the fence for a postmaster whose exit is the observation of the same batch. Such a fence
+/// need not wait for the order to be flushed (L7). If a crash loses the order, the postmaster is still gone, which causes the
+/// same order again.
 pub fn is_sweep(batch: &[Record], record: &Record) -> bool {
     matches!(record.event, Event::Decided(Decision::FenceOrdered { why: FenceReason::PostmasterGone, .. }))
         && batch
@@ -269,7 +272,7 @@ pub fn is_sweep(batch: &[Record], record: &Record) -> bool {
             .is_some_and(|first| matches!(first.event, Event::Observed(Observation::PostmasterGone { .. })))
 }
 
-/// Appends what the I/O actors are to do about a record.
+/// Appends the effects that the I/O actors must perform for a record.
 pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &mut Vec<Effect>) {
     let Event::Decided(decision) = &record.event else { return };
     let me = settings.me;
@@ -326,7 +329,8 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::PauseAgreed(pause) => unless_me(pause.primary, Message::PauseAgreed(*pause), out),
         Decision::PauseEnded(pause) if pause.primary == me => everybody(Message::Resumed(*pause), out),
         Decision::RosterAccepted { to, roster, voted } => {
-            // M1: the content is named, not its number: another proposer may use the same one.
+            // M1: the reply carries the roster's content and not just its number, because another proposer may use the same
+            // number.
             unless_me(*to, Message::RosterAgreed { roster: roster.clone(), voted: *voted }, out);
         }
         Decision::LeaseRequested(ask) => everybody(Message::LeaseRequested(*ask), out),
@@ -399,7 +403,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             Message::TestimonyRequested { nonce: process_nonce, number: *number, about: *about },
             out,
         ),
-        // Freezing begins everywhere at once: the vote needs it, and time is write outage.
+        // All members begin to freeze immediately. The vote requires the freeze, and any delay extends the write outage.
         Decision::CandidacyOpened { term, kind: CandidacyKind::Failover, roster_number } => everybody(
             Message::FreezeRequested { term: *term, nonce: process_nonce, roster_number: *roster_number },
             out,
@@ -434,7 +438,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::FollowOrdered { term, primary } => {
             out.push(Effect::Follow { term: *term, primary: *primary });
         }
-        // E3: what it streams from now may be rebuilt with another history under the same timeline number.
+        // E3: its current upstream may be rebuilt with another history under the same timeline number.
         Decision::FollowRefused { term, .. } => out.push(Effect::Freeze { term: *term }),
         Decision::HeartbeatSent(h) => everybody(Message::Heartbeat(h.clone()), out),
         Decision::Testified { to, testimony } => unless_me(*to, Message::Testified(testimony.clone()), out),

@@ -1,5 +1,5 @@
-//! The EscalationTracker: one member's verdict about the primary (D1 to D4). It orders heart
-//! massages and says *confirmed down* of its own node only; it never votes.
+//! The EscalationTracker forms one member's verdict about the primary (D1 to D4). It orders heart massages, and declares
+//! *confirmed down* only for its own node. It never votes.
 
 mod projection;
 
@@ -12,8 +12,8 @@ use crate::prelude::*;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 
-/// Massages repeated because the prober itself stalled (D4): more would hide a dead primary behind a
-/// slow observer.
+/// The maximum number of massages that are repeated because the prober itself stalled (D4). More would let a slow observer hide
+/// a dead primary.
 const DISCOUNTED_MAX: u8 = 3;
 
 /// A series of heart massages.
@@ -25,35 +25,35 @@ struct Escalation {
     next_at: BootNanos,
 }
 
-/// The machine.
+/// The EscalationTracker's state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EscalationTracker {
     #[serde(rename = "ledger")]
     view: Box<MemberView>,
     escalation: Option<Escalation>,
     sign_since: Option<BootNanos>,
-    /// The postmaster start that was confirmed gone: a late answer of it is no sign of life.
+    /// The start time of the postmaster that was confirmed down. A late answer from that postmaster is not a sign of life.
     confirmed_started: Option<i64>,
 }
 
-/// How a probe's report counts.
+/// How a probe's report is classified.
 enum Class {
     Up,
     Down(ProbeReport),
-    /// A sign of life that has not lasted too long.
+    /// A sign of life that is still within its time limit.
     Bearable,
-    /// Nothing is known of it.
+    /// The report gives no information about the primary.
     Unseen,
 }
 
 impl EscalationTracker {
-    /// Makes the tracker of a member without history.
+    /// Creates the tracker of a member with an empty log.
     pub fn new(settings: Settings) -> Self {
         let view = Box::new(MemberView::new(settings));
         Self { view, escalation: None, sign_since: None, confirmed_started: None }
     }
 
-    /// Returns what this role knows.
+    /// Returns this role's view.
     pub fn view(&self) -> &MemberView {
         &self.view
     }
@@ -62,17 +62,18 @@ impl EscalationTracker {
         self.view.announced().map(|a| (a.primary, a.term))
     }
 
-    /// D1, D2: what a report says of the announced primary.
+    /// D1, D2: classifies a report about the announced primary.
     fn classify(&self, target: MemberId, report: ProbeReport) -> Class {
         match report {
-            // I4: what it answers is not what clients need.
+            // I4: PostgreSQL may answer the probe, but it does not serve clients.
             _ if target == self.view.me() && self.view.fails_to_serve() => {
                 Class::Down(ProbeReport::Failed(ProbeFailure::NotServing))
             }
             ProbeReport::Answered(a) if self.view.system_id().is_some_and(|id| id != a.system_id) => {
                 Class::Down(ProbeReport::Failed(ProbeFailure::OtherSystem(a.system_id)))
             }
-            // D1: a PostgreSQL in recovery is down as a primary, else a sealed one vetoes for ever.
+            // D1: a PostgreSQL instance in recovery counts as a primary that is down. Otherwise a sealed instance would veto
+            // elections forever.
             ProbeReport::Answered(a) if a.in_recovery && !planted(Plant::RecoveryIsUp) => {
                 Class::Down(ProbeReport::Failed(ProbeFailure::InRecovery))
             }
@@ -84,21 +85,21 @@ impl EscalationTracker {
             }
             ProbeReport::Answered(_) => Class::Up,
             ProbeReport::Failed(ProbeFailure::NotAsked) => self.by_word_of_its_daemon(target, report),
-            // D3, L8: what starts up where a primary was confirmed down comes back sealed.
+            // D3, L8: an instance that starts after its primary was confirmed down comes back sealed.
             ProbeReport::Alive(_) if self.is_over() => Class::Down(report),
             ProbeReport::Alive(_) if self.sign_of_life_counts(target) => Class::Bearable,
             ProbeReport::Alive(_) | ProbeReport::Failed(_) => Class::Down(report),
         }
     }
 
-    /// I3: who could not ask goes by the daemon beside the primary, which knows. One that is silent while others are heard is
-    /// gone, or cut off; where nobody is heard, nobody can tell.
+    /// I3: a member that could not probe relies on the primary's own daemon, which knows the state. If that daemon sends no
+    /// heartbeats while other members do, it is down or cut off. If no member's heartbeats arrive, the state is unknown.
     fn by_word_of_its_daemon(&self, target: MemberId, report: ProbeReport) -> Class {
         let l = &self.view;
         if planted(Plant::NotAskedIsDown) {
             return Class::Down(report);
         }
-        // Its process is watched by the kernel's word.
+        // The kernel reports on the local postmaster process.
         if target == l.me() {
             return Class::Unseen;
         }
@@ -110,7 +111,7 @@ impl EscalationTracker {
         }
     }
 
-    /// Whether the announced primary's tenure is known to have ended.
+    /// Returns whether the announced primary's tenure is known to have ended.
     fn is_over(&self) -> bool {
         self.view.verdict == Verdict::ConfirmedDown || self.view.released >= self.view.announced_term()
     }
@@ -118,7 +119,8 @@ impl EscalationTracker {
     fn sign_of_life_counts(&self, target: MemberId) -> bool {
         let vouched = target == self.view.me()
             || self.view.heartbeat(target).is_some_and(|h| {
-                // I2: of one that it would not fence, its daemon vouches for nothing.
+                // I2: a daemon cannot confirm that an unidentified instance is alive, because it would not fence that
+                // instance.
                 h.electable != Err(Unelectable::PostgresNotShown) && h.postgres.is_some_and(|p| p.alive)
             });
         vouched || self.sign_since.is_none_or(|since| self.view.now < self.sign_ends(since))
@@ -140,8 +142,8 @@ impl EscalationTracker {
         }
     }
 
-    /// All massages were ordered and the last result is long overdue: it was lost, or fewer are asked
-    /// for since.
+    /// Returns whether all massages were ordered and the last result is long overdue. Either the result was lost, or the
+    /// configured number of massages has been lowered since.
     fn overdue(&self, e: &Escalation) -> bool {
         let patience = 2 * self.view.settings.heartbeat_interval.0;
         e.ordered >= self.massages_needed(e) && self.view.now.nanos_since(e.next_at) > patience
@@ -169,13 +171,13 @@ impl EscalationTracker {
     ) {
         match self.classify(target, report) {
             Class::Up | Class::Bearable => self.change(Verdict::Reachable, Some(report), out),
-            // What was seen before counts as long as nothing speaks against it.
+            // The previous verdict remains until evidence contradicts it.
             Class::Unseen if self.view.verdict == Verdict::Suspect => {
                 self.change(Verdict::Unknown, Some(report), out);
             }
             Class::Unseen => {}
             Class::Down(evidence) => match (kind, &self.escalation) {
-                // D4: a prober that stalled discounts its own window.
+                // D4: a probe that failed while the prober itself stalled does not count.
                 (ProbeKind::Heartbeat, _) if stalled => {}
                 (ProbeKind::Heartbeat, Some(e)) if self.overdue(e) => self.escalate_again(evidence, out),
                 (ProbeKind::Heartbeat, _) => self.suspect(evidence, out),
@@ -187,7 +189,7 @@ impl EscalationTracker {
         }
     }
 
-    /// D3: said by the daemon beside the PostgreSQL, of its own node, once nothing is left of it.
+    /// D3: the daemon confirms its own PostgreSQL instance down, once no process of it is left.
     fn confirm_own(&self, out: &mut Vec<Event>) {
         let Some((primary, term)) = self.subject() else { return };
         if primary != self.view.me() || self.view.verdict == Verdict::ConfirmedDown {
@@ -224,7 +226,7 @@ impl ViewRole for EscalationTracker {
             {
                 self.sign_since = match report {
                     ProbeReport::Alive(_) => self.sign_since.or(Some(now)),
-                    // D2: only an answer ends what signs of life must not outlast.
+                    // D2: only a real answer resets the time limit for signs of life.
                     ProbeReport::Failed(_) => self.sign_since,
                     ProbeReport::Answered(_) => None,
                 };
@@ -301,7 +303,7 @@ impl Machine for EscalationTracker {
             {
                 self.change(Verdict::Unreachable, Some(ProbeReport::Failed(ProbeFailure::NotServing)), out);
             }
-            // The kernel said so: no massage brings a process back.
+            // The kernel reported the exit, and no massage can bring a process back.
             Event::Observed(Observation::PostmasterGone { .. })
                 if primary == me && self.view.verdict != Verdict::ConfirmedDown =>
             {
@@ -318,7 +320,7 @@ impl Machine for EscalationTracker {
                 if *from == primary && *from != me && !self.view.may_be_clone(primary) =>
             {
                 let confirmed = match message {
-                    // D3: void once a later term is known.
+                    // D3: the confirmation is void once a later term is known.
                     Message::ConfirmedDown { term: t, .. } => *t == term,
                     Message::Heartbeat(h) => {
                         h.verdict == Verdict::ConfirmedDown && h.announced.is_some_and(|a| a.term == term)

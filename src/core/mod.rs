@@ -1,5 +1,5 @@
-//! The roles' pure machines. No clock, no randomness, no I/O, no async, no logging, no map with
-//! random order, no float, no `unwrap`: time and randomness arrive as observations.
+//! The roles, as pure state machines. They use no clock, randomness, I/O, async code, logging, randomly ordered maps, floats or
+//! `unwrap`. Time and randomness arrive as observations.
 
 pub mod admission;
 mod assertions;

@@ -1,12 +1,12 @@
-//! Quorum arithmetic: `Q = V/2 + 1` of the registered voters, never of the visible ones, and the
-//! blocking set `K = V - Q + 1`, which every quorum meets.
+//! Quorum arithmetic. A quorum is `Q = V/2 + 1` of the registered voters, never of the reachable ones. A blocking set is `K = V
+//! - Q + 1` voters, and every quorum intersects it.
 
 use crate::events::Settings;
 
 /// The sizes that follow from the registered membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Quorum {
-    /// Registered voters, the primary's seat included.
+    /// The number of registered voters, including the primary.
     pub voters: usize,
 }
 
@@ -16,25 +16,25 @@ impl Quorum {
         Self { voters: settings.members.iter().filter(|m| m.votes).count() }
     }
 
-    /// Returns `Q`: how many votes elect.
+    /// Returns `Q`, the number of votes that wins an election.
     pub const fn needed(self) -> usize {
         self.voters / 2 + 1
     }
 
-    /// Returns `K`: how many grants hold a lease (L2).
+    /// Returns `K`, the number of grants that keeps a lease valid (L2).
     pub const fn blocking(self) -> usize {
         self.voters + 1 - self.needed()
     }
 
-    /// Returns `Q` as records carry it.
+    /// Returns `Q` in the type that records use.
     pub fn needed_u8(self) -> u8 {
         u8::try_from(self.needed()).unwrap_or(u8::MAX)
     }
 }
 
-/// Returns the `k`-th largest of `values`, counted from 1; `None` if there are fewer.
+/// Returns the `k`-th largest of `values`, counted from 1, or `None` if there are fewer than `k` values.
 ///
-/// There are as many values as members: counting takes no memory, and this is done with every grant.
+/// This runs on every grant, with one value per member, so it counts instead of allocating memory for a sort.
 pub fn kth_largest<T: Ord + Copy>(values: impl Iterator<Item = T> + Clone, k: usize) -> Option<T> {
     let below_k = k.checked_sub(1)?;
     values.clone().find(|value| {
@@ -53,7 +53,7 @@ mod tests {
         for voters in 1..=9 {
             let q = Quorum { voters };
             assert!(q.needed() + q.blocking() > voters, "V = {voters}");
-            assert!(2 * q.needed() > voters, "two quorums of {voters} meet");
+            assert!(2 * q.needed() > voters, "two quorums of {voters} voters must intersect");
         }
     }
 

@@ -1,28 +1,28 @@
-//! The four roles of a member, put together in the order of delivery.
+//! The four roles of a member, assembled in delivery order.
 
 use crate::core::{MemberView, States};
 use crate::events::{Deadline, Event, Record, Settings};
 use crate::prelude::*;
 use pgfo_replay::{Ensemble, Machine};
 
-/// Revision of the deciding code: bumped whenever `decide` changes its meaning for any input.
+/// The revision of the decision code. Increase it whenever `decide` changes its behavior for any input.
 pub const CORE_REVISION: u32 = 6;
 
 /// A role as the loop sees it.
 pub type Role = dyn Machine<Event = Event, Deadline = Deadline> + Send;
 
-/// A role with a view. Copies that were folded from the same records are equal, so whoever steps all roles of a
-/// member together may fold one view and lend it to each in turn: put it into the slot, evolve what is the role's
-/// own, decide, take it back.
+/// A role with a view. Views that were folded from the same records are equal. So a caller that steps all roles of a member
+/// together may fold one view and lend it to each role in turn: put the view into the slot, evolve the role's own state,
+/// decide, and take the view back.
 pub trait ViewRole: Machine<Event = Event, Deadline = Deadline> {
     /// Returns where the role keeps its view.
     fn view_slot(&mut self) -> &mut Box<MemberView>;
 
-    /// Folds a record that is in the view already into what is the role's own.
+    /// Folds a record into the role's own state. The view must already contain the record.
     fn evolve_own(&mut self, record: &Record);
 }
 
-/// Makes all roles of a member without history.
+/// Creates all roles of a member with an empty log.
 pub fn roles(settings: &Settings) -> Ensemble<Role> {
     States::new(settings).roles()
 }

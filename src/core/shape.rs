@@ -1,14 +1,15 @@
-//! The shape of a machine: what of it tells two futures apart. Two machines of equal shape, whose instants
-//! lie equally far ahead, answer the same observations in the same way for ever; numbers that only name
-//! things, evidence, and whatever nothing reads any more are no part of it. For the model checker, which
-//! takes states of one shape for one state. Nothing is decided by it.
+//! The shape of a machine is the part of its state that affects its future behavior. Two machines with equal shapes, whose
+//! instants are equally far in the future, always respond to the same observations in the same way. Numbers that only serve as
+//! identifiers, evidence, and state that is no longer read are not part of the shape.
+//!
+//! The model checker treats all states of one shape as one state. No decision depends on the shape.
 
 use crate::core::BootNanos;
 use crate::events::LeaseAsk;
 use crate::prelude::*;
 use core::hash::{Hash, Hasher};
 
-/// A shape while it is taken.
+/// A shape under construction.
 pub struct Shape<'a> {
     hasher: &'a mut dyn Hasher,
     instants: &'a mut Vec<BootNanos>,
@@ -16,8 +17,8 @@ pub struct Shape<'a> {
 }
 
 impl<'a> Shape<'a> {
-    /// Takes a shape: what is put goes to the hasher, and every instant, in a fixed order, to the list.
-    /// A part can be left out on purpose, to see whether anything notices.
+    /// Begins a shape. Values go to the hasher, and every instant goes to the list, in a fixed order. One part can be left out
+    /// on purpose, to test whether any check notices.
     pub fn new(
         hasher: &'a mut dyn Hasher,
         instants: &'a mut Vec<BootNanos>,
@@ -32,20 +33,20 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// Puts an instant: what lies in the past is all the same, so it is compared with the clock later.
+    /// Adds an instant. All past instants are equivalent, so the instant is compared with the clock later.
     pub(crate) fn instant(&mut self, part: &str, at: BootNanos) {
         self.instants.push(if self.left_out == Some(part) { BootNanos(0) } else { at });
     }
 
-    /// Puts an instant that may not be there.
+    /// Adds an optional instant.
     pub(crate) fn maybe(&mut self, part: &str, at: Option<BootNanos>) {
         self.put(part, at.is_some());
         self.instant(part, at.unwrap_or_default());
     }
 }
 
-/// What tells the requests of one process apart: it asks once in a term and at a moment. Their numbers
-/// only name them.
+/// Returns the fields that distinguish the requests of one process, which makes only one request per term at a given moment.
+/// The request numbers are only identifiers.
 pub fn request(ask: &LeaseAsk) -> impl Hash + use<> {
     (ask.term, ask.process, ask.duration, ask.roster_number)
 }

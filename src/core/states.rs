@@ -1,5 +1,5 @@
-//! The state of every role of a member, and of the view beside them, as one value: what a checkpoint
-//! keeps. It folds and never decides.
+//! The state of every role of a member, plus the view, as one value. A checkpoint stores this value. It folds records and never
+//! decides.
 
 use crate::core::{EscalationTracker, MemberView, Promoter, Role, Voter, Witness};
 use crate::events::{Actor, Event, Observation, ProcessStart, Record, Settings};
@@ -14,15 +14,15 @@ pub struct States {
     pub voter: Voter,
     pub promoter: Promoter,
     pub witness: Witness,
-    /// What the sequencer knows: it fails on nothing.
+    /// The sequencer's view. It includes every record, because the sequencer fails on none.
     #[serde(rename = "ledger")]
     pub view: MemberView,
-    /// The last process start, with the settings that are in force since; `None`: none was recorded.
+    /// The last process start, with the settings currently in force, or `None` if no start was recorded.
     pub start: Option<Box<ProcessStart>>,
 }
 
 impl States {
-    /// Makes the state of a member without history.
+    /// Creates the state of a member with an empty log.
     pub fn new(settings: &Settings) -> Self {
         Self {
             escalation_tracker: EscalationTracker::new(settings.clone()),
@@ -34,8 +34,8 @@ impl States {
         }
     }
 
-    /// Folds one whole batch: an observation and all decisions on it. What a role is recorded to have
-    /// failed on is left out for that role, as when it was rebuilt.
+    /// Folds one whole batch: an observation and all decisions on it. A role skips an observation on which the log says it
+    /// failed, as it did when it was rebuilt.
     pub fn fold(&mut self, batch: &[Record]) {
         fold_batch(&mut self.escalation_tracker, Actor::EscalationTracker.number(), batch, &[]);
         fold_batch(&mut self.voter, Actor::Voter.number(), batch, &[]);
@@ -56,7 +56,7 @@ impl States {
         }
     }
 
-    /// Returns one role; `None` if the actor is no role.
+    /// Returns one role, or `None` if the actor is not a role.
     pub fn role(&self, actor: Actor) -> Option<Box<Role>> {
         let seat = Actor::ROLES.iter().position(|role| *role == actor)?;
         self.machines().into_iter().nth(seat)

@@ -1,30 +1,30 @@
-//! What becomes of a role that fails on a record: how often it may, what is recorded of it, what it is rebuilt
-//! from. It performs nothing: whoever steps a role, in a daemon or in a simulated member, asks here.
+//! The handling of a role that fails on a record: how often it may fail, what is recorded, and which records it is rebuilt
+//! from. This module performs no effects. The code that steps a role, in a daemon or in a simulated member, consults it.
 
 use crate::core::{MemberView, Nanos};
 use crate::events::{Actor, Decision, Event, Observation, Record};
 use crate::prelude::*;
 use pgfo_replay::{BootNanos, Failures as _, Seq};
 
-/// More restarts than this within [`RESTART_WINDOW_NANOS`], and the role is quarantined: it would only
-/// fail again, and a member that votes every other time is worse than one that does not.
+/// A role with more restarts than this within [`RESTART_WINDOW_NANOS`] is quarantined. It would only fail again, and a member
+/// that votes intermittently is worse than one that does not vote.
 const RESTARTS_MAX: usize = 3;
 /// The window of the restart budget.
 const RESTART_WINDOW_NANOS: u64 = 60_000_000_000;
-/// A panic's words are cut here: they go into a record.
+/// A panic message is truncated to this length, because it goes into a record.
 const WHY_CHARS_MAX: usize = 200;
 
-/// An actor that has not told how something ended for so long, and for as long as it may take, never will: its
-/// report was lost, or the role failed on it.
+/// If an actor has not reported an outcome within this time, nor within the operation's own timeout, no report will come.
+/// Either the report was lost, or the role failed on it.
 const REPORT_MAX: Nanos = Nanos::from_millis(60_000);
 
-/// A deadline that a role still waits for so long after it was told has not been heard: the role failed on it. It is told
-/// again, not at once, for the role may fail on it again.
+/// If a role still waits for a deadline this long after it fired, the role failed on it. The deadline fires again after this
+/// delay rather than immediately, because the role may fail on it again.
 pub const DEADLINE_AGAIN: Nanos = Nanos::from_millis(1_000);
 
-/// Returns whether the report of something that was ordered at `since` is given up.
+/// Returns whether to stop waiting for the report of an operation that was ordered at `since`.
 pub(crate) fn report_overdue(view: &MemberView, since: Option<BootNanos>) -> bool {
-    // Streaming what is missing may take the time to follow.
+    // Streaming the missing WAL may take as long as the follow timeout.
     let settings = &view.settings;
     let longest = settings.follow_timeout.0.saturating_add(settings.freeze_timeout.0.saturating_mul(2));
     let patience = REPORT_MAX.0.max(longest);
@@ -38,7 +38,7 @@ pub struct RestartBudget {
 }
 
 impl RestartBudget {
-    /// Takes a failure at that time, and returns what is recorded of it.
+    /// Counts a failure at `at`, and returns the decision that records it.
     #[must_use]
     pub fn spend(&mut self, role: Actor, at: BootNanos, why: &str) -> Decision {
         self.failures.retain(|f| at.nanos_since(*f) < RESTART_WINDOW_NANOS);
@@ -49,54 +49,54 @@ impl RestartBudget {
     }
 }
 
-/// What is to be done about a role that failed.
+/// The response to a role's failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy<'b> {
-    /// It is folded anew from the log before the batch, and then from these records of it, without those that it
-    /// failed on.
+    /// The role is rebuilt from the log before the batch, and then from these records of the batch, except those that it failed
+    /// on.
     Rebuild {
-        /// The batch, up to the record that it failed on last.
+        /// The batch, up to the last record that the role failed on.
         records: &'b [Record],
-        /// The records of it that it failed on.
+        /// The records of the batch that the role failed on.
         failed: Vec<Seq>,
     },
-    /// The process ends: without its start, a role would go on as another process.
+    /// The process exits. A role that missed the process start would continue as if it were the previous process.
     EndProcess,
 }
 
-/// Returns what is to be done about a role that failed on a record of the batch under way.
+/// Returns the response to a role's failure on a record of the current batch.
 pub fn remedy(batch: &[Record], role: Actor, failed_on: Seq) -> Remedy<'_> {
     let starts = |event: &Event| matches!(event, Event::Observed(Observation::ProcessStarted(_)));
     if matches!(batch.first(), Some(r) if r.seq == failed_on && starts(&r.event)) {
         return Remedy::EndProcess;
     }
     let upto = batch.iter().take_while(|r| r.seq <= failed_on).count();
-    // What it failed on earlier in this batch may be said by a record that is not delivered yet.
+    // An earlier failure in this batch may be noted in a record that has not been delivered yet.
     let failures = batch.iter().filter(|r| r.event.failed_actor() == Some(role.number()));
     let failed = failures.filter_map(|r| r.cause).chain([failed_on]).collect();
     Remedy::Rebuild { records: batch.get(..upto).unwrap_or(batch), failed }
 }
 
-/// Returns whether the report of a freeze that was ordered at `since` is given up: the actor tells within its
-/// time-out whether it was observed, and a PostgreSQL that was started, or went on, meanwhile streams as it was set
-/// up (E2). An order that waits for a disk that stands still was not performed yet.
+/// Returns whether to stop waiting for the report of a freeze that was ordered at `since`. The actor reports within its timeout
+/// whether it observed the freeze. A PostgreSQL instance that was started or resumed in the meantime streams as it is
+/// configured (E2). An order that waits for a stalled disk has not been performed yet.
 pub(crate) fn freeze_overdue(view: &MemberView, since: Option<BootNanos>) -> bool {
     let patience = view.settings.freeze_timeout.0.saturating_mul(2);
     !view.log_stalled && since.is_some_and(|since| view.now.nanos_since(since) >= patience)
 }
 
-/// Does something that may fail in a role. The role must not be used after it failed, only be rebuilt.
+/// Runs role code that may panic. After a panic, the role must be rebuilt before it is used again.
 pub fn catch_panics<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     // Only `std` can catch a panic. It is visible in this function alone.
     extern crate std;
     std::panic::catch_unwind(core::panic::AssertUnwindSafe(work)).map_err(|panic| words_of(panic.as_ref()))
 }
 
-/// Returns what a panic said.
+/// Returns a panic's message.
 fn words_of(panic: &(dyn core::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without words".to_owned())
+        .unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 #[cfg(test)]
@@ -135,14 +135,14 @@ mod tests {
             record(8, Some(6), failed(Actor::Witness)),
         ];
         let Remedy::Rebuild { records, failed } = remedy(&batch, Actor::Voter, Seq(7)) else {
-            panic!("it is rebuilt")
+            panic!("the role should be rebuilt")
         };
         assert_eq!((records.len(), failed), (3, vec![Seq(5), Seq(7)]));
     }
 
     #[test]
     fn a_panic_is_told_in_its_words() {
-        // Without the hook that prints.
+        // `resume_unwind` bypasses the panic hook, so nothing is printed.
         let said =
             |words: &'static str| catch_panics(|| std::panic::resume_unwind(Box::new(words.to_owned())));
         assert_eq!(said("no seat"), Err::<(), _>("no seat".to_owned()));

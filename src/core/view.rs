@@ -1,8 +1,8 @@
-//! The view: what one member knows, folded from its log. Every role keeps its own copy and reads
-//! facts from it; it decides nothing.
+//! The view is one member's knowledge, folded from its log. Every role keeps its own copy and reads facts from it. The view
+//! decides nothing.
 //!
-//! Volatile parts (connections, heartbeats, the local PostgreSQL) are emptied by each process start;
-//! binding parts (votes, promises, rosters, announcements) are not.
+//! Each process start clears the volatile parts (connections, heartbeats, the local PostgreSQL instance). It keeps the binding
+//! parts (votes, promises, rosters, announcements).
 
 mod adoption;
 mod copies;
@@ -36,25 +36,24 @@ use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
 pub(crate) use successor::{GivingOver, NotGivenOver, Stop};
 
-/// Heartbeats older than this many intervals tell nothing of the present.
+/// A heartbeat older than this many intervals is stale.
 const HEARTBEAT_FRESH_INTERVALS: u64 = 3;
 
-/// After a promotion that failed or was vetoed, this member does not stand for this many retries:
-/// the others go first.
+/// After a failed or vetoed promotion, this member does not run for election for this many retry intervals, so that the other
+/// members go first.
 const FAILED_PROMOTION_RETRIES: u64 = 15;
 
-/// More announcements than this are not kept: a standby that missed so many failovers needs a new
-/// base backup anyway.
+/// The maximum number of announcements to keep. A standby that missed that many failovers needs a new base backup anyway.
 const HISTORY_MAX: usize = 64;
 
-/// The highest vote.
+/// The vote in the highest term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
     pub candidate: MemberId,
     pub ask: LeaseAsk,
 }
 
-/// The standing promise not to vote for another (L1).
+/// The current promise not to vote for another member (L1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
     pub holder: MemberId,
@@ -63,14 +62,14 @@ pub struct Promise {
     pub until: BootNanos,
 }
 
-/// The freeze promise and what was observed of it (E2).
+/// The freeze promise and its observed outcome (E2).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Freeze {
-    /// For a winner of this term or above.
+    /// The standby may attach only to a winner of this term or a later one.
     pub term: Term,
     pub candidate: MemberId,
     pub nonce: u64,
-    /// `None` while it is under way.
+    /// `None` while the freeze is in progress.
     pub outcome: Option<FreezeOutcome>,
 }
 
@@ -84,39 +83,39 @@ pub struct Lease {
 /// The local PostgreSQL, as last seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Local {
-    /// Whether a postmaster runs; `None`: not known yet.
+    /// Whether a postmaster is running, or `None` if that is not known yet.
     pub runs: Option<bool>,
     /// Whether `standby.signal` was seen or left by a fence.
     pub sealed: bool,
     pub report: Option<ProbeReport>,
-    /// The last answer, while its postmaster lives.
+    /// The last answer, kept while its postmaster is alive.
     pub answer: Option<Answer>,
-    /// The postmaster start in which a WAL receiver was seen (E4).
+    /// The start time of the postmaster under which a WAL receiver was seen (E4).
     pub receiver_ran_in: Option<i64>,
-    /// The postmaster start that was last seen, also after its end.
+    /// The start time of the last postmaster seen. It is kept after that postmaster exits.
     pub last_started: i64,
-    /// Whether a postmaster ended and another was seen since the fence began that is under way: that one's end is not of
-    /// this fence.
+    /// Whether a postmaster exited and another was seen since the current fence began. That fence's completion says nothing
+    /// about the new postmaster.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub started_since_fence: bool,
-    /// Whose PostgreSQL its WAL receiver was last seen to stream from (E3).
+    /// The member from which the WAL receiver was last seen streaming (E3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender: Option<MemberId>,
 }
 
-/// A peer, as last heard.
+/// The last known state of a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     pub connected: bool,
-    /// Its process, as its handshake named it.
+    /// The peer's process, as identified in its handshake.
     pub process: Option<ProcessIdentity>,
     pub heartbeat: Option<Arc<Heartbeat>>,
     pub heard_at: BootNanos,
-    /// Its last verdict, and about which term.
+    /// The peer's last verdict, and the term that it refers to.
     pub verdict: Option<(Term, Verdict)>,
-    /// How far its log was flushed, as heard; kept across restarts.
+    /// How far the peer reported its log to be flushed. It is kept across restarts.
     pub flushed: FlushedMark,
-    /// What a failover would stumble over at its place, as it said over the connection that stands.
+    /// The findings of the peer's readiness checks, as reported over the current connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreseen: Option<Arc<Foresight>>,
     /// When the current connection was made.
@@ -124,18 +123,18 @@ pub struct Peer {
     pub connected_at: BootNanos,
 }
 
-/// How often the roles of one process failed, and were rebuilt.
+/// How often the roles of one process failed and were rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleFailures {
     /// The number of the role that failed last.
     pub role: u8,
-    /// How often any of them did.
+    /// The number of failures of all roles.
     pub count: u32,
-    /// When the last one did.
+    /// The time of the last failure.
     pub last_at: BootNanos,
 }
 
-/// What one member knows.
+/// One member's knowledge of itself and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
     pub settings: Settings,
@@ -145,29 +144,29 @@ pub struct MemberView {
     pub started_at: BootNanos,
     /// How far the log is flushed.
     pub flushed: Seq,
-    /// Whether the log can't be written.
+    /// Whether the log cannot be written.
     pub log_stalled: bool,
     /// Whether a role is quarantined.
     pub quarantined: bool,
     /// How often this process's roles failed, if any did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role_failures: Option<RoleFailures>,
-    /// Since when no guard answers, though one should.
+    /// Since when the guard has not answered, although one should be running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unguarded_since: Option<BootNanos>,
     /// Whether this log was rolled back or lost (M1).
     pub forgetful: bool,
     pub roster: Roster,
-    /// All winners known, by term.
+    /// All known winners, ordered by term.
     pub history: Vec<Announcement>,
     /// The verdict about the newest winner.
     pub verdict: Verdict,
-    /// What it was last seen to do. No rule reads it, but a checkpoint has it.
+    /// The probe report behind the verdict. No rule reads it, but checkpoints contain it.
     pub evidence: Option<ProbeReport>,
     pub voted: Option<Vote>,
-    /// The highest freeze promise; gone once a winner of its term or above is followed.
+    /// The highest freeze promise. It is cleared once the standby follows a winner of that term or a later one.
     pub freeze: Option<Freeze>,
-    /// The highest term of any freeze promise, kept for ever.
+    /// The highest term of any freeze promise. It is never cleared.
     pub term_frozen: Term,
     pub promise: Option<Promise>,
     /// The boot of the holder's host that the promise was made to (I6).
@@ -176,19 +175,19 @@ pub struct MemberView {
     /// Whether a peer refused this process as a copy of the member (I5).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub duplicate: bool,
-    /// The record of the last grant or vote that had to be flushed; until it is known to be, every
-    /// grant has to be (L5): a renewal must not overtake the promise it renews.
+    /// The record of the last grant or vote that had to be flushed. Until that record is known to be flushed, every grant must
+    /// be flushed too, because a renewal must not overtake the promise that it renews (L5).
     pub bound_at: Seq,
-    /// The record of the last winner that was learned or announced: a grant to it has to be flushed with
-    /// it (L5).
+    /// The record of the last winner that was learned or announced. A grant to that winner must be flushed together with this
+    /// record (L5).
     pub winner_at: Seq,
-    /// The record of the last own announcement: nobody is told of it before it is flushed (E8).
+    /// The record of this member's last announcement. No other member is notified of it before it is flushed (E8).
     pub announced_at: Seq,
-    /// Revision of the deciding code that records now: later revisions fold some things differently.
+    /// The revision of the decision code that currently writes the log. Later revisions fold some records differently.
     pub revision: u32,
     /// The last roster that this member accepted for a proposer (M1).
     pub roster_agreed: Option<Roster>,
-    /// The members that came with the roster in force; `None`: those of the configurations (M6).
+    /// The members that came with the roster in force, or `None` if the members in the configurations apply (M6).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed: Option<Arc<ListedRoster>>,
     /// The members that came with the last roster that was accepted.
@@ -197,39 +196,39 @@ pub struct MemberView {
     /// The edition of the settled list in this member's file, while that is newer than what the log has in force (M10).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_edition: Option<u32>,
-    /// The silence that a log owes that was registered anew: it may have forgotten such a promise (M1).
+    /// How long a newly registered log must stay silent, because it may have forgotten a promise of this length (M1).
     pub silence_owed: Nanos,
     /// Every term up to this one was released or superseded (L8).
     pub released: Term,
-    /// The longest promise ever asked (L4).
+    /// The longest promise that was ever requested (L4).
     pub promise_longest: Nanos,
-    /// Neither votes nor grants to another before this (L4).
+    /// Before this instant, the member neither votes for nor grants to a member other than the holder of its promise (L4).
     pub silent_until: BootNanos,
     pub paused: Option<PauseId>,
-    /// The own pause that a quorum agreed to: only that one protects (M3).
+    /// This member's own pause that a quorum agreed to. Only such a pause protects the primary (M3).
     pub pause_confirmed: Option<PauseId>,
     /// The last pause that ended.
     pub resumed: Option<PauseId>,
-    /// The line of history of the local data.
+    /// The timeline history of the local data.
     pub lineage: Option<Lineage>,
-    /// The winner that the local PostgreSQL was last attached to by this member: its newer timelines come from
-    /// there (E3).
+    /// The winner to which this member last attached the local PostgreSQL instance. The instance's newer timelines come from
+    /// that winner (E3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<Term>,
     /// When the local PostgreSQL last answered.
     #[serde(default, skip_serializing_if = "never")]
     pub answered_at: BootNanos,
-    /// Since when this process has not stood still: what it is told before and right after is of any age.
+    /// Since when this process has run without stalling. Observations from before and right after a stall may be of any age.
     #[serde(default, skip_serializing_if = "never")]
     pub awake_since: BootNanos,
-    /// When a receiver was last known to be there until a freeze ended it: only then does who it streamed from tell whose
-    /// line the frozen data is on (E3).
+    /// When a WAL receiver was last known to have run until a freeze stopped it. Only in that case does the receiver's source
+    /// identify the timeline history of the frozen data (E3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streamed_until_frozen: Option<BootNanos>,
-    /// The last record told of a freeze.
+    /// Whether the last record reported a completed freeze.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub just_frozen: bool,
-    /// The local data was seen to be off the announced history, whatever its timeline's number (E3).
+    /// The local data was seen to have diverged from the announced history, whatever its timeline number (E3).
     pub strayed: bool,
     /// Why the local data belongs to another history, as a comparison with the primary's WAL found (R3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,46 +237,48 @@ pub struct MemberView {
     pub promotion_ordered: Option<Term>,
     /// When the last promotion failed here.
     pub promotion_failed_at: Option<BootNanos>,
-    /// The term whose primary this member is, from winning it until its release.
+    /// The term in which this member is the primary, from winning the term until releasing it.
     pub tenure: Option<Term>,
-    /// The lease it holds.
+    /// The lease that this member holds.
     pub lease: Option<Lease>,
     pub local: Local,
     /// Peers, in membership order; this member's own entry stays empty.
     pub peers: Vec<Peer>,
-    /// The furthest primary position heard, and in which term.
+    /// The highest reported position of the primary, and its term.
     pub primary_lsn: Option<(Term, Lsn)>,
-    /// What the local standby last said, also after its end: what may be lost with it (E7).
+    /// The local standby's last answer, kept after the standby stops. It shows the WAL that may be lost with the standby (E7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_answer: Option<Answer>,
-    /// Since when the local PostgreSQL lives without serving as a primary, and how it does (I4).
+    /// Since when the local PostgreSQL instance has been alive without serving as a primary, and in what state (I4).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unserved: Option<Unserved>,
-    /// What a failover would stumble over here, as this process found it.
+    /// The findings of this process's readiness checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreseen: Option<Arc<Foresight>>,
-    /// What the PostgreSQL that answers here is, if it was not shown to be the one that would be fenced (I1).
+    /// The identity of the locally answering PostgreSQL instance, if it was not verified to be the instance that would be
+    /// fenced (I1).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stranger: Option<PostgresIdentity>,
-    /// When the PostgreSQL that answers was shown after all, though it had not been before.
+    /// When a previously unidentified PostgreSQL instance was identified.
     #[serde(default, skip_serializing_if = "never")]
     pub shown_at: BootNanos,
     /// The unit of a service manager that the local PostgreSQL runs in, or last ran in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
-    /// Why the local PostgreSQL could not be started again, until it answers.
+    /// Why the local PostgreSQL instance could not be started again. It is cleared when the instance answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_trouble: Option<String>,
-    /// When this member was last fenced for a lease that ran out: nobody heard it, and its data may be the newest (E12).
+    /// When this member was last fenced because its lease expired. The other members could not reach it, and its data may be
+    /// the newest (E12).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off_at: Option<BootNanos>,
-    /// Where the WAL ended of a PostgreSQL that was killed or crashed, when it was last found not to run.
+    /// The end of the WAL of a killed or crashed PostgreSQL instance, read when it was last found stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_at: Option<Lsn>,
     /// The outage of the local PostgreSQL, while this member is the announced primary (E14).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// Where the primary was a moment ago.
+    /// Recent samples of the primary's position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_samples: Option<PrimarySamples>,
     /// The last switchover that the newest primary began.
@@ -286,10 +287,10 @@ pub struct MemberView {
     /// The last switchover that was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_given_over: Option<NotGivenOver>,
-    /// The pause that an operator asked for last, until it is over.
+    /// The last pause that an operator requested, until it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_pause: Option<Arc<PlannedPause>>,
-    /// When that was planned, or planned anew; 0: before this boot.
+    /// When that pause was planned or last changed. 0 means before this boot.
     #[serde(default, skip_serializing_if = "never")]
     pub planned_at: BootNanos,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
@@ -304,7 +305,7 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    /// Makes the view of a member without history.
+    /// Creates the view of a member with an empty log.
     pub fn new(settings: Settings) -> Self {
         let members = settings.members.len();
         Self {
@@ -379,9 +380,9 @@ impl MemberView {
         }
     }
 
-    // ---- questions ------------------------------------------------------------------------
+    // ---- queries --------------------------------------------------------------------------
 
-    /// Returns the instant that lies so far ahead.
+    /// Returns the instant `length` from now.
     pub fn after(&self, length: Nanos) -> BootNanos {
         self.now.plus_nanos(length.0)
     }
@@ -391,7 +392,7 @@ impl MemberView {
         self.settings.me
     }
 
-    /// Returns what a failover would stumble over at a member's place, if that one has looked and said so.
+    /// Returns the findings of a member's readiness checks, if that member has run and reported them.
     pub fn foreseen_by(&self, member: MemberId) -> Option<&Foresight> {
         if member == self.me() {
             return self.foreseen.as_deref();
@@ -400,13 +401,13 @@ impl MemberView {
         self.peers.get(usize::from(member.0))?.foreseen.as_deref().filter(|_| !self.has_left(member))
     }
 
-    /// Returns the newest winner known.
+    /// Returns the newest known winner.
     pub fn announced(&self) -> Option<&Announcement> {
         self.history.last()
     }
 
-    /// Returns the newest winner that others may be told of: an own announcement that a crash may still
-    /// take back is not told (E8).
+    /// Returns the newest winner that may be reported to other members. This member's own announcement is not reported while a
+    /// crash could still undo it (E8).
     pub fn told(&self) -> Option<&Announcement> {
         let kept = |a: &&Announcement| a.primary != self.me() || self.announced_at <= self.flushed;
         match self.history.last() {
@@ -416,34 +417,34 @@ impl MemberView {
         }
     }
 
-    /// Returns whether the cluster is paused for this member as its primary, with a quorum's consent:
-    /// nobody need fence (M3). A pause does not protect a copy of the primary (M7).
+    /// Returns whether a quorum has agreed to pause the cluster for this member as its primary, so that no fence is needed
+    /// (M3). A pause does not protect a copy of the primary (M7).
     pub fn pause_protects(&self) -> bool {
         let confirmed = |p| self.pause_confirmed == Some(p) || planted(Plant::PauseUnconfirmed);
         self.paused.is_some_and(|p| p.primary == self.me() && confirmed(p)) && !self.is_copy()
     }
 
-    /// Returns whether the pause that this member holds is an operator's (M5): it ends when he says so, or its time is up,
-    /// whatever happens to PostgreSQL.
+    /// Returns whether the pause that this member holds is an operator's pause (M5). Such a pause ends when the operator
+    /// resumes or when it expires, whatever happens to PostgreSQL.
     pub fn holds_planned_pause(&self) -> bool {
         let planned = self.planned_pause.as_ref().map(|p| p.pause);
         planned.is_some() && planned == self.paused
     }
 
-    /// Returns the pause that this member knows of: its own, one that it can't hold for want of a vote, or one that others wait
-    /// in.
+    /// Returns the pause that this member knows of: one that it holds, one that it cannot hold because it is not a voter, or
+    /// one that other members hold.
     pub fn pause_known(&self) -> Option<PauseId> {
         let heard = || self.settings.others().find_map(|m| self.heartbeat(m)?.paused);
         self.paused.or_else(|| self.planned_pause.as_ref().map(|p| p.pause)).or_else(heard)
     }
 
-    /// Returns whether this member's PostgreSQL, the primary, is the operator's for now (M5).
+    /// Returns whether the local primary is currently under the operator's control (M5).
     pub fn hands_off(&self) -> bool {
         self.holds_planned_pause() && self.pause_protects()
     }
 
-    /// Returns for how long the time of the operator's pause is up (M5). A wall clock may be set meanwhile: it is asked only where
-    /// the boot-time clock began anew.
+    /// Returns how long ago the operator's pause expired (M5). The wall clock may be changed during a pause, so it is used only
+    /// if the host has rebooted.
     pub fn planned_pause_over_for(&self, wall: WallNanos) -> Option<Nanos> {
         let planned = self.planned_pause.as_ref()?;
         let length = planned.until.0.saturating_sub(planned.since.0).max(0).unsigned_abs();
@@ -454,14 +455,14 @@ impl MemberView {
         over.map(Nanos)
     }
 
-    /// Returns the number for the next pause: it grows within this member's log, restarts included.
+    /// Returns the number for the next pause. The numbers increase within this member's log, also across restarts.
     pub fn next_pause_number(&self, at_least: u64) -> u64 {
         let known = [self.paused, self.resumed, self.pause_confirmed];
         let highest = known.into_iter().flatten().map(|p| p.number).max();
         highest.map_or(at_least, |n| n.max(at_least)).saturating_add(1)
     }
 
-    /// Returns the newest winner's term, 0 without history.
+    /// Returns the newest winner's term, or 0 if no winner is known.
     pub fn announced_term(&self) -> Term {
         self.announced().map_or(Term(0), |a| a.term)
     }
@@ -470,12 +471,12 @@ impl MemberView {
         self.announced().map(|a| a.primary)
     }
 
-    /// Returns the highest term this member voted, froze or knows a winner in.
+    /// Returns the highest term in which this member voted, froze, or knows a winner.
     pub fn term_seen(&self) -> Term {
         self.voted.map_or(Term(0), |v| v.ask.term).max(self.term_frozen).max(self.announced_term())
     }
 
-    /// Returns the highest term that this member or a peer is heard to have seen.
+    /// Returns the highest term that this member has seen or that a peer reports having seen.
     pub fn term_heard(&self) -> Term {
         let peers = self.peers.iter().filter_map(|p| p.heartbeat.as_ref()).map(|h| h.term_seen).max();
         self.term_seen().max(peers.unwrap_or(Term(0)))
@@ -486,7 +487,7 @@ impl MemberView {
         self.settings.fencing != Fencing::Off
     }
 
-    /// Returns whether this member holds a lease that stands now.
+    /// Returns whether this member holds a lease that is valid now.
     pub fn lease_stands(&self) -> bool {
         match (self.tenure, self.lease) {
             (Some(_), _) if !self.leases() => true,
@@ -495,8 +496,9 @@ impl MemberView {
         }
     }
 
-    /// Whether no other PostgreSQL than that of `but` accepts writes though nobody was ever announced: no lease
-    /// bounds it, and no verdict is about it (E10). Each is known by the daemon beside it, or not known.
+    /// If no primary was ever announced, checks that no PostgreSQL instance except that of `but` accepts writes. No lease would
+    /// bound such an instance, and no verdict would cover it (E10). The state of each instance is known only from its own
+    /// daemon.
     pub fn no_unled_writer_but(&self, but: MemberId) -> Result<(), Refusal> {
         if self.announced().is_some() {
             return Ok(());
@@ -509,7 +511,7 @@ impl MemberView {
         if others.clone().any(|m| told(m).is_some_and(|p| p.in_recovery == Some(false))) {
             return Err(Refusal::SeesPrimary(Verdict::Reachable));
         }
-        // D3: "not looked at yet" and "starting up" are not "gone".
+        // D3: "not checked yet" and "starting up" do not mean "not running".
         let unknown = |m: &MemberId| told(*m).is_none_or(|p| p.alive && p.in_recovery.is_none());
         match others.find(|m| !planted(Plant::UnseenIsGone) && unknown(m)) {
             Some(member) if member != self.me() && self.heartbeat(member).is_none() => {
@@ -520,7 +522,7 @@ impl MemberView {
         }
     }
 
-    /// Returns a peer's heartbeat, if it is connected and was heard lately.
+    /// Returns a peer's heartbeat, if the peer is connected and the heartbeat is recent.
     pub fn heartbeat(&self, member: MemberId) -> Option<&Heartbeat> {
         let peer = self.peer(member)?;
         let oldest = HEARTBEAT_FRESH_INTERVALS * self.settings.heartbeat_interval.0;
@@ -530,8 +532,8 @@ impl MemberView {
         peer.heartbeat.as_deref()
     }
 
-    /// Returns whether a member's heartbeat was heard since this process started: it tells how far the
-    /// others remember this log to be flushed (M1).
+    /// Returns whether a heartbeat from a member has arrived since this process started. The heartbeat reports how far that
+    /// member remembers this log to be flushed (M1).
     pub fn heard_from(&self, member: MemberId) -> bool {
         member == self.me() || self.peer(member).is_some_and(|p| p.heartbeat.is_some())
     }
@@ -540,7 +542,7 @@ impl MemberView {
         self.peers.get(usize::from(member.0))
     }
 
-    /// Returns whether a member's daemon can be told something: this one, or one whose session stands.
+    /// Returns whether a member's daemon is reachable: it is this daemon, or it is connected.
     pub fn reaches(&self, member: MemberId) -> bool {
         member == self.me() || self.peer(member).is_some_and(|p| p.connected)
     }
@@ -550,15 +552,15 @@ impl MemberView {
         self.announced().map(|a| a.system_id)
     }
 
-    /// Returns whether the daemon may vouch for the local PostgreSQL: it lives, though it may not
-    /// answer everybody (D2).
+    /// Returns whether the daemon can confirm that the local PostgreSQL instance is alive, although the instance may not answer
+    /// every client (D2).
     pub fn vouches(&self) -> bool {
         self.local.runs == Some(true)
             && matches!(self.local.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_)))
     }
 
-    /// Returns the local PostgreSQL as heartbeats tell it: nothing, as long as nothing is known of it. One that is
-    /// known not to run is told as such.
+    /// Returns the state of the local PostgreSQL instance for heartbeats, or `None` while nothing is known about it. An
+    /// instance that is known to be stopped is reported as stopped.
     pub fn postgres_state(&self) -> Option<PostgresState> {
         if !self.settings.has_postgres() {
             return None;

@@ -1,5 +1,5 @@
-//! The Voter: what binds this member. Grants (L1 to L5), freeze promises (E2), votes (E6), pauses
-//! (M3), rosters (M1, M2). It never stands itself and never promotes.
+//! The Voter makes the decisions that bind this member: grants (L1 to L5), freeze promises (E2), votes (E6), pauses (M3) and
+//! rosters (M1, M2). It never runs for election and never promotes.
 
 mod ballots;
 mod freezes;
@@ -19,39 +19,39 @@ use isolation::Isolation;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 
-/// The machine.
+/// The Voter's state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Voter {
     #[serde(rename = "ledger")]
     view: Box<MemberView>,
     /// A vote request that waits for this member's freeze to be observed.
     pending: Option<(MemberId, VoteAsk)>,
-    /// A request to freeze that was refused for a reason that may pass at any moment.
+    /// A freeze request that was refused for a reason that may disappear at any moment.
     refused_freeze: Option<FreezeAsk>,
-    /// The operator wants this daemon to end: its own pause must outlive it.
+    /// The operator asked this daemon to stop, so its own pause must outlive the process.
     stopping: bool,
-    /// This role was rebuilt without a record, which may have told how far the log is flushed: the next
-    /// heartbeat tells it again.
+    /// This role was rebuilt without a record that may have reported how far the log is flushed. The next heartbeat reports
+    /// that again.
     flush_unknown: bool,
     /// Whether a freeze was ordered and has not ended yet.
     freezing: bool,
-    /// When the freeze or the catching up was ordered that has not ended yet.
+    /// When the unfinished freeze or catch-up was ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ordered_at: Option<BootNanos>,
-    /// The postmaster start in which the last freeze was observed (E2).
+    /// The start time of the postmaster under which the last freeze was observed (E2).
     frozen_in: Option<i64>,
-    /// The missing WAL is being streamed (E7): the receiver may run meanwhile.
+    /// The missing WAL is being streamed (E7), so the WAL receiver may run in the meantime.
     catching_up: bool,
-    /// From whom it was streamed last.
+    /// The member from which missing WAL was last streamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     caught_up_from: Option<MemberId>,
-    /// The process before found this log rolled back, and ended before it was given another incarnation (M1).
+    /// The previous process found that this log was rolled back, and exited before the log got a new incarnation (M1).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     renewal_owed: bool,
     /// Whether the guard holds a deadline that this process gave it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     guard_armed: bool,
-    /// What the highest vote was cast on.
+    /// The basis of the vote in the highest term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cast_on: Option<CastOn>,
     /// The last period in which no peer was connected (M7).
@@ -59,7 +59,7 @@ pub struct Voter {
     isolation: Option<Isolation>,
 }
 
-/// What a vote was cast on: a repetition of it says the same.
+/// The basis of a vote. A repeated vote reports the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct CastOn {
     own: Option<Position>,
@@ -76,7 +76,7 @@ struct FreezeAsk {
 }
 
 impl Voter {
-    /// Makes the voter of a member without history.
+    /// Creates the voter of a member with an empty log.
     pub fn new(settings: Settings) -> Self {
         Self {
             view: Box::new(MemberView::new(settings)),
@@ -96,7 +96,7 @@ impl Voter {
         }
     }
 
-    /// Returns what this role knows.
+    /// Returns this role's view.
     pub fn view(&self) -> &MemberView {
         &self.view
     }
@@ -135,8 +135,8 @@ impl Voter {
         }
     }
 
-    /// M1: peers remember how far this log was flushed. What was found once is found again until the log has
-    /// another incarnation: under the old one nobody registers it.
+    /// M1: peers remember how far this log was flushed. Once a rollback is detected, it is reported again until the log has a
+    /// new incarnation, because the log is never registered under the old one.
     fn look_for_rollback(&self, peer: MemberId, h: &crate::events::Heartbeat, out: &mut Vec<Event>) {
         let l = &self.view;
         let Some(mark) = h.heard_flushed.get(usize::from(l.me().0)) else { return };
@@ -192,7 +192,7 @@ impl ViewRole for Voter {
                 self.caught_up_from = Some(*from);
                 self.ordered_at = Some(self.view.now);
             }
-            // The actor does one thing after the other: what it begins ends what was under way.
+            // The actor performs one operation at a time, so starting an operation ends the previous one.
             Event::Decided(
                 Decision::FollowOrdered { .. }
                 | Decision::PromotionOrdered { .. }
@@ -203,7 +203,7 @@ impl ViewRole for Voter {
             }
             Event::Observed(Observation::HeartbeatDue { .. }) => {
                 self.flush_unknown = false;
-                // Any report may be lost: it is ordered and observed again.
+                // Any report may be lost. The freeze is then ordered and observed again.
                 self.freezing &= !freeze_overdue(&self.view, self.ordered_at);
                 if report_overdue(&self.view, self.ordered_at) {
                     self.ordered_at = None;
@@ -270,7 +270,7 @@ impl Machine for Voter {
                 self.hear(*from, message, out)
             }
             Event::Observed(Observation::FreezeCompleted { term, .. }) => self.after_freeze(*term, out),
-            // Its own promoter's requests are answered like anybody's.
+            // Requests from this member's own promoter are handled like those of any other member.
             Event::Decided(Decision::LeaseRequested(ask)) => self.grant_or_refuse(me, ask, false, out),
             Event::Decided(Decision::RenewalRequested(ask)) => self.grant_or_refuse(me, ask, true, out),
             Event::Observed(Observation::ProbeCompleted { target, .. }) if *target == me => {
@@ -287,7 +287,7 @@ impl Machine for Voter {
                 self.vouch_pause_over(out);
             }
             Event::Decided(Decision::PauseVouchedOver(pause)) => self.hear_pause_vouched_over(*pause, out),
-            // M3: this primary's daemon is back and holds its lease by its own grants.
+            // M3: this primary's daemon is back, and holds its lease with grants that it requested itself.
             Event::Observed(Observation::GuardReported(GuardReport::Armed { term, until }))
                 if !self.stopping
                     && (!self.view.holds_planned_pause() || planted(Plant::OperatorsPauseEnds))
@@ -300,7 +300,7 @@ impl Machine for Voter {
                 self.end_pause_of_released(me, *term, out)
             }
             Event::Decided(Decision::VerdictChanged { to, .. }) => {
-                // M5: whoever restarts PostgreSQL within his own pause wants no other primary.
+                // M5: an operator who restarts PostgreSQL during the operator's own pause does not want a new primary.
                 let down = *to == Verdict::ConfirmedDown && !self.view.holds_planned_pause();
                 if down || planted(Plant::PauseEndsBySilence) {
                     self.end_held_pause(out);

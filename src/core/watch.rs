@@ -1,20 +1,21 @@
-//! Whose PostgreSQL is probed and followed: the newest winner's. Hands keep it; it is no state of a role.
+//! The PostgreSQL instance to probe and follow, which is the newest winner's. The I/O actors keep this state; it does not
+//! belong to a role.
 
 use crate::core::{Plant, planted};
 use crate::events::{Announcement, MemberId};
 
-/// The newest winner that an actor was told. Announcements come in any order: whoever missed some is told of
-/// them after the newest.
+/// The newest winner that an actor was notified of. Announcements arrive in any order, because a member that missed some
+/// receives them after the newest.
 #[derive(Clone, Debug, Default)]
 pub struct Watch(Option<Announcement>);
 
 impl Watch {
-    /// Begins with the newest winner that the log knows.
+    /// Begins with the newest winner in the log.
     pub const fn new(winner: Option<Announcement>) -> Self {
         Self(winner)
     }
 
-    /// Turns to a winner, unless a newer one is watched. Returns whether it did.
+    /// Switches to a winner, unless a newer one is already watched. Returns whether it switched.
     pub fn turn_to(&mut self, winner: Announcement) -> bool {
         let newer = self.0.is_none_or(|watched| watched.term < winner.term) || planted(Plant::WatchesAsTold);
         if newer {

@@ -1,5 +1,5 @@
-//! The Witness: bears witness of what this member sees. It sends heartbeats, answers pre-votes and
-//! passes on what others missed. Nothing it says binds anybody; it never votes.
+//! The Witness reports what this member sees. It sends heartbeats, answers pre-votes and passes on information that other
+//! members missed. None of its messages is binding, and it never votes.
 
 use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
 use crate::events::loss::{Count, LostCommits};
@@ -12,7 +12,7 @@ use alloc::sync::Arc;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 
-/// The machine.
+/// The Witness's state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Witness {
     #[serde(rename = "ledger")]
@@ -20,12 +20,12 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Makes the witness of a member without history.
+    /// Creates the witness of a member with an empty log.
     pub fn new(settings: Settings) -> Self {
         Self { view: Box::new(MemberView::new(settings)) }
     }
 
-    /// Returns what this role knows.
+    /// Returns this role's view.
     pub fn view(&self) -> &MemberView {
         &self.view
     }
@@ -34,7 +34,7 @@ impl Witness {
         let l = &self.view;
         let lease_left =
             l.lease_stands().then_some(l.lease).flatten().map(|e| Nanos(e.until.nanos_since(l.now)));
-        // E8: flushed, then told. The verdict is about that announcement.
+        // E8: an announcement is flushed before it is sent. The verdict must refer to the announcement that is sent.
         let announced = l.told().copied();
         let verdict = if announced.map(|a| a.term) == l.announced().map(|a| a.term) {
             l.verdict
@@ -59,7 +59,7 @@ impl Witness {
         })))
     }
 
-    /// E1: verdict, standing promise, ability, rough position.
+    /// E1: responds to a pre-vote with the verdict, the valid promise, the ability to vote and the approximate position.
     fn testify(&self, to: MemberId, nonce: u64, number: u64) -> Event {
         let l = &self.view;
         let testimony = Testimony {
@@ -103,8 +103,8 @@ impl Witness {
         }
     }
 
-    /// E3: a member that heard of the newest winner first is not told of those before it. Without them it can't
-    /// tell whether its data is on their line.
+    /// E3: a member that learned of the newest winner first is not sent the earlier winners unless it asks. Without them it
+    /// cannot determine whether its data is on their timeline history.
     fn ask_for_history(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         if l.misses_winners() {
@@ -126,7 +126,7 @@ impl Witness {
         {
             self.learn(winner, out);
         }
-        // M3: the end of a pause is told again to who missed it, behind the flush of that end.
+        // M3: the end of a pause is sent again to a member that missed it, after that end has been flushed.
         if let Some(pause) = h.paused.filter(|p| p.primary == l.me() && l.resumed.is_some_and(|r| r >= *p)) {
             out.push(Event::Decided(Decision::ResumeRepeated { to: from, pause }));
         }
@@ -162,7 +162,7 @@ impl Machine for Witness {
 
     fn decide(&self, record: &Record, out: &mut Vec<Event>) {
         match &record.event {
-            // Who has just come, or come back, need not wait for the next one: a lease may depend on it.
+            // A peer that has just connected need not wait for the next heartbeat, because a lease may depend on it.
             Event::Observed(
                 seen @ (Observation::HeartbeatDue { .. } | Observation::PeerConnected { .. }),
             ) => {
@@ -175,7 +175,8 @@ impl Machine for Witness {
                     _ => self.ask_for_history(out),
                 }
             }
-            // E14: a candidate must have the end of the WAL before it has this member's answer to its freeze request.
+            // E14: a candidate must receive the end of the WAL before it receives this member's response to its freeze
+            // request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
                 if self.view.outage.is_some() =>
             {
@@ -189,7 +190,7 @@ impl Machine for Witness {
                 Observation::DivergenceMeasured { .. }
                 | Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(_)),
             ) => self.share_losses(None, out),
-            // Others wait for this to reach a quorum.
+            // Other members wait for this information to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
                 out.push(self.heartbeat());
             }
@@ -208,7 +209,7 @@ impl Machine for Witness {
             {
                 let heard = |m: &MemberId| self.view.peer(*m).is_some_and(|p| p.connected);
                 let primary = self.view.primary().filter(heard);
-                // Its operator was told by what it knows of itself: the primary has to know that, too.
+                // The operator got an answer based on this member's own state, so the primary must know that state too.
                 if primary.is_some() && *to == Some(self.view.me()) {
                     out.push(self.heartbeat());
                 }

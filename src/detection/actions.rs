@@ -1,5 +1,5 @@
-//! Owns the reading of one record: whose deed in a failover it shows, as its own or as heard from a
-//! peer. It must never look at more than the record.
+//! Classifies one record: which member's action in a failover it shows, either this member's own or one that a peer's message
+//! reports. The classification must use only the record itself.
 
 use crate::events::rejoin::{Method, News, Report};
 use crate::events::{
@@ -7,41 +7,41 @@ use crate::events::{
     PoolerDeed, PoolerReport, Position, PromotionOutcome, Record, Service, Term, Unelectable, Verdict,
 };
 
-/// What somebody did, as far as a failover is concerned.
+/// An action of a member that is relevant to a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// Something that may be the beginning of a failure was seen.
+    /// The member observed a possible first sign of failure.
     Sign,
-    /// The verdict is now that the primary is down.
+    /// The verdict changed to "the primary is down".
     HeldDown(Verdict),
-    /// The verdict is now that the primary is up.
+    /// The verdict changed to "the primary is reachable".
     SeenAgain,
     /// A fence was ordered or began.
     Fence(Option<FenceReason>),
     FenceEnded {
-        /// Sealed, and nothing is left.
+        /// Whether the instance is sealed and no process is left.
         complete: bool,
     },
     /// No process of the primary is left.
     Confirmed,
-    /// The primary was told to let another take over.
+    /// The primary was ordered to switch over to this member.
     GivesOver(MemberId),
-    /// The primary was told to let another take over, and stays all the same.
+    /// The switchover was cancelled, and the primary keeps its role.
     GoesOn,
-    /// The tenure was given up.
+    /// The lease was released.
     Released,
     Expired,
     LeaseRefused,
     Asked,
     Testified,
     Planned,
-    /// A candidacy was not, or no longer, pursued.
+    /// A candidacy was not started, or was abandoned.
     Abandoned,
     Withheld(Unelectable),
     Stood(CandidacyKind),
-    /// A candidacy was given up for a better one.
+    /// The candidate withdrew in favor of a better one.
     Yielded,
-    /// Missing WAL is fetched first.
+    /// The candidate fetches missing WAL first.
     CaughtUp,
     FreezePromised,
     FreezeRefused,
@@ -49,14 +49,14 @@ pub enum What {
     AskedForVotes,
     Voted {
         candidate: MemberId,
-        /// Bytes the voter has and the candidate lacks.
+        /// The bytes of WAL that the voter has and the candidate lacks.
         loss_bytes: u64,
     },
     Refused {
         candidate: MemberId,
     },
     Won {
-        /// Bytes that the old primary was heard to have written and the winner lacks; `None`: not known.
+        /// The bytes that the winner lacks of the former primary's last known position; `None` if unknown.
         loss_bytes: Option<u64>,
     },
     PromotionOrdered,
@@ -64,13 +64,13 @@ pub enum What {
         done: bool,
     },
     Announced,
-    /// A primary was learned of.
+    /// The member learned of a new primary.
     Learned,
     FollowOrdered,
     Followed {
         streams: bool,
     },
-    /// Following is impossible without a rewind.
+    /// The member cannot follow the primary without a rewind.
     FollowRefused {
         past_fork_bytes: Option<u64>,
     },
@@ -78,22 +78,22 @@ pub enum What {
     PostmasterSeen {
         sealed: bool,
     },
-    /// How a PostgreSQL ended whose postmaster is gone.
+    /// How a PostgreSQL instance ended, recorded after its postmaster is gone.
     Ended {
-        /// It was stopped; else it was killed, or crashed.
+        /// True after a clean shutdown, false after a kill or a crash.
         in_order: bool,
     },
-    /// PostgreSQL was seen to live, and not to serve, or to serve again.
+    /// A running PostgreSQL instance stopped serving clients, or started to serve them again.
     Serves(Service),
     Started,
-    /// A connection pooler was led to the new primary, or could not be.
+    /// A connection pooler was redirected to the new primary, or could not be redirected.
     LedPooler,
-    /// A rejoin came to its end, a good one or not.
+    /// A rejoin ended, successfully or not.
     Rejoined,
 }
 
 impl What {
-    /// Returns whether it shows by itself that something is wrong with the primary.
+    /// Returns whether this action alone shows that something is wrong with the primary.
     pub const fn is_sign(&self) -> bool {
         self.is_doubt()
             || matches!(
@@ -102,17 +102,17 @@ impl What {
             )
     }
 
-    /// Returns whether it shows what a member thinks of the primary, and may take back.
+    /// Returns whether this action is a member's opinion of the primary, which the member may retract.
     pub const fn is_doubt(&self) -> bool {
         matches!(self, Self::Sign | Self::HeldDown(_))
     }
 
-    /// Returns whether it belongs to the fence of a PostgreSQL.
+    /// Returns whether this action belongs to the fence of a PostgreSQL instance.
     pub const fn is_of_fence(&self) -> bool {
         matches!(self, Self::Fence(_) | Self::FenceEnded { .. } | Self::Released)
     }
 
-    /// Returns whether it belongs to an election, or to what an election leads to.
+    /// Returns whether this action belongs to an election or to its consequences.
     pub const fn is_of_election(&self) -> bool {
         matches!(
             self,
@@ -139,18 +139,18 @@ impl What {
     }
 }
 
-/// A deed, and who did it.
+/// An action, and the member that performed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deed {
     pub who: MemberId,
     pub what: What,
-    /// Whether it was only heard of.
+    /// Whether the action is known only from a message.
     pub heard: bool,
-    /// The term of the election, or the primary, that it is about, if it names one.
+    /// The term of the election or primary that the action refers to, if it names one.
     pub term: Option<Term>,
 }
 
-/// Returns what a record of `me` shows; `None` if it is nothing to a failover.
+/// Returns the action that a record of the member `me` shows, or `None` if the record is irrelevant to a failover.
 pub(super) fn deed(record: &Record, me: MemberId) -> Option<Deed> {
     match &record.event {
         Event::Decided(decision) => {
@@ -246,7 +246,8 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
     })
 }
 
-/// What a peer did, as its message to `me` tells. What is addressed to another is not heard.
+/// Returns the action that a peer's message to `me` reports. `me` does not receive messages that are addressed to other
+/// members.
 fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
     Some(match message {
         Message::ConfirmedDown { .. } => (What::Confirmed, None),
@@ -270,7 +271,7 @@ fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
     })
 }
 
-/// A dry run, and one that found nothing to do, are nothing to a failover.
+/// Classifies a rejoin report. A dry run, and a rejoin that found nothing to do, are irrelevant to a failover.
 fn rejoined(report: &Report) -> Option<What> {
     let News::Result(end) = &report.news else { return None };
     (end.why.is_some() || end.streams && end.method != Some(Method::Nothing)).then_some(What::Rejoined)

@@ -1,13 +1,14 @@
-//! Owns when an incident begins, to which one a record belongs, and how it ends: each is about one primary, from the first
-//! sign that it fails until another leads, or until nobody holds it down any more. It takes records one by one, of one log
-//! or of several in one order, and must never need one that comes later.
+//! Decides when an incident begins, which incident a record belongs to, and how an incident ends. Each incident is about one
+//! primary. It lasts from the first sign of failure until another member is the primary, or until no member reports the primary
+//! as down any more. The detector takes records one by one, from one log or from several merged logs, and must never need a
+//! later record.
 
 use super::actions::{Deed, What};
 use crate::events::{CandidacyKind, Decision, Event, MemberId, Message, Observation, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Without a sign for this long, and with nobody holding the primary down, what follows is another
-/// incident: longer than any pause between two attempts at an election.
+/// A new incident begins if there was no sign of failure for this long and no member reports the primary as down. The value is
+/// longer than any delay between two election attempts.
 const QUIET_NANOS: i64 = 15_000_000_000;
 
 /// How an incident ended.
@@ -17,11 +18,11 @@ pub enum Outcome {
     Failover,
     /// The same member was elected again.
     Reelected,
-    /// Nobody was elected, and nobody holds the primary down any more.
+    /// No member was elected, and no member reports the primary as down any more.
     Refused,
-    /// Nobody was elected, and the primary is still held down.
+    /// No member was elected, and the primary is still reported as down.
     Unresolved,
-    /// The member is the primary now that the old one gave over to.
+    /// The target of a switchover is the primary now.
     Switchover,
 }
 
@@ -30,7 +31,7 @@ impl Outcome {
     pub const ALL: [Self; 5] =
         [Self::Failover, Self::Reelected, Self::Refused, Self::Unresolved, Self::Switchover];
 
-    /// Returns the word in a file's name.
+    /// Returns the word that is used in the incident's file name.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Failover => "failover",
@@ -42,30 +43,30 @@ impl Outcome {
     }
 }
 
-/// What happened to one primary, as far as it was told.
+/// What happened to one primary, according to the records seen so far.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// The primary it is about, and its term.
+    /// The primary that the incident is about, and its term.
     pub about: (MemberId, Term),
-    /// When the latest record came that belongs to it.
+    /// The time of the latest record of the incident.
     pub latest: i64,
-    /// Who took over, and in which term.
+    /// The member that took over, and its term.
     pub winner: Option<(MemberId, Term)>,
-    /// Whether anybody announced that, or learned of it.
+    /// Whether any member announced the winner or learned of it.
     is_told: bool,
-    /// Members that hold the primary down, or did when another took over.
+    /// The members that report the primary as down, or did so when another member took over.
     pub down: BTreeSet<MemberId>,
-    /// Members that suspected the primary, and did not come to a conclusion.
+    /// The members that suspected the primary and have not reached a verdict.
     pub suspected_by: BTreeSet<MemberId>,
-    /// The highest term that somebody stood in.
+    /// The highest term in which a member ran for election.
     pub stood: Option<Term>,
-    /// Members that stood for the primary's place.
+    /// The members that ran for election to replace the primary.
     rivals: BTreeSet<MemberId>,
-    /// Whether more than a suspicion was seen.
+    /// Whether the incident went beyond a suspicion.
     pub grave: bool,
-    /// Whether anybody did something about it.
+    /// Whether any member acted on the failure.
     is_acted_on: bool,
-    /// Whom the primary named to take over from it.
+    /// The member that the primary named as the target of a switchover.
     successor: Option<MemberId>,
 }
 
@@ -86,7 +87,7 @@ impl Case {
         }
     }
 
-    /// Returns how it ended, as far as it was told.
+    /// Returns the outcome, according to the records seen so far.
     pub fn outcome(&self) -> Outcome {
         match self.winner {
             Some((winner, _)) if winner == self.about.0 => Outcome::Reelected,
@@ -97,22 +98,23 @@ impl Case {
         }
     }
 
-    /// Returns the term that was won, or stood for; else the primary's own.
+    /// Returns the term that was won, else the highest term with a candidate, else the primary's own term.
     pub fn term(&self) -> Term {
         self.winner.map(|(_, term)| term).or(self.stood).unwrap_or(self.about.1)
     }
 
-    /// Returns whether it came to more than a suspicion, or a question.
+    /// Returns whether the incident went beyond a suspicion or a pre-vote.
     pub const fn is_serious(&self) -> bool {
         self.grave || self.stood.is_some() || self.winner.is_some()
     }
 
-    /// Whether a member that is not the primary this is about stood for its place.
+    /// Returns whether `who` ran for election to replace the primary of this incident. This is never true of that primary
+    /// itself.
     pub fn has_tried(&self, who: MemberId) -> bool {
         self.rivals.contains(&who)
     }
 
-    /// Returns whether all that spoke against the primary was taken back.
+    /// Returns whether all evidence against the primary was retracted.
     pub fn is_taken_back(&self) -> bool {
         !self.is_acted_on && !self.is_doubted()
     }
@@ -121,13 +123,14 @@ impl Case {
         self.winner.is_none() && !(self.down.is_empty() && self.suspected_by.is_empty())
     }
 
-    /// Returns whether what comes at some time may still belong to it, though nobody took over.
+    /// Returns whether a record at the time `at` can still belong to this incident, although no member took over.
     pub fn goes_on(&self, at: i64) -> bool {
         at - self.latest <= QUIET_NANOS || self.is_doubted()
     }
 
     fn take(&mut self, at: i64, event: &Event, deed: &Deed) {
-        // A lease is refused for as long as somebody asks, whatever has happened since; a pooler or a member may be back at any time.
+        // These actions do not prolong the incident. A lease is refused for as long as it is requested, and a pooler or a
+        // member may return at any time.
         if !matches!(deed.what, What::LeaseRefused | What::LedPooler | What::Rejoined) {
             self.latest = self.latest.max(at);
         }
@@ -169,7 +172,7 @@ impl Case {
     }
 }
 
-/// Who is a primary by what a record tells, and of which term.
+/// Returns the primary and the term that a record shows.
 fn primary_by(event: &Event, deed: &Deed) -> Option<(MemberId, Term)> {
     match event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a))
@@ -180,17 +183,18 @@ fn primary_by(event: &Event, deed: &Deed) -> Option<(MemberId, Term)> {
     }
 }
 
-/// Tells the incidents apart that records belong to.
+/// Assigns records to incidents.
 #[derive(Clone, Debug, Default)]
 pub struct Detector {
-    /// By their numbers, in order of their beginning.
+    /// The incidents by number, in order of their start.
     pub cases: BTreeMap<usize, Case>,
-    /// The last primary that gave over, and to whom: that is told before the first sign.
+    /// The last primary that started a switchover, and the target. A switchover is recorded before the first sign of failure.
     given_over: Option<((MemberId, Term), MemberId)>,
 }
 
 impl Detector {
-    /// Takes what a record shows about the primary `known`; returns the number of the incident that it belongs to.
+    /// Processes the action that a record shows about the primary `known`. Returns the number of the incident that the record
+    /// belongs to.
     pub fn see(&mut self, at: i64, event: &Event, deed: &Deed, known: (MemberId, Term)) -> Option<usize> {
         let about = self.about(deed, known);
         match (deed.what, deed.term) {
@@ -210,12 +214,13 @@ impl Detector {
         Some(number)
     }
 
-    /// The newest that is like this.
+    /// Returns the latest incident that matches `is`.
     fn newest(&self, is: impl Fn(&Case) -> bool) -> Option<(usize, &Case)> {
         self.cases.iter().rev().map(|(number, case)| (*number, case)).find(|(_, case)| is(case))
     }
 
-    /// The primary that a record is about. Who stood after one that was never announced may name the one before it.
+    /// Returns the primary that a record is about. If a primary was never announced, a later candidate may name that primary's
+    /// predecessor instead.
     fn about(&self, deed: &Deed, known: (MemberId, Term)) -> (MemberId, Term) {
         let mut about = known;
         let won_silently = |about: (MemberId, Term)| {
@@ -237,7 +242,7 @@ impl Detector {
         about
     }
 
-    /// Returns the incident that a record about a primary belongs to, if it is known yet.
+    /// Returns the incident that a record about a primary belongs to, if that incident already exists.
     fn home(&self, at: i64, deed: &Deed, (primary, term): (MemberId, Term)) -> Option<usize> {
         let won = |term: Term| self.newest(|case| case.winner.is_some_and(|(_, t)| t == term));
         let number = |found: Option<(usize, &Case)>| found.map(|(number, _)| number);
@@ -268,7 +273,8 @@ impl Detector {
                 }
             }
             _ if of_former && deed.who != primary => {
-                // A member that follows: of interest only where it was the primary before, or is fenced after it stood in vain.
+                // A standby's record is relevant only if that member is the former primary, or is fenced after a failed
+                // candidacy.
                 let has_tried = |case: &Case| {
                     deed.what.is_of_fence()
                         && [Some(case.about), case.winner].contains(&Some((primary, term)))
@@ -280,22 +286,22 @@ impl Detector {
             _ => {}
         }
         let (number, case) = self.newest(|case| case.about == (primary, term))?;
-        // Whoever was replaced can't fail again in that term: what is still told of it is told by those who have
-        // not learned yet.
+        // A primary that was replaced cannot fail again in the same term. Later records about it come from members that have
+        // not yet learned of its successor.
         (case.winner.is_some() || case.goes_on(at)).then_some(number)
     }
 }
 
-/// Whether a record about a primary begins an incident.
+/// Returns whether a record about a primary starts an incident.
 fn opens(deed: &Deed, (primary, term): (MemberId, Term)) -> bool {
     match deed.what {
         What::Sign | What::HeldDown(_) | What::Expired | What::FollowRefused { .. } => true,
         What::Fence(_) => true,
-        // One that was promoted and never heard of it asks about the one before.
+        // A member that was promoted but never learned of its promotion asks about the previous primary.
         What::Asked => deed.who != primary,
         What::Stood(CandidacyKind::Failover) => true,
         What::Stood(kind) if kind.is_by_name() => true,
-        // Whoever was away meanwhile saw nothing but that another leads.
+        // A member that was offline during the failover only learns that another member is the primary.
         What::Learned => deed.term > Some(term),
         What::PostmasterSeen { sealed } => sealed && primary == deed.who,
         _ => false,

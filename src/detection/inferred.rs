@@ -1,5 +1,5 @@
-//! Owns what a log shows though no record says it: that a member was promoted whose report was lost, and that a guard
-//! stopped PostgreSQL because the lease ran out. It must never conclude either from one record alone.
+//! Infers two facts that no record states: that a member was promoted although the report was lost, and that a guard stopped
+//! PostgreSQL because the lease expired. Neither fact may be inferred from a single record.
 
 use super::actions::{Deed, What};
 use crate::core::Nanos;
@@ -9,7 +9,7 @@ use crate::events::{
 };
 use pgfo_replay::BootNanos;
 
-/// The lease of this member, as it was last extended.
+/// This member's lease, as of its last extension.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     term: Term,
@@ -21,20 +21,21 @@ struct Lease {
 #[derive(Debug, Default)]
 pub(super) struct Unsaid {
     boot_id: Option<BootId>,
-    /// The term of a promotion that was ordered here, and whose end is not known.
+    /// The term of a promotion that was ordered on this member and whose outcome is unknown.
     ordered: Option<Term>,
-    /// Whom this member voted for, or granted a lease, last.
+    /// The member that last received this member's vote or lease grant.
     elected: Option<(MemberId, Term)>,
     lease: Option<Lease>,
 }
 
 impl Unsaid {
-    /// Returns whose deed a record shows by what was recorded before, and in which words if not the story's.
+    /// Returns the action that a record implies together with earlier records, and a text if the record's standard line does
+    /// not describe that action.
     pub(super) fn see(&mut self, record: &Record, settings: &Settings) -> Option<(Deed, Option<String>)> {
         match &record.event {
             Event::Decided(decision) => self.decided(decision, record.boot),
             Event::Observed(Observation::ProcessStarted(start)) => {
-                // The boot-time clock, by which leases run, begins anew.
+                // Leases use the boot-time clock, which restarts after a reboot.
                 let boot_id = Some(start.process.boot_id);
                 self.lease = self.lease.filter(|_| self.boot_id == boot_id);
                 self.boot_id = boot_id;
@@ -83,15 +84,16 @@ impl Unsaid {
         }
     }
 
-    /// Only a guard seals a primary that nobody ordered to be fenced, and it does so as the lease ends.
+    /// Detects a fence by the guard. Without a fence order, only the guard seals a primary, and it does so when the lease
+    /// expires.
     fn ended_by_lease(&mut self, now: BootNanos, settings: &Settings) -> Option<(Deed, Option<String>)> {
         let fences_at = |lease: &Lease| lease.until.0.saturating_sub(settings.fence_reserve.0);
         let is_over = |lease: &mut Lease| settings.fencing != Fencing::Off && fences_at(lease) <= now.0;
         let Lease { term, extended, .. } = self.lease.take_if(is_over)?;
         let (me, since) = (settings.name(settings.me), Nanos(now.nanos_since(extended)));
         let text = format!(
-            "PostgreSQL on {me} was sealed and stopped by its own guard: the lease of term {term} ran out; no quorum had \
-             extended it for {since}"
+            "PostgreSQL on {me} was sealed and stopped by its own guard: the lease of term {term} expired because no \
+             quorum had renewed it for {since}"
         );
         Some((Deed { who: settings.me, what: What::Expired, heard: false, term: Some(term) }, Some(text)))
     }

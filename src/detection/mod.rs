@@ -1,5 +1,5 @@
-//! What one record shows of a failover, and when an incident begins, to which one a record belongs, and how it ends. The
-//! daemon that writes incidents down goes by it, and so does whoever reads logs afterwards.
+//! Determines what a record shows about a failover, when an incident begins, which incident a record belongs to, and how an
+//! incident ends. Both the daemon, which saves incidents, and the commands that analyze logs use this module.
 
 mod actions;
 mod detector;

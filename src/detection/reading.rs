@@ -1,4 +1,4 @@
-//! Owns the reading of one log: what each record shows, and which primary it is about.
+//! Interprets one log: which action each record shows, and which primary the record is about.
 
 use super::actions::{Deed, What, deed};
 use super::inferred::Unsaid;
@@ -8,9 +8,10 @@ use crate::events::{Announcement, Decision, Event, MemberId, Observation, Record
 #[derive(Clone, Debug)]
 pub struct Shown {
     pub deed: Deed,
-    /// The primary that it is about: the one that it names, or the newest that this member knew, itself included.
+    /// The primary that the record is about: the one that it names, else the latest primary that this member knew, which may be
+    /// this member.
     pub known: Option<(MemberId, Term)>,
-    /// In which words, if not the story's.
+    /// A text that replaces the record's standard line.
     pub words: Option<String>,
 }
 
@@ -23,23 +24,23 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Begins behind a checkpoint, at which `announced` was the newest winner known.
+    /// Starts after a checkpoint, at which `announced` was the latest known winner.
     pub fn behind(settings: &Settings, announced: Option<&Announcement>) -> Self {
         let known = announced.map(|a| (a.primary, a.term));
         Self { settings: Some(settings.clone()), known, unsaid: Unsaid::default() }
     }
 
-    /// Returns the settings last recorded.
+    /// Returns the most recently recorded settings.
     pub const fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
     }
 
-    /// Returns the newest primary that this member knows, and its term.
+    /// Returns the latest primary that this member knows, and its term.
     pub const fn known(&self) -> Option<(MemberId, Term)> {
         self.known
     }
 
-    /// Returns what the next record shows; `None` if it is nothing to a failover.
+    /// Returns what the next record shows, or `None` if the record is irrelevant to a failover.
     pub fn see(&mut self, record: &Record) -> Option<Shown> {
         match &record.event {
             Event::Observed(Observation::ProcessStarted(start)) => {
@@ -73,7 +74,7 @@ impl Reading {
     }
 }
 
-/// The primary that a verdict is about: a member may hold one down that it took the place of itself.
+/// Returns the primary that a verdict is about. A member may report a primary as down even after replacing that primary itself.
 const fn named(event: &Event) -> Option<(MemberId, Term)> {
     match event {
         Event::Decided(
@@ -83,8 +84,8 @@ const fn named(event: &Event) -> Option<(MemberId, Term)> {
     }
 }
 
-/// Whether a record counts, with the next that shows something: the end of a process that nobody drew a conclusion from is
-/// no sign.
+/// Returns whether a record counts, given the next relevant record. The exit of a process is a sign of failure only if a role
+/// drew a conclusion from it.
 pub fn is_drawn_on(record: &Record, deed: &Deed, next: Option<&Record>) -> bool {
     deed.what != What::Sign
         || record.cause.is_some()

@@ -1,4 +1,4 @@
-//! What the roles conclude. Part of the log's format: variants are added at the end only.
+//! The decisions of the roles. These types are part of the log's format, so new variants must be added at the end.
 
 use super::facts::{
     Announcement, FenceReason, LeaseAsk, Lineage, ListedRoster, MemberList, NoAdoption, NoSwitchover,
@@ -15,45 +15,47 @@ use alloc::sync::Arc;
 use pgfo_replay::{BootNanos, Nanos, Seq};
 use serde::{Deserialize, Serialize};
 
-/// Why an election did not go on.
+/// Why an election did not proceed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NoElection {
-    /// Too few voters hold the primary down (E1).
+    /// Too few voters report the primary as down (E1).
     TooFewHoldItDown { holders: Vec<MemberId>, seers: Vec<MemberId>, silent: Vec<MemberId>, needed: u8 },
-    /// Enough hold it down, but too few can vote.
+    /// Enough voters report the primary as down, but too few can vote.
     TooFewCanVote { unable: Vec<(MemberId, Refusal)>, needed: u8 },
     /// The primary is no longer down.
     PrimaryBack(Verdict),
     /// This member is no longer electable.
     NotElectable(Unelectable),
-    /// The own freeze could not be observed, or did not settle.
+    /// This member's own freeze could not be verified, or its position did not settle.
     NotFrozen,
-    /// Too few votes came in time.
+    /// Too few votes arrived in time.
     TooFewVotes {
-        /// Who voted for this member.
+        /// The members that voted for this member.
         granted: Vec<MemberId>,
         refused: Vec<(MemberId, Refusal)>,
         needed: u8,
     },
-    /// A better placed standby was started a moment ago, and is waited for a little (E5).
+    /// A better placed standby has just been started, and the candidate waits briefly for it (E5).
     BetterStarts { member: MemberId, position: Position },
-    /// Nobody heard enough others for a while, and not all are back: who is still missing may have the most WAL (E12).
+    /// No member could reach a quorum for some time, and not all members have returned. A missing member may have the most WAL
+    /// (E12).
     NotAllBack { member: MemberId },
-    /// The old primary is restarting, and the candidate lacks more than 16 MB of its WAL (E14).
+    /// The former primary is restarting, and the candidate lacks more than 16 MB of its WAL (E14).
     OldPrimaryRestarts { member: MemberId, lacking_bytes: u64 },
 }
 
-/// How a tie between candidates was ordered: what this candidate compared (E5).
+/// The values of one member that a candidate compared to rank the candidates (E5).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Placement {
     pub member: MemberId,
     pub position: Option<Position>,
     pub priority: u32,
-    /// Whether it could be promoted.
+    /// Whether the member could be promoted.
     pub electable: Result<(), Unelectable>,
 }
 
-/// A role's conclusion. What is large and rare is boxed: a decision is moved several times, and most are small.
+/// A decision of a role. Large, rare variants are boxed, because a decision is moved several times and most decisions are
+/// small.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Decision {
     // EscalationTracker
@@ -62,10 +64,10 @@ pub enum Decision {
         term: Term,
         evidence: ProbeReport,
     },
-    /// A heart massage, over a fresh connection.
+    /// Run a heart massage: an extra probe over a new connection.
     MassageOrdered {
         target: MemberId,
-        /// Number, from 1.
+        /// The number of the attempt, from 1.
         attempt: u8,
     },
     VerdictChanged {
@@ -73,26 +75,26 @@ pub enum Decision {
         term: Term,
         from: Verdict,
         to: Verdict,
-        /// The last thing seen, if it was a probe.
+        /// The last observation, if it was a probe.
         evidence: Option<ProbeReport>,
     },
-    /// This node's primary has no process left (D3).
+    /// No process of this member's primary instance is left (D3).
     DownConfirmed {
         term: Term,
-        /// The boot of this host.
+        /// The current boot of this host.
         boot_id: BootId,
-        /// When its postmaster started, microseconds since 1970; 0: not known.
+        /// The start time of the postmaster, in microseconds since 1970; 0 if unknown.
         postmaster_started: i64,
     },
 
     // Voter
-    /// A lease was granted: a promise not to vote for another until then (L1).
+    /// A lease was granted. The grant is a promise not to vote for another member before `until` (L1).
     LeaseGranted {
         to: MemberId,
         ask: LeaseAsk,
-        /// Until when, by this host's clock.
+        /// The end of the promise, by this host's clock.
         until: BootNanos,
-        /// The first of this term or longer than any before: flushed (L4, L5).
+        /// Whether the grant is the first of this term or longer than any earlier one. Such a grant is flushed (L4, L5).
         first: bool,
     },
     LeaseRefused {
@@ -100,18 +102,18 @@ pub enum Decision {
         ask: Box<LeaseAsk>,
         why: Refusal,
     },
-    /// The WAL receiver is to stop and stay stopped, until a winner of this term or above (E2).
+    /// The WAL receiver must stop, and stay stopped until there is a winner of this term or a later one (E2).
     FreezePromised {
         term: Term,
         candidate: MemberId,
         nonce: u64,
     },
-    /// Frozen: this is where this member stands.
+    /// The freeze is complete, and this member reports its WAL position.
     FreezeReported {
         to: MemberId,
         nonce: u64,
         term: Term,
-        /// The position; `None`: no PostgreSQL runs here.
+        /// The WAL position; `None` if PostgreSQL is not running on this member.
         position: Option<Position>,
         /// Whether this member could be promoted.
         electable: Result<(), Unelectable>,
@@ -122,7 +124,7 @@ pub enum Decision {
         term: Term,
         why: Refusal,
     },
-    /// A vote, once a term, and a promise with it (E6).
+    /// A vote, which includes a promise. A member votes once per term (E6).
     VoteGranted {
         candidate: MemberId,
         ask: Box<LeaseAsk>,
@@ -131,9 +133,9 @@ pub enum Decision {
         own: Option<Position>,
         /// This member's verdict.
         verdict: Verdict,
-        /// Bytes this member has and the candidate lacks (E7).
+        /// The bytes of WAL that this member has and the candidate lacks (E7).
         loss_bytes: u64,
-        /// The promise, by this host's clock.
+        /// The end of the promise, by this host's clock.
         until: BootNanos,
     },
     VoteRefused {
@@ -141,19 +143,19 @@ pub enum Decision {
         ask: Box<LeaseAsk>,
         why: Refusal,
     },
-    /// A pause was agreed to (M3).
+    /// This member agreed to a pause (M3).
     PauseAgreed(PauseId),
     PauseEnded(PauseId),
-    /// A new roster was accepted, though not yet in force (M1).
+    /// A new roster was accepted, but is not in force yet (M1).
     RosterAccepted {
         to: MemberId,
         roster: Roster,
-        /// The highest term voted in.
+        /// The highest term that this member voted in.
         voted: Term,
     },
     /// A roster is in force.
     RosterAdopted(Roster),
-    /// Peers remember more of this log than it holds: it may have forgotten (M1).
+    /// A peer has seen more records of this log than the log contains, so votes and promises may be missing from it (M1).
     RollbackDetected {
         peer: MemberId,
         remembered: Seq,
@@ -163,7 +165,7 @@ pub enum Decision {
     // Promoter: holder of the lease
     /// Ask every voter for a lease.
     LeaseRequested(LeaseAsk),
-    /// The lease stands until then (L2); the guard is told.
+    /// The lease is valid until `until` (L2). The guard receives the new deadline.
     LeaseExtended {
         term: Term,
         until: BootNanos,
@@ -172,27 +174,27 @@ pub enum Decision {
         term: Term,
         at: BootNanos,
     },
-    /// Stop the local PostgreSQL, sealed (L7).
+    /// Seal and stop the local PostgreSQL instance (L7).
     FenceOrdered {
-        /// The term it was primary of; 0: none.
+        /// The term in which the instance was the primary; 0 if it was not.
         term: Term,
         why: FenceReason,
     },
-    /// The tenure is over (L8).
+    /// This member releases its lease and is no longer the primary (L8).
     LeaseReleased {
         term: Term,
         last_number: u64,
     },
-    /// Let the others pause while this daemon is away (L6).
+    /// Ask the other members to pause while this daemon is stopped (L6).
     PauseRequested(PauseId),
-    /// A quorum agreed: the guard may stand down.
+    /// A quorum agreed to the pause, so the guard can be disarmed.
     PauseConfirmed {
         pause: PauseId,
         agreed: Vec<MemberId>,
     },
-    /// The daemon may end now.
+    /// The daemon may exit now.
     StopAllowed,
-    /// The daemon stays: ending it would stop PostgreSQL.
+    /// The daemon keeps running, because its exit would stop PostgreSQL.
     StopRefused {
         agreed: Vec<MemberId>,
         needed: u8,
@@ -202,54 +204,54 @@ pub enum Decision {
     RosterCommitted(Roster),
 
     // Promoter: election
-    /// Ask everybody (E1).
+    /// Start a pre-vote: ask all members for their verdicts (E1).
     TestimonyRequested {
         number: u64,
-        /// The announced term it is about.
+        /// The announced term that the pre-vote is about.
         about: Term,
     },
-    /// This member would stand.
+    /// This member plans to run for election.
     ElectionPlanned {
         at: BootNanos,
-        /// Its rank among the candidates, from 0.
+        /// This member's rank among the candidates, from 0.
         rank: u8,
-        /// Who holds the primary down.
+        /// The members that report the primary as down.
         holders: Vec<MemberId>,
         placements: Vec<Placement>,
-        /// When enough promises will have run out.
+        /// The time at which enough promises will have expired.
         free_at: BootNanos,
     },
-    /// The election does not go on.
+    /// The election does not proceed.
     ElectionAbandoned {
         /// The term, if one was opened.
         term: Option<Term>,
         why: NoElection,
     },
-    /// This member would have stood, but may not.
+    /// This member would have run for election, but is not electable.
     CandidacyWithheld {
         why: Unelectable,
-        /// Who holds the primary down.
+        /// The members that report the primary as down.
         holders: Vec<MemberId>,
-        /// Its rank among all that have a position, from 0.
+        /// This member's rank among all members that have a position, from 0.
         rank: u8,
     },
-    /// This member stands: everybody is asked to freeze.
+    /// This member runs for election and asks all members to freeze.
     CandidacyOpened {
         term: Term,
         kind: CandidacyKind,
-        /// Number of its roster (M2).
+        /// The number of this member's roster (M2).
         roster_number: u32,
     },
-    /// Another is better placed: it is asked to stand.
+    /// Another member is better placed and is asked to run for election.
     CandidacyYielded {
-        /// The term that is given up.
+        /// The term that this member abandons.
         term: Term,
         to: MemberId,
         position: Position,
     },
-    /// First stream what is missing from a better placed member that can't stand (E7).
+    /// First stream the missing WAL from a better placed member that cannot be elected (E7).
     CatchUpOrdered {
-        /// The term that is given up.
+        /// The term that this member abandons.
         term: Term,
         from: MemberId,
         until: Lsn,
@@ -259,18 +261,19 @@ pub enum Decision {
     ElectionWon {
         term: Term,
         voters: Vec<MemberId>,
-        /// The lease that comes with the votes.
+        /// The end of the lease that comes with the votes.
         until: BootNanos,
         kind: CandidacyKind,
-        /// Bytes the last heard primary position is ahead, at most lost.
+        /// The bytes by which the primary's last known position is ahead of the winner. At most this much of the known WAL is
+        /// lost.
         loss_bytes_max: Option<u64>,
     },
-    /// Promote (E8).
+    /// Promote the local PostgreSQL instance (E8).
     PromotionOrdered {
         term: Term,
     },
     PrimaryAnnounced(Announcement),
-    /// A higher announcement was learned.
+    /// This member learned of an announcement with a higher term.
     AnnouncementAdopted(Announcement),
 
     // Promoter: following
@@ -278,13 +281,13 @@ pub enum Decision {
         term: Term,
         primary: MemberId,
     },
-    /// This member can't follow without a rewind.
+    /// This member cannot follow the primary without a rewind.
     FollowRefused {
         term: Term,
-        /// Bytes past the fork; `None`: its line of history is not among the primary's.
+        /// The bytes of WAL after the fork; `None` if this member's timeline is not in the primary's timeline history.
         past_fork_bytes: Option<u64>,
     },
-    /// The local PostgreSQL is on this line of history.
+    /// The local PostgreSQL instance is on this timeline.
     LineageConfirmed(Lineage),
 
     // Witness
@@ -293,75 +296,75 @@ pub enum Decision {
         to: MemberId,
         testimony: Box<Testimony>,
     },
-    /// Pass the operator's wish on.
+    /// Forward the operator's adoption request.
     AdoptionForwarded {
         to: MemberId,
     },
-    /// Tell a member that missed it.
+    /// Send the roster to a member that missed it.
     RosterShared {
         to: MemberId,
         roster: Roster,
     },
 
-    /// Tell a member the winners that it missed.
+    /// Send the election winners to a member that missed some of them.
     HistoryShared {
         to: MemberId,
-        /// All winners known, by term.
+        /// All known winners, ordered by term.
         history: Vec<Announcement>,
     },
-    /// The operator's wish can't be granted.
+    /// The operator's adoption request is refused.
     AdoptionRefused {
         why: Refusal,
     },
 
-    // Any role's shell
-    /// A role failed on the record this answers, and was rebuilt without it.
+    // Decided on behalf of any role
+    /// A role failed on the record that caused this decision, and was rebuilt without that record.
     RoleFailed {
         role: u8,
         why: String,
-        /// Whether it is quarantined now: no votes, no promotions.
+        /// Whether the role is now quarantined. The member then does not vote and cannot be promoted.
         quarantined: bool,
     },
-    /// Tell a member again that a pause is over.
+    /// Notify a member again that a pause has ended.
     ResumeRepeated {
         to: MemberId,
         pause: PauseId,
     },
-    /// This process no longer stands in this term: who voted for it is told.
+    /// This process no longer runs for election in this term. The members that voted for it are notified.
     CandidacyClosed {
         term: Term,
         nonce: u64,
     },
-    /// Ask every voter to renew the lease of an announced tenure (L5).
+    /// Ask every voter to renew the lease of an announced primary (L5).
     RenewalRequested(LeaseAsk),
-    /// Pass the operator's wish on, with his word that nothing is left of the paused primary (M3).
+    /// Forward the operator's adoption request, with the confirmation that no process of the paused primary is left (M3).
     VouchForwarded {
         to: MemberId,
     },
-    /// Ask for all winners so far: the first of them is not known here (E3).
+    /// Request all election winners so far, because this member does not know the first one (E3).
     HistoryRequested,
-    /// The local standby is to be promoted, if it is still run by the postmaster that this member knows: whoever
-    /// takes its place was not asked for (E8).
+    /// Promote the local standby, but only if it still runs under the postmaster that this member knows. The order does not
+    /// apply to a later postmaster (E8).
     PromotionOrderedOf {
         /// The term that was won.
         term: Term,
-        /// When that postmaster started, microseconds since 1970; 0: none was seen.
+        /// The start time of that postmaster, in microseconds since 1970; 0 if none was seen.
         postmaster_started: i64,
     },
-    /// Tell others what a failover would stumble over here.
+    /// Send the findings of this member's readiness checks to other members.
     ForesightTold {
-        /// Whom; `None`: everybody.
+        /// The recipient; `None` for all members.
         to: Option<MemberId>,
         foresight: Arc<Foresight>,
     },
-    /// Start the local PostgreSQL, which was fenced or died, and which nobody else started (E5).
+    /// Start the local PostgreSQL instance, which was fenced or crashed and was not restarted by anything else (E5).
     StartOrdered {
-        /// Which attempt, from 1.
+        /// The number of the attempt, from 1.
         attempt: u32,
-        /// The unit that it ran in.
+        /// The service unit that the instance ran in.
         unit: Option<String>,
     },
-    /// Pass the operator's wish to give over on to the primary.
+    /// Forward the operator's switchover request to the primary.
     SwitchoverForwarded {
         primary: MemberId,
         term: Term,
@@ -370,102 +373,103 @@ pub enum Decision {
     },
     SwitchoverRefused {
         why: NoSwitchover,
-        /// Who passed the wish on, and is told.
+        /// The member that forwarded the request, and is notified of the refusal.
         to: Option<MemberId>,
     },
-    /// Have the local PostgreSQL ready to be stopped, so that another takes over (G1, G2).
+    /// Prepare the local PostgreSQL instance for a shutdown, so that another member can take over (G1, G2).
     SwitchoverOrdered {
         switchover: Switchover,
-        /// How long open transactions may take to end.
+        /// How long open transactions may take to finish.
         drain: Nanos,
     },
-    /// The local PostgreSQL goes on as the primary.
+    /// The switchover is cancelled, and the local PostgreSQL instance remains the primary.
     SwitchoverGivenUp {
         term: Term,
         why: WentOn,
     },
-    /// Stop it now: nothing speaks against it still (G1).
+    /// The second check found no obstacle, so shut down PostgreSQL now (G1).
     SwitchoverConfirmed(Switchover),
-    /// A member whose session is new may not have heard that this one gives over.
+    /// Notify a member that has just connected, and may have missed it, of the switchover.
     SwitchoverTold {
         to: MemberId,
         switchover: Switchover,
     },
-    /// Pass the operator's wish to pause on to the primary (M5).
+    /// Forward the operator's pause request to the primary (M5).
     PauseForwarded {
         primary: MemberId,
         wish: Arc<PauseWish>,
-        /// The last pause that is known to be over.
+        /// The last pause that is known to have ended.
         resumed: Option<PauseId>,
     },
-    /// An operator wants the cluster paused: the primary asks for it, and others note what it is for.
+    /// An operator requested a pause. The primary asks the voters to agree, and the other members record the purpose.
     PausePlanned(Arc<PlannedPause>),
-    /// A quorum agreed, and the guard need not fence: PostgreSQL is the operator's.
+    /// A quorum agreed and the guard is disarmed, so the operator may now stop and start PostgreSQL.
     PauseBegun(PauseId),
-    /// Too few agreed in time, or the guard did not stand down.
+    /// Too few members agreed in time, or the guard was not disarmed.
     PauseNotAgreed {
         pause: PauseId,
         agreed: Vec<MemberId>,
         needed: u8,
     },
-    /// A member whose session or log is new may not have heard of the pause.
+    /// Notify a member with a new connection or a new log, which may have missed it, of the pause.
     PauseTold {
         to: MemberId,
         planned: Arc<PlannedPause>,
     },
-    /// Its time is up, or the operator ended it: the primary takes its lease again, which ends the pause for all.
+    /// The pause expired, or the operator ended it. The primary takes its lease again, which ends the pause for all members.
     PauseOver(PauseId),
-    /// Pass the operator's wish to end the pause on to the primary.
+    /// Forward the operator's resume request to the primary.
     ResumeForwarded {
         primary: MemberId,
         pause: PauseId,
     },
-    /// The operator vouches that nothing is left of the paused primary (M3): the pause ends without it.
+    /// The operator confirmed that no process of the paused primary is left (M3), so the pause ends without that primary.
     PauseVouchedOver(PauseId),
-    /// Pass the operator's wish on to the member whose PostgreSQL is to be started anew.
+    /// Forward the operator's restart request to the member whose PostgreSQL is to be restarted.
     RestartForwarded {
         to: MemberId,
         postmaster_started: i64,
     },
-    /// Stop the local PostgreSQL in order, and start it again: it has settings that take effect only so.
+    /// Shut down the local PostgreSQL instance cleanly and start it again, to apply settings that require a restart.
     RestartOrdered {
-        /// When the postmaster started that is meant, microseconds since 1970.
+        /// The start time of the postmaster to restart, in microseconds since 1970.
         postmaster_started: i64,
     },
-    /// Pass the operator's wish for other members on to the primary (M6).
+    /// Forward the operator's membership change to the primary (M6).
     MembersForwarded {
         primary: MemberId,
         list: Arc<MemberList>,
     },
-    /// Change who the members are, or whose log is registered among them.
+    /// Propose a change to the members, or to their registered logs.
     MembersProposed(Arc<ListedRoster>),
-    /// Accepted, though not yet in force.
+    /// The change was accepted, but is not in force yet.
     MembersAccepted {
         to: MemberId,
         listed: Arc<ListedRoster>,
-        /// The highest term voted in.
+        /// The highest term that this member voted in.
         voted: Term,
     },
     MembersCommitted(Arc<ListedRoster>),
-    /// These are the members from now on.
+    /// This list of members is in force from now on.
     MembersAdopted(Arc<ListedRoster>),
-    /// Tell a member that missed it.
+    /// Send the list of members to a member that missed it.
     MembersShared {
         to: MemberId,
         listed: Arc<ListedRoster>,
     },
-    /// Pass the operator's wish on to the member whose data is to be made whole.
+    /// Forward the operator's rejoin request to the member that is to rejoin.
     RejoinForwarded {
         to: MemberId,
         wish: rejoin::Wish,
     },
-    /// Run `pgfo rejoin` here (R1).
+    /// Run `pgfo rejoin` on this member (R1).
     RejoinOrdered(rejoin::Wish),
-    /// Tell the others how far it is.
+    /// Report the progress of the rejoin to the other members.
     RejoinTold(Arc<rejoin::Report>),
     /// Send a notice about a planned restart to all other members (M8).
     RestartNoticeSent(Arc<super::RestartNotice>),
-    /// The guard is armed although the confirmation of this pause is flushed, so it stands down without waiting for the log (L12).
+    /// The guard is armed although the confirmation of this pause is flushed, so it is disarmed without waiting for the log
+    /// (L12).
     StandDownRepeated(PauseId),
     /// Whether an automatic rejoin may discard the WAL that it measured (R4).
     DiscardJudged {
@@ -481,9 +485,9 @@ pub enum Decision {
     /// This member continues alone (O1). The list of members follows in the same batch.
     OthersDeclaredGone {
         removed: Vec<MemberId>,
-        /// It runs for election above this term.
+        /// This member runs for election above this term.
         above: Term,
-        /// How far it is behind the last known position of the primary.
+        /// How far this member is behind the last known position of the primary.
         missing_bytes: Option<u64>,
     },
     ForcedAdoptionRefused {
@@ -492,7 +496,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// Returns the roster that this brings into force at its proposer, with or without a list of members.
+    /// Returns the roster that this decision commits on the proposer, with or without a list of members.
     pub fn committed_roster(&self) -> Option<&Roster> {
         match self {
             Self::RosterCommitted(roster) => Some(roster),
@@ -501,7 +505,7 @@ impl Decision {
         }
     }
 
-    /// Returns the roster that is in force here from now on.
+    /// Returns the roster that is in force on this member from now on.
     pub fn adopted_roster(&self) -> Option<&Roster> {
         match self {
             Self::RosterAdopted(roster) => Some(roster),

@@ -1,6 +1,6 @@
 //! Facts that observations, decisions and messages share.
 //!
-//! Every enum and struct here is part of the log's format: variants are added at the end only.
+//! Every enum and struct here is part of the log's format, so new variants must be added at the end.
 
 mod adoptions;
 mod fences;

@@ -1,40 +1,41 @@
-//! What a failover would stumble over, found while all is well. It binds nobody: no role decides by it.
+//! The findings of the readiness checks: problems that would affect a failover, found while the cluster is healthy. They are
+//! advisory, and no role bases a decision on them.
 //!
-//! Part of the log's format, as [`super::facts`] is.
+//! These types are part of the log's format, like those in [`super::facts`].
 
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// Bounds what one member tells the others, who all record it.
+/// Limits the number of findings that a member sends, because all other members record them.
 const FOUND_MAX: usize = 24;
 const TEXT_BYTES_MAX: usize = 800;
 
-/// What one member found when it last looked.
+/// The result of one member's last readiness checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Foresight {
-    /// When its PostgreSQL read its configuration last, microseconds since 1970; 0: not known. Another time tells whom it
-    /// refused to try again.
+    /// When the member's PostgreSQL last loaded its configuration, in microseconds since 1970; 0 if unknown. A change prompts
+    /// the members whose connections it rejected to try again.
     pub loaded: i64,
-    /// The name under which it streams, or would: `synchronous_standby_names` may list it. Empty: not known.
+    /// The name that the member uses or would use for streaming, which `synchronous_standby_names` may list. Empty if unknown.
     pub streams_as: String,
     pub found: Vec<Foreseen>,
 }
 
-/// One thing that would be in the way.
+/// One finding of a readiness check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Foreseen {
-    /// Whether it is only good to know: a failover succeeds all the same.
+    /// Whether the finding is only informational, so that a failover would still succeed.
     pub hint: bool,
-    /// Which check found it: a short, stable word for machines.
+    /// The check that produced the finding, as a short, stable, machine-readable name.
     pub check: String,
-    /// What is wrong, in PostgreSQL's own words where it has any.
+    /// The problem, with PostgreSQL's own error message if there is one.
     pub what: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub remedy: String,
 }
 
 impl Foresight {
-    /// Returns what was found, in order and within bounds; it holds no line breaks.
+    /// Returns the findings sorted, limited in number and length, and without line breaks.
     pub fn new(loaded: i64, streams_as: &str, mut found: Vec<Foreseen>) -> Self {
         for one in &mut found {
             for text in [&mut one.check, &mut one.what, &mut one.remedy] {
@@ -48,12 +49,12 @@ impl Foresight {
     }
 }
 
-/// Returns a text within bounds, without line breaks.
+/// Returns a text that is limited in length and has no line breaks.
 pub(super) fn bounded(text: &str) -> String {
     bounded_to(&text.split_whitespace().collect::<Vec<_>>().join(" "), TEXT_BYTES_MAX)
 }
 
-/// Returns a text that is cut behind so many bytes, without control characters.
+/// Returns a text that is truncated after `bytes_max` bytes and has no control characters.
 pub(super) fn bounded_to(text: &str, bytes_max: usize) -> String {
     let mut line = printable(text.to_owned());
     if line.len() > bytes_max {
@@ -70,7 +71,7 @@ impl core::fmt::Display for Foreseen {
     }
 }
 
-/// Replaces what could move a terminal's cursor: some of the text came from outside.
+/// Replaces control characters, which could move a terminal's cursor. Some of the text comes from external sources.
 pub fn printable(text: String) -> String {
     if text.chars().any(char::is_control) {
         text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
@@ -84,16 +85,16 @@ mod tests {
     use super::*;
 
     fn one(hint: bool, what: &str) -> Foreseen {
-        Foreseen { hint, check: "rights".into(), what: what.into(), remedy: "mend it".into() }
+        Foreseen { hint, check: "rights".into(), what: what.into(), remedy: "fix it".into() }
     }
 
     #[test]
     fn what_is_told_is_short_and_the_gravest_comes_first() {
         let long = "é".repeat(TEXT_BYTES_MAX);
         let told = Foresight::new(0, "", vec![one(true, "b\n\tc"), one(false, &long), one(true, "b c")]);
-        assert_eq!(told.found.len(), 2, "told twice: {told:?}");
+        assert_eq!(told.found.len(), 2, "duplicate finding: {told:?}");
         assert!(!told.found[0].hint && told.found[0].what.len() <= TEXT_BYTES_MAX + '…'.len_utf8());
-        assert_eq!(told.found[1].to_string(), "b c; mend it");
+        assert_eq!(told.found[1].to_string(), "b c; fix it");
         let many = (0..100).map(|n| one(false, &n.to_string())).collect();
         assert_eq!(Foresight::new(0, "", many).found.len(), FOUND_MAX);
     }

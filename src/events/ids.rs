@@ -1,10 +1,10 @@
-//! Newtypes of the protocol: terms, positions, members. They hold no policy beyond their order.
+//! The newtypes of the protocol: terms, positions and members. They contain no policy beyond their ordering.
 
 use core::fmt;
 use core::str::FromStr;
 use serde::{Deserialize, Serialize};
 
-/// A number that only grows; at most one member wins an election in a term. Term 0: no history.
+/// A number that only increases. At most one member wins an election in a term. Term 0 means that there has been no primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Term(pub u64);
 
@@ -14,8 +14,8 @@ impl fmt::Display for Term {
     }
 }
 
-/// A member's place in the membership, whose members are sorted by name; 0 is the first. Names are
-/// resolved through the membership, which the handshake compares.
+/// A member's index in the membership, from 0. The members are sorted by name. Names are resolved through the membership, which
+/// the handshake compares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId(pub u8);
 
@@ -36,7 +36,7 @@ impl fmt::Display for Lsn {
     }
 }
 
-/// A text is not an LSN of the form `16/B374D848`.
+/// The error for a text that is not an LSN of the form `16/B374D848`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an LSN of the form 16/B374D848")]
 pub struct LsnParseError;
@@ -62,16 +62,16 @@ impl fmt::Display for Timeline {
     }
 }
 
-/// PostgreSQL's system identifier: two clusters made by different `initdb`s differ in it.
+/// PostgreSQL's system identifier, which differs between clusters that were created by different runs of `initdb`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SystemId(pub u64);
 
-/// The random identity of one event log; a log that was lost or restored gets another one (M1).
+/// The random identity of one event log. A log that was lost or restored gets a new identity (M1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
-/// The kernel's `boot_id`: tells boots of a host apart, and with them its boot-time clocks. Aligned like everything
-/// beside it: by sixteen bytes it would pad every request, message and record.
+/// The kernel's `boot_id`, which distinguishes the boots of a host and therefore its boot-time clocks. It is aligned to 8 bytes
+/// like its neighbors, because 16-byte alignment would add padding to every request, message and record.
 #[repr(Rust, packed(8))]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BootId(pub u128);

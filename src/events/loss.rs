@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The list has to fit into one frame between members.
 pub const LOSSES_MAX: usize = 64;
 
-/// Stands for the fork of data that can't be compared with the primary's.
+/// The fork position of data that cannot be compared with the primary's.
 pub const UNKNOWN_FORK: Lsn = Lsn(0);
 
 /// How much an automatic rejoin may discard.
@@ -45,7 +45,7 @@ pub struct Divergence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DiscardVerdict {
     Allowed,
-    /// The rejoin has to keep a copy that can be opened, or leave the data alone.
+    /// The rejoin must keep a copy that can be opened, or leave the data unchanged.
     Protected(Protection),
 }
 
@@ -60,7 +60,7 @@ pub enum Protection {
     UnelectedTimeline(Timeline),
     /// PostgreSQL committed on an elected timeline while it was not the elected primary.
     UnelectedCommits,
-    /// A part of the WAL past the fork can't be read.
+    /// A part of the WAL past the fork cannot be read.
     UnknownAmount,
     TooLarge {
         bytes: u64,
@@ -75,7 +75,7 @@ pub enum Protection {
 /// How many committed transactions were lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Count {
-    /// The old primary had reported more WAL than its successor has, and that WAL was not read yet.
+    /// The former primary had reported more WAL than its successor has, and that WAL has not been read yet.
     Uncounted,
     /// A part of the WAL could not be read.
     AtLeast(u64),
@@ -98,7 +98,7 @@ impl Count {
 }
 
 impl Divergence {
-    /// Returns how many committed transactions it holds.
+    /// Returns how many committed transactions the diverged WAL contains.
     pub const fn count(&self) -> Count {
         if self.complete { Count::Exactly(self.transactions) } else { Count::AtLeast(self.transactions) }
     }
@@ -124,7 +124,7 @@ impl LostCommits {
             && (self.fork != UNKNOWN_FORK || self.term == other.term)
     }
 
-    /// Returns whether `pgfo status` shows it.
+    /// Returns whether `pgfo status` shows this loss.
     pub fn is_open(&self) -> bool {
         !self.acknowledged && self.count != Count::Exactly(0)
     }

@@ -1,4 +1,4 @@
-//! What members say to each other. Part of the log's format: variants are added at the end only.
+//! The messages between members. These types are part of the log's format, so new variants must be added at the end.
 
 use super::facts::{
     Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId, PauseWish,
@@ -13,45 +13,45 @@ use alloc::sync::Arc;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// What a member tells of itself with every heartbeat. It binds nothing.
+/// The state that a member reports with every heartbeat. A heartbeat is not binding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The newest announcement it knows.
+    /// The latest announcement that the sender knows.
     pub announced: Option<Announcement>,
-    /// Its verdict about that announcement's primary.
+    /// The sender's verdict about the primary of that announcement.
     pub verdict: Verdict,
-    /// The highest term it voted or froze in.
+    /// The highest term that the sender voted or froze in.
     pub term_seen: Term,
     pub roster_number: u32,
     pub incarnation: Incarnation,
-    /// How far its log is flushed.
+    /// How far the sender's log is flushed.
     pub flushed: FlushedMark,
-    /// How far it has heard each member's log to be flushed, in membership order.
+    /// The flushed position that the sender last received from each member, in membership order.
     pub heard_flushed: Vec<FlushedMark>,
-    /// Its PostgreSQL, if it has one and its daemon knows something of it.
+    /// The state of the sender's PostgreSQL, if it has an instance and its daemon knows the state.
     pub postgres: Option<PostgresState>,
-    /// Whether it could be promoted.
+    /// Whether the sender could be promoted.
     pub electable: Result<(), Unelectable>,
     pub priority: u32,
     pub able: Ability,
-    /// The pause it knows of.
+    /// The current pause, as far as the sender knows.
     pub paused: Option<PauseId>,
-    /// The last pause it knows to be over.
+    /// The last pause that the sender knows to have ended.
     pub resumed: Option<PauseId>,
-    /// Time left of its lease, if it holds one.
+    /// The remaining time of the sender's lease, if it holds one.
     pub lease_left: Option<Nanos>,
 }
 
-/// A member's PostgreSQL as its heartbeat tells it.
+/// The state of a member's PostgreSQL instance, as reported in its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PostgresState {
-    /// Whether its postmaster lives and answers, or shows a sign of life: the daemon vouches (D2).
+    /// Whether the local daemon confirms that the postmaster is running and responds or shows a sign of life (D2).
     pub alive: bool,
-    /// Whether it is in recovery; `None`: not known while it is alive, else it does not run.
+    /// Whether the instance is in recovery. `None` means unknown if `alive` is set, and not running otherwise.
     pub in_recovery: Option<bool>,
-    /// Whether `standby.signal` was left by a fence.
+    /// Whether a fence created `standby.signal`.
     pub sealed: bool,
-    /// Whether its WAL receiver streams.
+    /// Whether the WAL receiver is streaming.
     pub streaming: bool,
     pub system_id: Option<SystemId>,
     pub timeline: Option<Timeline>,
@@ -59,42 +59,42 @@ pub struct PostgresState {
     pub replayed: Option<Lsn>,
 }
 
-/// The answer to a pre-vote (E1). It binds nothing and changes no term.
+/// A pre-vote response (E1). It is not binding and changes no term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Testimony {
-    /// Echo of the asker's process and question.
+    /// The nonce of the requesting process, copied from the request.
     pub nonce: u64,
-    /// Echo of the question's number.
+    /// The number of the request, copied from the request.
     pub number: u64,
     /// The term of the announcement the verdict is about.
     pub about: Term,
     pub verdict: Verdict,
-    /// The standing promise: to whom, for how long still.
+    /// The sender's valid promise: the lease holder, and the remaining time.
     pub promise: Option<(MemberId, Nanos)>,
-    /// Whether it could vote, promises and verdict aside.
+    /// Whether the sender could vote, disregarding its promises and its verdict.
     pub able: Ability,
-    /// The highest term it voted or froze in.
+    /// The highest term that the sender voted or froze in.
     pub term_seen: Term,
-    /// Its rough position: it only orders candidates.
+    /// The sender's approximate position, which is only used to rank the candidates.
     pub position: Option<Position>,
-    /// Whether it could be promoted.
+    /// Whether the sender could be promoted.
     pub electable: Result<(), Unelectable>,
     pub priority: u32,
     pub roster_number: u32,
 }
 
-/// Why somebody stands.
+/// Why a member runs for election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CandidacyKind {
     /// The primary is down.
     Failover,
-    /// The holder of the lease stands above a higher term (E9).
+    /// The lease holder runs for re-election above a higher term (E9).
     Incumbent,
-    /// The first primary, found by all members together (E10).
+    /// The members agree on the first primary (E10).
     FirstAdoption,
     /// The operator named a running primary (E10).
     OperatorAdoption,
-    /// The operator named a primary, and vouches that nothing is left of the paused one (M3).
+    /// The operator named a primary, and confirmed that no process of the paused primary is left (M3).
     OperatorVouched,
     /// The operator declared the candidate's data to be the cluster's (O1, O2).
     NewHistory,
@@ -111,28 +111,29 @@ impl CandidacyKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VoteAsk {
     pub kind: CandidacyKind,
-    /// Term, number, duration, sending time, process: a vote is a grant too (E8).
+    /// The term, number, duration, sending time and process. A vote is also a lease grant (E8).
     pub ask: LeaseAsk,
-    /// Its frozen position; an incumbent's current one; `None` on a first adoption.
+    /// The candidate's frozen position, or an incumbent's current position; `None` for a first adoption.
     pub position: Option<Position>,
     pub system_id: SystemId,
-    /// On an adoption: the incarnations it heard, to be registered.
+    /// For an adoption: the incarnations that the candidate received from the members, which are to be registered.
     pub roster: Option<Roster>,
-    /// A better placed member can't stand and its WAL can't be had: grant at a loss (E7).
+    /// Asks the voter to accept a loss, because a better placed member cannot be elected and its WAL cannot be fetched (E7).
     pub accepts_loss: bool,
 }
 
-/// A message between members. What is large and rare is boxed: a message is moved several times, and most are small.
+/// A message between members. Large, rare variants are boxed, because a message is moved several times and most messages are
+/// small.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     Heartbeat(Arc<Heartbeat>),
-    /// Grant me a lease (L1).
+    /// Requests a lease (L1).
     LeaseRequested(LeaseAsk),
-    /// Granted; echoes the request.
+    /// Grants a lease, and repeats the request.
     LeaseGranted(LeaseAsk),
-    /// Refused; echoes the request.
+    /// Refuses a lease, and repeats the request.
     LeaseRefused(Box<LeaseAsk>, Refusal),
-    /// My tenure of this term is over; the last request was this (L8).
+    /// The sender releases the lease of this term. `last_number` is the number of its last request (L8).
     LeaseReleased {
         term: Term,
         last_number: u64,
@@ -140,32 +141,32 @@ pub enum Message {
     /// No process of this primary is left (D3).
     ConfirmedDown {
         term: Term,
-        /// The boot of its host.
+        /// The current boot of the primary's host.
         boot_id: BootId,
-        /// When its postmaster started, microseconds since 1970; 0: not known.
+        /// The start time of the postmaster, in microseconds since 1970; 0 if unknown.
         postmaster_started: i64,
     },
-    /// What do you hold of the primary? (E1)
+    /// A pre-vote request, which asks for the recipient's verdict about the primary (E1).
     TestimonyRequested {
         nonce: u64,
         number: u64,
-        /// The announced term the question is about.
+        /// The announced term that the request is about.
         about: Term,
     },
     Testified(Box<Testimony>),
-    /// Freeze for this term (E2).
+    /// Asks the recipient to freeze for this term (E2).
     FreezeRequested {
         term: Term,
         nonce: u64,
-        /// Number of the candidate's roster.
+        /// The number of the candidate's roster.
         roster_number: u32,
     },
-    /// Frozen, and this is where I stand; `None`: no PostgreSQL runs here.
+    /// The sender has frozen and reports its position, which is `None` if PostgreSQL is not running there.
     FreezeReported {
         term: Term,
         nonce: u64,
         position: Option<Position>,
-        /// Whether this member could be promoted.
+        /// Whether the sender could be promoted.
         electable: Result<(), Unelectable>,
         priority: u32,
     },
@@ -175,101 +176,102 @@ pub enum Message {
         why: Refusal,
     },
     VoteRequested(Box<VoteAsk>),
-    /// A vote, and a grant with it; echoes the request.
+    /// A vote, which includes a lease grant. It repeats the request.
     VoteGranted(LeaseAsk),
-    /// No vote; echoes the request.
+    /// Refuses a vote, and repeats the request.
     VoteRefused(Box<LeaseAsk>, Refusal),
-    /// You are better placed: stand.
+    /// Asks the recipient, which is better placed, to run for election.
     CandidacyYielded {
-        /// The term that was given up.
+        /// The term that the sender abandoned.
         term: Term,
     },
     PrimaryAnnounced(Announcement),
-    /// The roster with a higher number.
+    /// A committed roster, sent to a member that has a lower roster number.
     RosterCommitted(Roster),
-    /// Accept this roster: it registers a member's new log (M1).
+    /// Asks the recipient to accept this roster, which registers a member's new log (M1).
     RosterProposed(Roster),
-    /// Accepted, flushed; with the highest term voted in.
+    /// The sender accepted and flushed the roster with this number.
     RosterAccepted {
         number: u32,
-        /// The highest term voted in.
+        /// The highest term that the sender voted in.
         voted: Term,
     },
-    /// Agree to pause while my daemon is away (L6).
+    /// Asks the recipient to agree to a pause while the sender's daemon is stopped (L6).
     PauseRequested(PauseId),
     PauseAgreed(PauseId),
     Resumed(PauseId),
-    /// The operator asks you to stand (E10).
+    /// The operator asks the recipient to run for election (E10).
     AdoptionRequested,
-    /// This process's candidacy in this term is over and was not won: promises that came with votes for it
-    /// need not be kept.
+    /// The sending process's candidacy in this term ended without a win. The promises that came with the votes for it no longer
+    /// apply.
     CandidacyEnded {
         term: Term,
         nonce: u64,
     },
-    /// Grant me a lease, as the announced primary of that term: only who knows that (L5).
+    /// Requests a lease as the announced primary of that term. Only a member that knows the announcement grants it (L5).
     RenewalRequested(LeaseAsk),
-    /// This very roster is accepted, flushed; with the highest term voted in (M1).
+    /// The sender accepted and flushed exactly this roster (M1).
     RosterAgreed {
         roster: Roster,
-        /// The highest term voted in.
+        /// The highest term that the sender voted in.
         voted: Term,
     },
-    /// The operator asks you to stand, and vouches that nothing is left of the paused primary (M3).
+    /// The operator asks the recipient to run for election, and confirms that no process of the paused primary is left (M3).
     AdoptionVouched,
-    /// Tell me all winners so far (E3).
+    /// Requests all election winners so far (E3).
     HistoryRequested,
-    /// This is what a failover would stumble over at my place.
+    /// The findings of the sender's readiness checks.
     Foreseen(Arc<Foresight>),
-    /// The operator asks you, the primary, to give over.
+    /// The operator asks the recipient, which is the primary, to switch over.
     SwitchoverRequested {
-        /// Which primary is meant.
+        /// The term of the primary that the request is for.
         term: Term,
-        /// To whom; `None`: to the best placed standby.
+        /// The target; `None` lets the primary choose a standby.
         to: Option<MemberId>,
-        /// How long open transactions may take to end.
+        /// How long open transactions may take to finish.
         drain: Nanos,
     },
-    /// I don't give over, though you asked me to.
+    /// The primary refuses the switchover that the recipient requested.
     SwitchoverRefused(NoSwitchover),
-    /// I am about to stop my PostgreSQL: let that member stand first (G4).
+    /// The primary is about to stop its PostgreSQL. The named target runs for election first (G4).
     SwitchoverBegun(Switchover),
-    /// I go on as the primary.
+    /// The sender cancelled the switchover and remains the primary.
     SwitchoverGivenUp {
         term: Term,
         why: WentOn,
     },
-    /// The operator asks you, the primary, to pause the cluster (M5).
+    /// The operator asks the recipient, which is the primary, to pause the cluster (M5).
     PauseWished {
         wish: Arc<PauseWish>,
-        /// The last pause that the sender knows to be over: one that ended since was what he wished for.
+        /// The last pause that the sender knows to have ended. If a later pause has ended since, that pause already fulfilled
+        /// this request.
         resumed: Option<PauseId>,
     },
-    /// This is what the pause is for that I ask for next, or asked for before.
+    /// The purpose of the pause that the sender requests next, or has already requested.
     PausePlanned(Arc<PlannedPause>),
-    /// The operator asks you, the primary, to end that pause.
+    /// The operator asks the recipient, which is the primary, to end this pause.
     ResumeWished(PauseId),
-    /// The operator vouches that nothing is left of that pause's primary (M3).
+    /// The operator confirms that no process of this pause's primary is left (M3).
     PauseVouchedOver(PauseId),
-    /// The operator asks you to start your PostgreSQL anew.
+    /// The operator asks the recipient to restart its PostgreSQL.
     RestartWished {
         postmaster_started: i64,
     },
-    /// The operator asks you, the primary, for these members (M6).
+    /// The operator asks the recipient, which is the primary, to change the members to this list (M6).
     MembersWished(Arc<MemberList>),
-    /// Accept this roster, and the members that count with it.
+    /// Asks the recipient to accept this roster and the list of members that takes effect with it.
     MembersProposed(Arc<ListedRoster>),
-    /// This very one is accepted, flushed; with the highest term voted in.
+    /// The sender accepted and flushed exactly this roster and list.
     MembersAgreed {
         listed: Arc<ListedRoster>,
-        /// The highest term voted in.
+        /// The highest term that the sender voted in.
         voted: Term,
     },
-    /// The members with the highest roster number.
+    /// The committed list of members with the highest roster number.
     MembersCommitted(Arc<ListedRoster>),
-    /// The operator asks you to make your data whole (R1).
+    /// The operator asks the recipient to rejoin (R1).
     RejoinWished(rejoin::Wish),
-    /// This is what my rejoin tells.
+    /// A report from the sender's rejoin.
     RejoinReported(Arc<rejoin::Report>),
     /// A request, result or failure that concerns a planned restart (M8).
     RestartNotice(Arc<super::RestartNotice>),

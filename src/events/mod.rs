@@ -1,4 +1,4 @@
-//! The vocabulary of events: what is observed and decided, and the numbers of the protocol.
+//! The event types: observations, decisions, and the identifiers of the protocol.
 
 mod decision;
 mod facts;
@@ -24,7 +24,7 @@ pub use settings::{Fencing, MemberSettings, SHADOW, Settings};
 
 use serde::{Deserialize, Serialize};
 
-/// What a record holds.
+/// The content of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Event {
     Observed(Observation),
@@ -34,29 +34,29 @@ pub enum Event {
 /// A record of a member's log.
 pub type Record = pgfo_replay::Record<Event>;
 
-/// Who observed or decided, as records carry it.
+/// The actor that made an observation or a decision, as stored in records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Actor {
-    /// The daemon itself: start, operator, log.
+    /// The daemon itself: process starts, operator requests and the state of the log.
     Daemon = 0,
-    /// Hand: probes.
+    /// The I/O actor for probes.
     HeartbeatProber = 1,
-    /// Hand: peers.
+    /// The I/O actor for connections to peers.
     PeerLink = 2,
-    /// Hand: the local PostgreSQL and its guard.
+    /// The I/O actor for the local PostgreSQL instance and its guard.
     PostgresController = 3,
-    /// Hand: commands.
+    /// The I/O actor for configured commands.
     HookRunner = 4,
-    /// Hand: deadlines.
+    /// The I/O actor for deadlines.
     Clock = 5,
-    /// Role: the verdict about the primary.
+    /// The role that decides the verdict about the primary.
     EscalationTracker = 16,
-    /// Role: votes, grants, promises.
+    /// The role that decides votes, grants and promises.
     Voter = 17,
-    /// Role: lease holder, candidate, follower.
+    /// The role that acts as lease holder, candidate and follower.
     Promoter = 18,
-    /// Role: what this member tells others that binds nothing.
+    /// The role that sends this member's non-binding messages.
     Witness = 19,
 }
 
@@ -64,12 +64,12 @@ impl Actor {
     /// The roles, in the order of delivery.
     pub const ROLES: [Self; 4] = [Self::EscalationTracker, Self::Voter, Self::Promoter, Self::Witness];
 
-    /// Returns the number in records.
+    /// Returns the number that identifies this actor in records.
     pub const fn number(self) -> u8 {
         self as u8
     }
 
-    /// Returns the actor with that number in records.
+    /// Returns the actor that this number identifies in records.
     pub const fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             0 => Self::Daemon,
@@ -86,7 +86,7 @@ impl Actor {
         })
     }
 
-    /// Returns the name for people.
+    /// Returns the human-readable name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Daemon => "daemon",

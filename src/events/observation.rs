@@ -1,4 +1,5 @@
-//! What arrives from outside. Part of the log's format: variants are added at the end only.
+//! Observations: the input from the outside world. These types are part of the log's format, so new variants must be added at
+//! the end.
 
 use super::facts::{
     CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList, PauseWish,
@@ -17,18 +18,18 @@ use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::{Deserialize, Serialize};
 
-/// How the log was found at a process start.
+/// The state of the log at a process start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LogFound {
-    /// There was none.
+    /// There was no log.
     Fresh,
     Intact,
-    /// Its end is missing: the head file knew of a later record.
+    /// The end of the log is missing: the head file names a later record.
     TailLost {
-        /// The last record the head file knew.
+        /// The last record according to the head file.
         head: Seq,
     },
-    /// It could not be read and was put aside.
+    /// The log could not be read and was moved aside.
     PutAside {
         path: String,
         why: String,
@@ -39,7 +40,7 @@ pub enum LogFound {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProcessStart {
     pub version: String,
-    /// Revision of the deciding code.
+    /// The revision of the core, which makes the decisions.
     pub core_revision: u32,
     pub settings: Settings,
     /// Digest of the effective configuration, hexadecimal.
@@ -53,57 +54,58 @@ pub struct ProcessStart {
 pub enum Deadline {
     /// The next heart massage is due.
     MassageDue,
-    /// Enough testimonies, or none more to wait for.
+    /// Stop waiting for pre-vote responses.
     TestimonyEnds,
-    /// The moment to stand: promises ran out, the rank's delay passed.
+    /// Run for election now: the promises have expired, and the delay for this rank has passed.
     StandDue,
-    /// No more waiting for freeze reports.
+    /// Stop waiting for freeze reports.
     FreezeEnds,
     CandidacyEnds,
     LeaseEnds,
-    /// The promotion takes too long.
+    /// The promotion timed out.
     PromotionEnds,
     FollowDue,
-    /// The pause was not agreed in time.
+    /// The members did not agree to the pause in time.
     PauseEnds,
-    /// Try again to be elected.
+    /// Retry the election.
     ElectionDue,
 }
 
-/// What an operator asked of this daemon.
+/// An operator's request to this daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum OperatorRequest {
-    /// Make this member the primary of the first, or next, term (E10).
+    /// Make this member the primary of the first or next term (E10).
     Adopt { member: MemberId },
-    /// End this daemon in order (L6).
+    /// Stop this daemon cleanly (L6).
     Stop,
-    /// As [`Self::Adopt`], within a pause too: the operator has made sure that nothing is left of the paused
-    /// primary, and that it does not come back unsealed (M3).
+    /// Like [`Self::Adopt`], but also during a pause. The operator has made sure that no process of the paused primary is left,
+    /// and that it will not restart unsealed (M3).
     AdoptVouched { member: MemberId },
-    /// Have the primary give over (G1).
+    /// Switch the primary role to a standby (G1).
     SwitchOver {
-        /// To whom; `None`: to the best placed standby.
+        /// The target; `None` lets the primary choose a standby.
         to: Option<MemberId>,
-        /// How long open transactions may take to end.
+        /// How long open transactions may take to finish.
         drain: Nanos,
     },
     /// Pause the cluster (M5).
     Pause(Arc<PauseWish>),
     /// End the pause.
     Resume {
-        /// The operator has made sure that nothing is left of the paused primary, and that it does not come back
-        /// unsealed (M3).
+        /// The operator has made sure that no process of the paused primary is left, and that it will not restart unsealed
+        /// (M3).
         vouched: bool,
     },
-    /// Start a member's PostgreSQL anew.
+    /// Restart a member's PostgreSQL.
     Restart {
         member: MemberId,
-        /// When the postmaster started that is meant, microseconds since 1970: another one was started meanwhile.
+        /// The start time of the postmaster to restart, in microseconds since 1970. A different time shows that PostgreSQL was
+        /// already restarted.
         postmaster_started: i64,
     },
-    /// Have these members instead (M6).
+    /// Change the members to this list (M6).
     ChangeMembers(Arc<MemberList>),
-    /// Have another member make its data whole (R1).
+    /// Make another member rejoin (R1).
     Rejoin { member: MemberId, wish: rejoin::Wish },
     /// Stop showing these losses in the status (R5).
     AcknowledgeLosses(Arc<Vec<LostCommits>>),
@@ -118,40 +120,40 @@ pub enum OperatorRequest {
     ReplaceHistory,
 }
 
-/// What the guard said (L6).
+/// A report from the guard (L6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum GuardReport {
-    /// It runs, and holds this deadline, if any.
+    /// The guard is running, and may hold a deadline.
     Present {
-        /// The term it is armed for, and until when.
+        /// The term that the guard is armed for, and its deadline.
         armed: Option<(Term, BootNanos)>,
     },
-    /// It holds the deadline of this term.
+    /// The guard holds the deadline of this term.
     Armed {
         term: Term,
         until: BootNanos,
     },
-    /// It refused to hold it.
+    /// The guard refused the deadline of this term.
     Refused {
         term: Term,
     },
     Lost,
     StoodDown,
-    /// It runs, has fenced this term, and keeps it so.
+    /// The guard is running, has fenced the primary of this term, and keeps it fenced.
     Fenced {
         term: Term,
     },
-    /// It has begun to fence, by itself or as asked.
+    /// The guard has started a fence, on its own or on request.
     FenceBegun {
-        /// Whether the lease ran out; else it was asked, or found the host to have stood still.
+        /// True if the lease expired. Otherwise the fence was requested, or the guard found that the host had been stalled.
         lease_over: bool,
     },
 }
 
-/// A fact from outside.
+/// A fact from the outside world.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Observation {
-    /// The daemon started; everything volatile is gone.
+    /// The daemon started, so all volatile state is gone.
     ProcessStarted(Box<ProcessStart>),
     HeartbeatDue {
         /// How far the log is flushed.
@@ -163,37 +165,37 @@ pub enum Observation {
         kind: ProbeKind,
         report: ProbeReport,
         took: Nanos,
-        /// How late this prober itself ran (D4); zero mostly.
+        /// How long the prober itself was delayed (D4). It is usually zero.
         stalled: Nanos,
     },
-    /// The local WAL receiver's process ended.
+    /// The local WAL receiver process exited.
     ReceiverEnded,
     /// The local postmaster was found.
     PostmasterSeen {
         pid: u32,
-        /// Whether `standby.signal` lies in the data directory.
+        /// Whether `standby.signal` exists in the data directory.
         sealed: bool,
     },
-    /// The local postmaster's process ended, or there is none.
+    /// The local postmaster exited, or is not running.
     PostmasterGone {
-        /// Whether `standby.signal` lies in the data directory.
+        /// Whether `standby.signal` exists in the data directory.
         sealed: bool,
     },
     MessageReceived {
         from: MemberId,
-        /// The number of the sender's record that sent it.
+        /// The number of the sender's record that sent the message.
         sent_by: Seq,
         message: Message,
     },
-    /// A connection to a peer stands.
+    /// A connection to a peer was established.
     PeerConnected {
         member: MemberId,
         process: ProcessIdentity,
     },
-    /// The connection to a peer is gone.
+    /// The connection to a peer was lost.
     PeerDisconnected {
         member: MemberId,
-        /// Whether its host answered that nobody listens: its daemon is not running.
+        /// Whether the peer's host refused the connection, which means that its daemon is not running.
         refused: bool,
     },
     FenceCompleted(FenceOutcome),
@@ -204,92 +206,94 @@ pub enum Observation {
     PromotionCompleted {
         term: Term,
         outcome: PromotionOutcome,
-        /// The commands that were run for it.
+        /// The commands that were run for the promotion.
         commands: Vec<CommandRun>,
     },
     FollowCompleted {
         term: Term,
         outcome: FollowOutcome,
-        /// The commands that were run for it.
+        /// The commands that were run to follow the primary.
         commands: Vec<CommandRun>,
     },
     /// Streaming the missing WAL from a better placed member ended (E7).
     CatchUpCompleted {
-        /// In which term it was ordered.
+        /// The term in which the catch-up was ordered.
         term: Term,
         outcome: FollowOutcome,
     },
     GuardReported(GuardReport),
-    /// The operator asked for something.
+    /// The operator made a request.
     OperatorRequested(OperatorRequest),
-    /// The log can't be written.
+    /// The log cannot be written.
     LogStalled {
         why: String,
     },
     /// The log can be written again.
     LogRecovered,
-    /// The upstream settings that a freeze is about to empty (E2); passwords left out.
+    /// The upstream settings that a freeze is about to clear (E2), without passwords.
     UpstreamRecorded {
-        /// `primary_conninfo` as it was.
+        /// The previous value of `primary_conninfo`.
         primary_conninfo: String,
     },
-    /// The configuration was read again and taken over.
+    /// The configuration was reloaded and applied.
     SettingsChanged {
         settings: Box<Settings>,
         /// Digest of the effective configuration, hexadecimal.
         configuration_digest: String,
     },
-    /// The local WAL receiver streams from this member's PostgreSQL; told when it changes (E3).
+    /// The local WAL receiver streams from this member's PostgreSQL. Recorded when the source changes (E3).
     ReceiverSeen {
-        /// The member; `None`: from an address that is no member's.
+        /// The source member; `None` if the address belongs to no member.
         from: Option<MemberId>,
     },
-    /// The local PostgreSQL, if it is no standby, was asked to serve: told while it does not, and once it does again (I4).
+    /// The result of checking whether the local PostgreSQL instance serves clients, unless it is a standby. Recorded while the
+    /// instance is not serving, and once when it serves again (I4).
     ServiceSeen {
         service: Service,
-        /// How long that may go on, as configured.
+        /// The configured time for which the instance may remain in that state.
         allowed: Nanos,
     },
-    /// What a failover would stumble over here; told when it changes.
+    /// The findings of this member's readiness checks. Recorded when they change.
     Foreseen(Arc<Foresight>),
-    /// Which PostgreSQL it is that answers here was looked at (I1). Told before its first answer, unless the one before it
-    /// was this member's own, too.
+    /// The identity of the PostgreSQL instance that responds on this member was checked (I1). Recorded before the instance's
+    /// first probe response, unless both it and the previous instance are this member's own.
     PostgresIdentified {
-        /// When its postmaster started, microseconds since 1970.
+        /// The start time of the postmaster, in microseconds since 1970.
         postmaster_started: i64,
         identity: PostgresIdentity,
     },
-    /// The unit of a service manager that the local postmaster runs in; told when it changes.
+    /// The service unit that the local postmaster runs in. Recorded when it changes.
     PostmasterUnit {
-        /// Its name; `None`: it runs in none of its own.
+        /// The name of the unit; `None` if the postmaster has no unit of its own.
         unit: Option<String>,
     },
-    /// Nothing of the local PostgreSQL runs, and its control file stands still.
+    /// No process of the local PostgreSQL instance is running, and its control file no longer changes.
     PostgresLeft {
-        /// Whether it was stopped in order; else it was killed, or crashed.
+        /// True after a clean shutdown, false after a kill or a crash.
         in_order: bool,
-        /// Where whole WAL records end on its disk; `None`: not known.
+        /// The end of the last complete WAL record on disk; `None` if unknown.
         end: Option<Lsn>,
     },
-    /// A start of the local PostgreSQL ended.
+    /// An attempt to start the local PostgreSQL instance ended.
     StartCompleted {
         outcome: StartOutcome,
     },
-    /// When a fence was that is heard of late; decides nothing.
+    /// The time of a fence that the daemon learned of late. No decision depends on it.
     FenceDated(FenceDate),
-    /// A switchover that was ordered here failed.
+    /// A switchover that was ordered on this member failed.
     SwitchoverFailed(SwitchoverFailure),
-    /// Open transactions have ended, or had their time, and the local PostgreSQL has little left to write.
+    /// Open transactions have finished or their time is up, and the local PostgreSQL instance has little left to write.
     SwitchoverPrepared,
-    /// The local data is made whole, because the configuration allows it. Decides nothing.
+    /// An automatic rejoin started, because the configuration allows it. No decision depends on it.
     RejoinBegun,
-    /// Only in older logs: [`Self::RejoinReported`] tells the end.
+    /// Only in older logs. [`Self::RejoinReported`] now records the end of a rejoin.
     RejoinEnded(RejoinEnd),
-    /// What became of a connection pooler; told when it changes. Decides nothing.
+    /// The state of a connection pooler. Recorded when it changes. No decision depends on it.
     PoolerReported(PoolerReport),
-    /// The members that a file names, which were in force when it was written; the log is new or older than the file (M6, M10).
+    /// The members in the membership file, which were in force when the file was written. The log is new, or older than the
+    /// file (M6, M10).
     MembersKept(Arc<MemberList>),
-    /// What a rejoin of the local data tells, whoever began it.
+    /// A report from a rejoin of the local data, whether the daemon or the operator started the rejoin.
     RejoinReported(Arc<rejoin::Report>),
     /// The end of the WAL was read from the data directory of a PostgreSQL that does not run (E14).
     WalEndRead {
@@ -307,7 +311,7 @@ pub enum Observation {
     DivergenceMeasured {
         run: rejoin::RunId,
         found: Arc<Divergence>,
-        /// Set if the rejoin is automatic, and waits for a verdict.
+        /// Set if the rejoin is automatic and waits for a verdict.
         limit: Option<Limit>,
     },
     /// The local data was compared with the primary's, or the mark of an earlier comparison was read (R3).

@@ -18,7 +18,7 @@ pub enum Release {
 }
 
 impl Release {
-    /// Returns the release of a member that names its software so in the handshake.
+    /// Returns the release of a member, given the software name from its handshake.
     pub fn of(software: &str) -> Self {
         match software.strip_prefix("pgfo ") {
             Some(version) if version.starts_with("0.1.") => Self::V0_1,
@@ -49,7 +49,8 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
             let kind = of_kind(ask.kind)?;
             Message::VoteRequested(Box::new(VoteAsk { kind, ..*ask }))
         }
-        // Release 0.2 added these. A member of 0.1 is not asked for a switchover or a pause, and members are not changed beside it.
+        // Release 0.2 added these. A member of 0.1 is not asked for a switchover or a pause, and the membership is not changed
+        // while the cluster has such a member.
         added @ (Message::Foreseen(_)
         | Message::SwitchoverRequested { .. }
         | Message::SwitchoverRefused(_)
@@ -66,7 +67,7 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
-        // An earlier release cannot check its configuration, and `pgfo restart` says so.
+        // An earlier release cannot check its configuration, and `pgfo restart` reports that.
         Message::RestartNotice(_) => return None,
         // Earlier releases do not show lost commits. A member receives the list when it connects after its upgrade.
         Message::Losses(_) => return None,
@@ -94,7 +95,7 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
     })
 }
 
-/// Heartbeats are shared by all that are told: one that is older words already is not copied.
+/// Translates a heartbeat. All recipients share one heartbeat, so it is copied only if it needs a translation.
 fn of_heartbeat(heartbeat: Arc<Heartbeat>, to: Release) -> Arc<Heartbeat> {
     let (verdict, electable) =
         (of_verdict(heartbeat.verdict), heartbeat.electable.map_err(|why| of_unelectable(why, to)));
@@ -128,7 +129,8 @@ const fn of_verdict(verdict: Verdict) -> Verdict {
     }
 }
 
-/// A candidacy of a kind that the other does not know can't be put into other words: it would vote on something else.
+/// Returns `None` for a kind of candidacy that the earlier release does not know. A substitute would make that member vote on a
+/// different question.
 const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
     match kind {
         known @ (CandidacyKind::Failover
@@ -140,7 +142,8 @@ const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
     }
 }
 
-/// The nearest older reason. What others do about it must be the same: wait, yield, or stream first (E5, E7).
+/// Returns the nearest older reason. It must cause the same reaction in the other members: wait, yield, or stream first (E5,
+/// E7).
 fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
     match why {
         Unelectable::PostgresNotShown | Unelectable::Unguarded if to >= Release::V0_2 => why,
@@ -169,7 +172,7 @@ fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
     }
 }
 
-/// The nearest older reason, which has the candidate or holder that hears it do the same.
+/// Returns the nearest older reason. It must cause the same reaction in the candidate or lease holder that receives it.
 fn of_refusal(why: Refusal, to: Release) -> Refusal {
     match why {
         Refusal::PostgresNotShown { .. } if to >= Release::V0_2 => why,

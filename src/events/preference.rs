@@ -1,21 +1,22 @@
-//! How much a member is preferred as the next primary, in one number: first by its site, then by its priority.
+//! Encodes a member's preference as the next primary in one number: first by its location, then by its priority.
 
 use crate::prelude::*;
 
-/// More than any priority.
+/// The weight of one location rank, which exceeds every priority.
 const SITE: u32 = 1 << 21;
 
-/// Returns the number for a priority, in a site that others of this rank are as good as. Who is never promoted has no site.
+/// Returns the preference for a priority and a location rank. A member with priority 0 is never promoted, so its location is
+/// ignored.
 pub const fn preferred(priority: u32, site_rank: u32) -> u32 {
     if priority == 0 { 0 } else { priority + site_rank * SITE }
 }
 
-/// Returns the priority by itself.
+/// Returns the priority without the location rank.
 pub const fn priority_of(preference: u32) -> u32 {
     preference % SITE
 }
 
-/// Returns what people read.
+/// Returns the preference in human-readable form.
 pub fn preference_words(preference: u32) -> String {
     let priority = priority_of(preference);
     if preference < SITE { priority.to_string() } else { format!("{priority} in a preferred location") }
@@ -25,7 +26,8 @@ pub fn preference_words(preference: u32) -> String {
 mod tests {
     use super::*;
 
-    /// As the configuration has it, which is above this room.
+    /// The maximum priority that the configuration allows. It is repeated here because this module must not import the
+    /// configuration.
     const PRIORITY_MAX: u32 = 1_000_000;
 
     #[test]

@@ -1,7 +1,7 @@
-//! What is asked of a rejoin, and what it tells while it works: the same values for a terminal, for `--json`, for the log and for the
-//! other members. Only a run's good end changes what a member decides (R3).
+//! The request for a rejoin, and the reports that a rejoin produces. The terminal, `--json`, the log and the other members all
+//! get the same values. Only the successful end of a run affects a member's decisions (R3).
 //!
-//! Part of the log's format, as `facts.rs` is.
+//! These types are part of the log's format, like those in `facts.rs`.
 
 use super::foresight::bounded_to;
 use super::ids::Term;
@@ -9,29 +9,29 @@ use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// With the bounds below, a report fits into one frame between members.
+/// With this limit and the ones below, a report fits into one frame between members.
 pub const TABLES_TOLD_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 160;
 const TEXT_BYTES_MAX: usize = 1500;
 
-/// Names one run of `pgfo rejoin`.
+/// Identifies one run of `pgfo rejoin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RunId(pub u64);
 
-/// What an operator wants of a member's data.
+/// An operator's request to rejoin a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wish {
     pub run: RunId,
-    /// The term of the primary that it is to follow.
+    /// The term of the primary that the member is to follow.
     pub term: Term,
     pub dry_run: bool,
-    /// A new base backup is allowed, whatever the configuration says.
+    /// Allows a new base backup, regardless of the configuration.
     pub rebuild: bool,
-    /// How long to wait, at the end, until it streams.
+    /// How long to wait at the end for the member to start streaming.
     pub timeout: Nanos,
 }
 
-/// One thing that a run tells.
+/// One report from a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
     pub run: RunId,
@@ -41,48 +41,49 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum News {
-    /// It goes on, with this step or before its first: told at its start, and whenever it had nothing to tell for a while.
+    /// The run is still in progress, in this step or before its first step. Sent at the start, and whenever there was no other
+    /// report for some time.
     Busy(Option<Step>),
     Plan(Plan),
     /// A step begins.
     Step(Step),
     Progress(Progress),
-    /// Good to know, and in nobody's way.
+    /// An informational message that does not block the rejoin.
     Note(String),
-    /// The last one.
+    /// The last report of a run.
     Result(Outcome),
 }
 
-/// What is being done.
+/// A step of a rejoin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
-    /// PostgreSQL is stopped.
+    /// Stop PostgreSQL.
     Stop,
-    /// A PostgreSQL that was killed recovers, by itself, and is stopped in order.
+    /// Run crash recovery on an instance that was killed, and shut it down cleanly.
     Settle,
-    /// What is undone is saved.
+    /// Save the data that the rejoin will discard.
     Save,
-    /// What is lost is read out of the saved WAL.
+    /// Identify the lost transactions in the saved WAL.
     TellLoss,
-    /// The new primary writes a checkpoint, which a rewind needs.
+    /// Run a checkpoint on the new primary, which a rewind requires.
     Checkpoint,
     Rewind,
     BaseBackup,
-    /// The data goes back to its place, with the settings of a standby.
+    /// Move the data back into place, with the settings of a standby.
     PutBack,
-    /// PostgreSQL starts, and begins to stream.
+    /// Start PostgreSQL and wait for it to stream.
     Start,
 }
 
-/// How far a step is that copies.
+/// The progress of a step that copies data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Progress {
     pub step: Step,
     pub done_bytes: u64,
     pub total_bytes: u64,
     pub bytes_per_s: u64,
-    /// Seconds until its end, once a speed is known.
+    /// The remaining seconds, once the speed is known.
     pub left_s: Option<u64>,
 }
 
@@ -92,20 +93,20 @@ impl Progress {
     }
 }
 
-/// How the data becomes that of a standby.
+/// How the member's data is turned into a standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Method {
-    /// It is one already, and streams.
+    /// The member is already a streaming standby.
     Nothing,
-    /// It has nothing that the primary lacks: it only has to be pointed there.
+    /// The member has no WAL that the primary lacks, and only needs to be pointed at the primary.
     Follow,
     Rewind,
-    /// Everything is copied anew, beside the old data.
+    /// A new base backup is taken next to the old data.
     BaseBackup,
 }
 
-/// What would be done.
+/// The plan of a rejoin.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plan {
     pub method: Method,
@@ -113,11 +114,11 @@ pub struct Plan {
     pub primary: String,
     /// The new primary's timeline.
     pub timeline: u32,
-    /// What would be lost, or is already: only this member has it.
+    /// The data that only this member has, and that will be or already is lost.
     pub loss: Option<Loss>,
-    /// At most about so much is copied.
+    /// An approximate upper bound for the bytes to copy.
     pub copy_bytes: u64,
-    /// About so long that takes, as fast as the primary answers now.
+    /// The estimated duration of the copy in seconds, at the primary's current speed.
     pub copy_s: Option<u64>,
 }
 
@@ -126,46 +127,46 @@ pub struct Plan {
 pub struct Outcome {
     pub member: String,
     pub primary: Option<String>,
-    /// Whether it was seen streaming from the primary.
+    /// Whether the member was seen streaming from the primary.
     pub streams: bool,
     pub timeline: Option<u32>,
     pub method: Option<Method>,
     pub loss: Option<Loss>,
-    /// Where what is left of the old data lies.
+    /// The location of the saved part of the old data.
     pub kept: Option<String>,
     /// The commands that open the old data, if all of it was kept.
     pub open_by: Option<String>,
-    /// Why it did not get to its end.
+    /// Why the run did not complete.
     pub why: Option<String>,
     /// The command's exit code.
     pub exit: u8,
 }
 
-/// What the old primary had, and the new one lacks.
+/// The data that the former primary had and the new primary lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Loss {
-    /// Where the histories part.
+    /// The position at which the timeline histories diverge.
     pub from: String,
     pub to: String,
     pub bytes: u64,
-    /// Committed ones that wrote something.
+    /// The number of committed transactions that wrote data.
     pub transactions: u64,
     pub first_commit: Option<String>,
     pub last_commit: Option<String>,
     pub tables: Vec<Table>,
-    /// The first WAL file that is not there any more: what it held and what follows it on its timeline is not counted.
+    /// The first WAL file that no longer exists. Its records, and the later records on its timeline, are not counted.
     #[serde(default)]
     pub missing: Option<String>,
-    /// So many more tables lost rows than are named here; `lost.json` names all.
+    /// The number of further tables that lost rows but are not listed here. `lost.json` lists all tables.
     #[serde(default)]
     pub tables_left_out: u64,
 }
 
-/// The rows of one table.
+/// The lost rows of one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Table {
     pub database: String,
-    /// With its schema; the number of its file if nobody knows its name any more.
+    /// The schema-qualified name, or the number of the table's file if the name is no longer known.
     pub name: String,
     pub inserted: u64,
     pub updated: u64,
@@ -173,12 +174,12 @@ pub struct Table {
 }
 
 impl Report {
-    /// Whether it is the end of a run that found the data on the primary's history, and streaming.
+    /// Returns whether this report ends a run with the data on the primary's timeline history and streaming.
     pub const fn made_whole(&self) -> bool {
         matches!(&self.news, News::Result(outcome) if outcome.streams)
     }
 
-    /// Returns a report within bounds; it holds no line breaks.
+    /// Returns a report whose texts are limited in length and contain no line breaks.
     pub fn new(run: RunId, mut news: News) -> Self {
         let (mut names, mut texts, mut loss) = (Vec::new(), Vec::new(), None);
         match &mut news {

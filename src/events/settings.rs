@@ -1,75 +1,76 @@
-//! The settings that decisions depend on, as each process start records them. No secrets, no paths.
+//! The settings that decisions depend on, which each process start records. They contain no secrets and no paths.
 
 use crate::events::MemberId;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// What follows a cluster's name in all that its shadows tell: daemons that change nothing.
+/// The suffix of the cluster name in shadow mode, in which the daemons change nothing.
 pub const SHADOW: &str = " (shadow)";
 
-/// One registered member, as every member's configuration must name it.
+/// One registered member. Every member's configuration must describe it identically.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberSettings {
-    /// Name, unique in the cluster.
+    /// The name, which is unique in the cluster.
     pub name: String,
-    /// Whether it has no PostgreSQL.
+    /// Whether the member has no PostgreSQL instance.
     pub witness: bool,
     pub votes: bool,
 }
 
-/// How this node's PostgreSQL is kept from writing without a lease (L6, L10).
+/// How this member's PostgreSQL is prevented from writing without a lease (L6, L10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Fencing {
-    /// By a process of its own.
+    /// A separate guard process fences PostgreSQL.
     Guard,
-    /// By a thread of the daemon: a dead daemon leaves PostgreSQL unguarded.
+    /// A thread of the daemon fences PostgreSQL. If the daemon dies, PostgreSQL is unguarded.
     Daemon,
-    /// Not at all: neither lease nor seal.
+    /// PostgreSQL is not fenced. There is no lease and no seal.
     Off,
 }
 
-/// What `decide` may depend on besides the events: recorded in full at each process start.
+/// The input that `decide` may depend on in addition to the events. Each process start records it in full.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
     pub cluster: String,
     /// Registered members, sorted by name; a [`MemberId`] is an index into this.
     pub members: Vec<MemberSettings>,
     pub me: MemberId,
-    /// Whether this member may promote by itself.
+    /// Whether this member may be promoted automatically.
     pub automatic: bool,
-    /// Preference between equally placed standbys; 0: never promoted.
+    /// The preference between equally placed standbys. A member with 0 is never promoted.
     pub priority: u32,
-    /// A standby further behind the last heard primary position is not electable.
+    /// A standby that is further behind the primary's last known position is not electable.
     pub lag_bytes_max: Option<u64>,
     pub heartbeat_interval: Nanos,
-    /// Heart massages before a primary counts as unreachable.
+    /// The number of heart massages before a primary counts as unreachable.
     pub escalation_attempts: u8,
     pub escalation_interval: Nanos,
-    /// How long signs of life that are no answer count, unless the daemon beside vouches (D2).
+    /// How long a sign of life counts without a successful probe, unless the primary's local daemon confirms that it is running
+    /// (D2).
     pub sign_of_life_max: Nanos,
-    /// How long a candidate waits for testimonies and for freeze reports.
+    /// How long a candidate waits for pre-vote responses and for freeze reports.
     pub testimony_timeout: Nanos,
     /// Delay between two ranks of candidates (E5).
     pub rank_delay: Nanos,
-    /// Pause between two attempts at an election.
+    /// The delay between two election attempts.
     pub retry_interval: Nanos,
-    /// How long a freeze may take until it counts as not observed.
+    /// How long a freeze may take before it counts as unverified.
     pub freeze_timeout: Nanos,
-    /// How long a grant promises (L1).
+    /// The duration of the promise that comes with a lease grant (L1).
     pub lease_duration: Nanos,
-    /// Kept inside the lease for the fence itself (L7).
+    /// The part of the lease that is reserved for the fence itself (L7).
     pub fence_reserve: Nanos,
-    /// How this node is fenced.
+    /// How this member is fenced.
     pub fencing: Fencing,
-    /// How long a promotion may take until its outcome counts as unknown (E8).
+    /// How long a promotion may take before its outcome counts as unknown (E8).
     pub promote_timeout: Nanos,
-    /// How long following a new primary may take until it is tried again.
+    /// How long an attempt to follow a new primary may take before it is retried.
     pub follow_timeout: Nanos,
 }
 
 impl Settings {
-    /// Returns whether a shadow goes by them.
+    /// Returns whether these are the settings of a daemon in shadow mode.
     pub fn is_shadow(&self) -> bool {
         self.cluster.ends_with(SHADOW)
     }
@@ -79,7 +80,7 @@ impl Settings {
         self.members.get(usize::from(self.me.0))
     }
 
-    /// Returns whether this member has a PostgreSQL beside it.
+    /// Returns whether this member has a PostgreSQL instance.
     pub fn has_postgres(&self) -> bool {
         self.my_member().is_some_and(|m| !m.witness)
     }

@@ -1,4 +1,4 @@
-//! The daemon's end of the guard's socket: requests with deadlines, notices as events. Decides nothing.
+//! The daemon's end of the guard's socket. It sends requests with timeouts and delivers notices as events. It decides nothing.
 
 use super::error::GuardError;
 use super::frame::{self, LENGTH_BYTES};
@@ -13,20 +13,20 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
-/// Events that may wait to be received; a guard sends a handful per incident.
+/// The capacity of the event queue. A guard sends only a handful of events per incident.
 pub const EVENTS_MAX: usize = 64;
-/// Requests that may wait for an answer; the daemon sends one extension per heartbeat.
+/// The maximum number of requests waiting for a reply. The daemon sends one extension per heartbeat.
 pub const WAITING_MAX: usize = 32;
 
-/// What the guard's connection tells unasked.
+/// An unsolicited event on the connection to the guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuardEvent {
     Notice(Notice),
-    /// Notices were lost, because nobody received them in time: ask for the status.
+    /// Notices were lost because they were not received in time. The receiver should request the status.
     Lagged {
         missed: u64,
     },
-    /// The connection has ended; the guard itself may well go on. The last event.
+    /// The connection has closed, although the guard itself may still be running. This is the last event.
     Disconnected {
         why: String,
     },
@@ -41,7 +41,7 @@ pub struct GuardEvents {
 }
 
 impl GuardEvents {
-    /// Waits for the next event; none after [`GuardEvent::Disconnected`]. Cancel-safe.
+    /// Waits for the next event. Returns `None` after [`GuardEvent::Disconnected`]. Cancel-safe.
     pub async fn recv(&mut self) -> Option<GuardEvent> {
         if self.over {
             return None;
@@ -54,7 +54,7 @@ impl GuardEvents {
             return Some(event);
         }
         self.over = true;
-        let why = lock(&self.shared).ended.clone().unwrap_or_else(|| "the reader has ended".into());
+        let why = lock(&self.shared).ended.clone().unwrap_or_else(|| "the reader task has stopped".into());
         Some(GuardEvent::Disconnected { why })
     }
 }
@@ -64,15 +64,15 @@ struct Shared {
     waiting: BTreeMap<RequestNumber, oneshot::Sender<Reply>>,
     next: u64,
     missed: u64,
-    /// A request went unanswered, and nothing was heard since.
+    /// A request timed out, and nothing has been received since.
     silent: bool,
-    /// The guard said that it fences, and not yet what that came to.
+    /// The guard has reported that it is fencing, and has not reported the outcome yet.
     fences: bool,
     ended: Option<String>,
 }
 
 fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    // Nothing under this lock panics halfway; a poisoned one is as good.
+    // No code under this lock panics halfway, so a poisoned lock is still usable.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -94,7 +94,7 @@ impl GuardClient {
         Ok(Self::over(stream))
     }
 
-    /// Speaks over a connected stream.
+    /// Creates a client on a connected stream.
     pub(super) fn over(stream: UnixStream) -> (Self, GuardEvents) {
         let shared = Arc::new(Mutex::new(Shared::default()));
         let (frames, frame_queue) = mpsc::channel(WAITING_MAX);
@@ -106,19 +106,18 @@ impl GuardClient {
         (Self { shared: Arc::clone(&shared), frames, pid }, GuardEvents { queue, shared, over: false })
     }
 
-    /// Asks, and waits for the reply for at most `within`.
+    /// Sends a request and waits for the reply for at most `within`.
     ///
     /// # Errors
-    /// [`GuardError::Unknown`] and [`GuardError::Disconnected`] say nothing about whether the guard
-    /// took the request.
+    /// After [`GuardError::Unknown`] or [`GuardError::Disconnected`], it is unknown whether the guard accepted the request.
     pub async fn request(&self, request: Request, within: Duration) -> Result<Reply, GuardError> {
         let (number, reply) = self.register()?;
-        // Who stops waiting, for whatever reason, leaves nothing behind.
+        // Removes the registration when the caller stops waiting, for whatever reason.
         let _forgotten = Waiting { client: self, number };
         let mut bytes = Vec::new();
         frame::encode(&ClientFrame { number, request: cut(request) }, &mut bytes)?;
         let answered = async {
-            // A writer that ended leaves the reply's sender to the reader, which says why.
+            // If the writer has stopped, the reader drops the reply's sender and records the reason.
             self.frames.send(bytes).await.ok();
             reply.await
         };
@@ -132,17 +131,17 @@ impl GuardClient {
         }
     }
 
-    /// Returns the guard's process, if the kernel tells it.
+    /// Returns the guard's PID, if the kernel provides it.
     pub const fn pid(&self) -> Option<i32> {
         self.pid
     }
 
-    /// Returns whether the guard left a request unanswered, and has said nothing since.
+    /// Returns whether the guard has left a request unanswered and has sent nothing since.
     pub fn is_silent(&self) -> bool {
         lock(&self.shared).silent
     }
 
-    /// Returns whether the guard said that it fences, and not yet what that came to.
+    /// Returns whether the guard has reported that it is fencing and has not reported the outcome yet.
     pub fn fences(&self) -> bool {
         lock(&self.shared).fences
     }
@@ -163,12 +162,12 @@ impl GuardClient {
     }
 
     fn disconnected(&self) -> GuardError {
-        let why = lock(&self.shared).ended.clone().unwrap_or_else(|| "the reader has ended".into());
+        let why = lock(&self.shared).ended.clone().unwrap_or_else(|| "the reader task has stopped".into());
         GuardError::Disconnected { why }
     }
 }
 
-/// A request that is waited for.
+/// A request that is waiting for its reply.
 struct Waiting<'a> {
     client: &'a GuardClient,
     number: RequestNumber,
@@ -191,7 +190,7 @@ fn cut(request: Request) -> Request {
 async fn write(mut writer: OwnedWriteHalf, mut frames: mpsc::Receiver<Vec<u8>>) {
     while let Some(bytes) = frames.recv().await {
         if writer.write_all(&bytes).await.is_err() {
-            // The reader sees the end of the connection, too, and tells.
+            // The reader also sees the end of the connection, and reports it.
             return;
         }
     }
@@ -204,7 +203,7 @@ async fn read(mut reader: OwnedReadHalf, shared: Arc<Mutex<Shared>>, events: mps
         match frame {
             Ok(GuardFrame::Reply { number, reply }) => {
                 if let Some(waiting) = lock(&shared).waiting.remove(&number) {
-                    // Nobody waits any more: the request was given up, as unknown.
+                    // Sending fails if the caller has already given up on the request and treated its outcome as unknown.
                     waiting.send(reply).ok();
                 }
             }

@@ -1,4 +1,5 @@
-//! The guard's connections: bounded buffers, nothing that blocks. Knows frames, and not what they mean.
+//! The guard's client connections, with bounded buffers and no blocking calls. This module handles frames but does not
+//! interpret them.
 
 use super::facts::{Asker, ClientId};
 use super::frame::{self, FRAME_BYTES_MAX, LENGTH_BYTES};
@@ -8,14 +9,14 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// Connections at once: the daemon, its successor, and a few commands. One more drops the oldest that
-/// is not the daemon's.
+/// The maximum number of connections: the daemon, its successor, and a few commands. A further connection causes the oldest one
+/// that is not the daemon's to be dropped.
 pub(super) const CLIENTS_MAX: usize = 6;
-/// What may have arrived of one connection and not be handled, in bytes: a whole frame and a bit.
+/// The size of a connection's receive buffer, in bytes: one whole frame and its length prefix.
 const INBOX_BYTES: usize = FRAME_BYTES_MAX + LENGTH_BYTES;
-/// What may wait to be sent to one connection, in bytes; a client that leaves more unread is dropped.
+/// The size of a connection's send buffer, in bytes. A client that leaves more than this unread is dropped.
 const OUTBOX_BYTES: usize = 8 * INBOX_BYTES;
-/// Requests handled per connection between two looks at the clock.
+/// The number of requests handled per connection between two checks of the clock.
 const REQUESTS_MAX: usize = 8;
 
 struct Client {
@@ -44,7 +45,7 @@ impl Clients {
         self.all.len()
     }
 
-    /// Takes a connection in, and marks the oldest but the daemon's as broken if there are too many.
+    /// Adds a connection. If there are too many, marks the oldest one that is not the daemon's as broken.
     pub(super) fn add(&mut self, socket: OwnedFd, daemon: Option<ClientId>) {
         if self.all.len() >= CLIENTS_MAX
             && let Some(oldest) = self.all.iter_mut().find(|c| Some(c.id) != daemon)
@@ -62,7 +63,7 @@ impl Clients {
         });
     }
 
-    /// Returns each socket with what to poll it for, in the order that [`Clients::receive`] counts.
+    /// Returns each socket with its poll flags, in the order of the indexes that [`Clients::receive`] takes.
     pub(super) fn polls(&self) -> impl Iterator<Item = (BorrowedFd<'_>, PollFlags)> {
         self.all.iter().map(|c| {
             let out = if c.outbox.is_empty() { PollFlags::empty() } else { PollFlags::OUT };
@@ -70,7 +71,7 @@ impl Clients {
         })
     }
 
-    /// Reads what has arrived at one connection and returns its requests.
+    /// Reads the data that has arrived on one connection and returns its requests.
     pub(super) fn receive(&mut self, index: usize) -> Vec<(Asker, Request)> {
         let Some(client) = self.all.get_mut(index) else { return Vec::new() };
         let mut requests = Vec::new();
@@ -88,7 +89,7 @@ impl Clients {
         requests
     }
 
-    /// Returns whether a whole frame or a broken connection waits that no poll would tell of.
+    /// Returns whether a complete frame or a broken connection is pending that `poll` would not report.
     pub(super) fn has_unread(&self) -> bool {
         self.all.iter().any(|c| c.broken.is_some() || c.holds_frame())
     }
@@ -116,12 +117,12 @@ impl Clients {
         }
     }
 
-    /// Sends what waits, as far as sockets take it.
+    /// Sends as much of the pending output as the sockets accept.
     pub(super) fn flush(&mut self) {
         self.all.iter_mut().for_each(Client::flush);
     }
 
-    /// Drops the broken connections; returns them with the reason.
+    /// Drops the broken connections, and returns each with the reason.
     pub(super) fn sweep(&mut self) -> Vec<(ClientId, String)> {
         let mut gone = Vec::new();
         self.all.retain_mut(|c| match c.broken.take() {
@@ -142,7 +143,7 @@ impl Client {
             .is_some_and(|(head, rest)| frame::body_len(*head).map_or(true, |len| rest.len() >= len))
     }
 
-    /// Reads once; returns whether something arrived.
+    /// Reads once, and returns whether any data arrived.
     fn fill(&mut self) -> bool {
         let mut buf = [0_u8; INBOX_BYTES];
         let room = INBOX_BYTES.saturating_sub(self.inbox.len());
@@ -170,7 +171,7 @@ impl Client {
         if let Err(e) = frame::encode(frame, &mut self.outbox) {
             self.broken = Some(format!("cannot encode: {e}"));
         } else if self.outbox.len() > OUTBOX_BYTES {
-            self.broken = Some("reads too slowly".into());
+            self.broken = Some("the client reads too slowly".into());
         }
     }
 

@@ -1,28 +1,28 @@
-//! Tells by three clocks whether the host stood still. Holds the last reading; decides nothing.
+//! Compares three clocks to detect whether the host was stalled. This module holds the last reading and decides nothing.
 
 use crate::core::Nanos;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Differences below this are reading, slewing and rounding.
+/// Smaller differences are caused by read latency, clock slewing and rounding.
 const NOISE: Nanos = Nanos::from_millis(100);
-/// Longest time between the first and the last clock read for a reading to count.
+/// A reading counts only if at most this much time passed between the first and the last clock read.
 const READING_NANOS_MAX: i128 = 10_000_000;
-/// Attempts to read all clocks without being interrupted.
+/// The number of attempts to read all clocks without being interrupted.
 const READINGS_MAX: u32 = 3;
 
 /// The clocks at one moment, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
-    /// Goes on while the host is suspended.
+    /// Advances while the host is suspended.
     boot: i128,
-    /// Stands still while the host is suspended.
+    /// Does not advance while the host is suspended.
     monotonic: i128,
-    /// Is set right after a virtual machine was paused, which the others did not notice.
+    /// Is corrected after a virtual machine was paused. The other two clocks do not notice such a pause.
     wall: i128,
 }
 
 impl Reading {
-    /// Reads the clocks; none if the process was interrupted at each attempt.
+    /// Reads the clocks. Returns `None` if the process was interrupted in every attempt.
     pub(super) fn take() -> Option<Self> {
         (0..READINGS_MAX).find_map(|_| {
             let boot = nanos(ClockId::Boottime);
@@ -31,9 +31,9 @@ impl Reading {
         })
     }
 
-    /// Returns for how long the host stood still since `earlier`: suspended, or paused from outside
-    /// and told so by a wall clock set forward. None below the noise. A wall clock set back says
-    /// nothing about time lost.
+    /// Returns for how long the host was stalled since `earlier`. The host was either suspended, or paused from outside, which
+    /// shows as a wall clock that was set forward. Returns `None` for a difference below the noise. A wall clock that was set
+    /// back does not indicate lost time.
     pub(super) fn stalled_since(&self, earlier: &Self) -> Option<Nanos> {
         let boot = self.boot - earlier.boot;
         let suspended = boot - (self.monotonic - earlier.monotonic);

@@ -1,5 +1,6 @@
-//! The guard's only thread that touches the data directory's disk: it seals and looks. A hung disk
-//! hangs it, and not the loop, which then kills without knowing about the seal. Decides nothing.
+//! The only thread of the guard that accesses the data directory's disk. It writes the seal and checks the directory. A hung
+//! disk blocks this thread but not the loop, which then kills PostgreSQL without knowing whether the seal exists. This module
+//! decides nothing.
 
 use super::procs::{DataDir, Inode, inode_of};
 use super::protocol::ProcessId;
@@ -13,32 +14,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
-/// Jobs that may wait; a hung disk needs no longer queue, since a later job tells the same.
+/// The capacity of the job queue. A hung disk needs no longer queue, because a later job gives the same result.
 const JOBS_MAX: usize = 4;
-/// Answers that may wait: one for each job, and the one at hand.
+/// The capacity of the result queue: one result for each queued job, and one for the current job.
 const DONE_MAX: usize = JOBS_MAX + 1;
 /// The thread makes system calls with short paths only.
 const STACK_BYTES: usize = 128 * 1024;
-/// Longest `postmaster.pid` that is read, in bytes; the process id is its first line.
+/// The maximum number of bytes read from `postmaster.pid`. The PID is on its first line.
 const PID_FILE_BYTES_MAX: u64 = 4096;
 
-/// What a seal came to.
+/// The result of an attempt to seal.
 #[derive(Debug)]
 pub(super) enum SealResult {
     Sealed(Sealed),
     Failed(io::Error),
-    /// The disk has not answered.
+    /// The disk has not responded.
     Unknown,
 }
 
-/// What a look at the data directory found.
+/// The result of checking the data directory.
 #[derive(Debug)]
 pub(super) struct Sight {
-    /// Whether the seal is there; an error too where there is no PostgreSQL to seal.
+    /// Whether the seal exists. This is also an error if there is no PostgreSQL data to seal.
     pub(super) sealed: io::Result<bool>,
-    /// What `postmaster.pid` names; a single-user server is none.
+    /// The PID in `postmaster.pid`. A single-user server does not count.
     pub(super) pid: Option<ProcessId>,
-    /// Why the mark that was to be left is not there.
+    /// Why the requested marker file could not be written.
     pub(super) unmarked: Option<io::Error>,
     pub(super) real: Option<PathBuf>,
     /// The directory's device and inode.
@@ -65,7 +66,7 @@ pub(super) struct Disk {
     wake: OwnedFd,
     seals: u64,
     look_waits: bool,
-    /// Set as long as the mark is to be left.
+    /// Set for as long as the marker file still has to be written.
     mark: Arc<AtomicBool>,
 }
 
@@ -86,24 +87,24 @@ impl Disk {
         Ok(Self { jobs, done, wake, seals: 0, look_waits: false, mark })
     }
 
-    /// Readable when [`Disk::sight`] has something.
+    /// Returns a descriptor that is readable when [`Disk::sight`] has a result.
     pub(super) fn wake_fd(&self) -> BorrowedFd<'_> {
         self.wake.as_fd()
     }
 
-    /// Has the mark left with the next look that finds the disk willing.
+    /// Requests the marker file. It is written by the next check in which the disk accepts the write.
     pub(super) fn mark(&self) {
         self.mark.store(true, Ordering::Relaxed);
     }
 
-    /// Asks for a look, unless one is waited for already.
+    /// Requests a check, unless one is already pending.
     pub(super) fn look(&mut self) {
         if !self.look_waits {
             self.look_waits = self.jobs.try_send(Job::Look).is_ok();
         }
     }
 
-    /// Returns the newest look, if one arrived.
+    /// Returns the result of the newest check, if one has arrived.
     pub(super) fn sight(&mut self) -> Option<Sight> {
         drain_wake(&self.wake);
         let mut newest = None;
@@ -113,33 +114,32 @@ impl Disk {
                     self.look_waits = false;
                     newest = Some(sight);
                 }
-                // What was seen before a seal says nothing of what is there after it.
+                // A check made before a seal says nothing about the state after it.
                 Done::Sealed(..) => newest = None,
             }
         }
         newest
     }
 
-    /// Looks, and waits for the disk for at most `within`; returns whether the seal is known to be
-    /// there. Creates nothing.
+    /// Returns whether the seal is known to exist, waiting for the disk for at most `within`. Creates nothing.
     pub(super) fn is_sealed(&mut self, within: Duration) -> bool {
         self.look_now(within).is_some_and(|sight| sight.sealed.is_ok_and(|sealed| sealed))
     }
 
-    /// Returns whether the thread has done all that it was asked for, and waits for that for at most `within`; not at all
-    /// while an earlier look goes unanswered.
+    /// Returns whether the thread has finished all of its jobs, waiting for at most `within`. Does not wait at all while an
+    /// earlier check is still pending.
     pub(super) fn is_idle(&mut self, within: Duration) -> bool {
         self.answers(if self.look_waits { Duration::ZERO } else { within })
     }
 
-    /// Returns whether the disk answers a look within this time.
+    /// Returns whether the disk responds to a check within this time.
     pub(super) fn answers(&mut self, within: Duration) -> bool {
         self.look_now(within).is_some()
     }
 
     fn look_now(&mut self, within: Duration) -> Option<Sight> {
         let until = Instant::now() + within;
-        // An older look may be on its way: the first answer must not be taken for the one asked here.
+        // An earlier check may still be pending. Its result must not be mistaken for the result of this one.
         if self.look_waits {
             self.await_look(until)?;
         }
@@ -161,17 +161,18 @@ impl Disk {
         None
     }
 
-    /// Seals, and waits for the disk for at most `within`. Looks made before are dropped. A seal is `Created` also if an
-    /// earlier call made it that nobody waited for to the end: until then PostgreSQL could be started writable.
+    /// Writes the seal, waiting for the disk for at most `within`. The results of earlier checks are dropped. The result is
+    /// also `Created` if the seal was written by an earlier call that timed out, because PostgreSQL could have been started
+    /// writable until that call finished.
     pub(super) fn seal(&mut self, within: Duration) -> SealResult {
         let until = Instant::now() + within;
         self.seals += 1;
         match self.jobs.try_send(Job::Seal(self.seals)) {
             Ok(()) => {}
-            // Full of jobs that wait for the same disk.
+            // The queue is full of jobs that wait for the same disk.
             Err(TrySendError::Full(_)) => return SealResult::Unknown,
             Err(TrySendError::Disconnected(_)) => {
-                return SealResult::Failed(io::Error::other("the guard's disk thread has ended"));
+                return SealResult::Failed(io::Error::other("the guard's disk thread has stopped"));
             }
         }
         let mut created = false;
@@ -194,7 +195,7 @@ impl Disk {
 
 fn drain_wake(wake: &OwnedFd) {
     let mut count = [0_u8; 8];
-    // Fails only when nothing is there to drain.
+    // This fails only if there is nothing to drain.
     rustix::io::read(wake, &mut count).ok();
 }
 
@@ -207,7 +208,7 @@ fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<
         if done.send(answer).is_err() {
             return;
         }
-        // Can only fail by overflow, when the loop is to be woken anyway.
+        // This can fail only by overflow, in which case the loop is woken anyway.
         rustix::io::write(wake, &1_u64.to_ne_bytes()).ok();
     }
 }
@@ -229,7 +230,8 @@ fn look(path: &Path, mark: &AtomicBool) -> Sight {
     }
 }
 
-/// Returns whom `postmaster.pid` names; `None` if there is none, or it can't be read, or a single-user server wrote it.
+/// Returns the PID in `postmaster.pid`. Returns `None` if the file is missing or unreadable, or if a single-user server wrote
+/// it.
 pub(super) fn read_postmaster_pid(path: &Path) -> Option<ProcessId> {
     use std::io::Read;
     let file = std::fs::File::open(path.join("postmaster.pid")).ok()?;
@@ -271,7 +273,7 @@ mod tests {
         assert!(disk.sight().is_none());
     }
 
-    /// The disk answered after a fence had stopped waiting; the fence that looks at its seal again must scan anew.
+    /// The disk responded after a fence had stopped waiting. When the fence checks its seal again, it must repeat the scan.
     #[test]
     fn a_seal_that_came_late_counts_as_made_now() {
         let dir = seal::stand_in();
@@ -289,7 +291,7 @@ mod tests {
         let mut disk = Disk::start(&DataDir::resolve(dir.path()).unwrap()).unwrap();
         let patience = Duration::from_secs(5);
         assert!(disk.is_idle(patience));
-        // Who opens a pipe waits for its other end.
+        // Opening a pipe blocks until its other end is opened.
         let pipe = dir.path().join("postmaster.pid");
         let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, kind, mode, 0).unwrap();

@@ -1,49 +1,51 @@
-//! What can go wrong with a guard, on either side of its socket.
+//! The errors of a guard, on either side of its socket.
 
 use super::frame::FrameError;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A guard could not be started or asked.
+/// A guard could not be started, or a request to it failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     /// Another guard holds the data directory or the run directory.
-    #[error("another guard already serves {path}; ask it, or stand it down and end it first")]
+    #[error(
+        "another guard is already running for {path}; use that guard, or make it stand down and stop it first"
+    )]
     AlreadyServed {
         /// The directory that is held.
         path: PathBuf,
     },
-    /// Neither root nor the owner of the data directory: its processes could not be seen.
+    /// The guard runs neither as root nor as the owner of the data directory, so it could not see PostgreSQL's processes.
     #[error(
-        "the guard must run as the owner of {data_dir} or as root: it could not see PostgreSQL otherwise"
+        "the guard must run as the owner of {data_dir} or as root: otherwise it cannot see PostgreSQL's processes"
     )]
     NotOwner { data_dir: PathBuf },
     #[error("cannot {what}: {source}")]
     System {
-        /// What was to be done, with the place.
+        /// The operation that failed, including its path.
         what: String,
         source: io::Error,
     },
-    /// No answer within the deadline: the request may have been taken, or not.
-    #[error("the guard has not answered within {within:?}: whether it took the request is unknown")]
+    /// No reply arrived before the timeout. The guard may or may not have accepted the request.
+    #[error("the guard did not respond within {within:?}; it may or may not have accepted the request")]
     Unknown { within: Duration },
-    /// The connection ended: a request on its way may have been taken, or not.
-    #[error("the connection to the guard has ended: {why}")]
+    /// The connection closed. The guard may or may not have accepted a pending request.
+    #[error("the connection to the guard was closed: {why}")]
     Disconnected { why: String },
-    /// Too many requests wait for an answer.
-    #[error("{waiting} requests wait for the guard already")]
+    /// Too many requests are waiting for a reply.
+    #[error("{waiting} requests are already waiting for the guard")]
     Busy { waiting: usize },
-    /// The request cannot be written within the bound.
+    /// The request does not fit into a frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The guard process said why it does not serve, or ended without a word.
+    /// The guard process reported why it cannot run, or exited without a message.
     #[error("the guard process did not start: {why}")]
     NotStarted { why: String },
 }
 
 impl GuardError {
-    /// Returns a function that wraps an I/O error with what was to be done.
+    /// Returns a function that wraps an I/O error with the operation that failed.
     pub(super) fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::System { what, source }

@@ -1,6 +1,6 @@
-//! The fence (L7): seal, then SIGQUIT to the postmaster, soon SIGKILL to what is left, then scans until
-//! nothing is left, then the seal again. Synchronous and bounded: one pass; who calls it repeats it
-//! while [`FenceOutcome::is_complete`] is false.
+//! The fence (L7). It writes the seal, sends SIGQUIT to the postmaster, and shortly afterwards sends SIGKILL to the remaining
+//! processes. It then scans until no process is left, and checks the seal again. Each call is one synchronous, bounded pass.
+//! The caller repeats it while [`FenceOutcome::is_complete`] is false.
 
 use super::disk::SealResult;
 use super::procs::{self, DataDir, Scan, Watched};
@@ -16,35 +16,37 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long PostgreSQL has to end by itself after SIGQUIT, in which clients hear why; then SIGKILL.
-/// An immediate shutdown takes a few ms; 100 ms cover a busy host.
+/// The time between SIGQUIT and SIGKILL, in which PostgreSQL can exit by itself and send its clients the reason. An immediate
+/// shutdown takes a few ms; 100 ms is enough for a busy host.
 pub const QUIT_GRACE: Nanos = Nanos::from_millis(100);
-/// Empty scans in a row that mean that nothing is left: a fork between two reads of `/proc` hides one
+/// The number of consecutive empty scans that proves no process is left. A fork between two reads of `/proc` can hide one
 /// process from one scan (D3).
 pub const EMPTY_SCANS_MIN: u32 = 3;
-/// Pause between scans at first: a killed process goes within a millisecond, and each one is write
-/// outage when a postmaster has died.
+/// The delay between the first scans. A killed process exits within a millisecond, and after a postmaster has died, every
+/// millisecond adds to the write outage.
 pub const SCAN_PAUSE: Duration = Duration::from_millis(1);
-/// Pause between later scans: what a few did not see go takes its time, and scans cost CPU.
+/// The delay between later scans. A process that survived the first scans will take longer, and scans cost CPU time.
 pub const SCAN_PAUSE_LATER: Duration = Duration::from_millis(5);
-/// Scans of one pass that are [`SCAN_PAUSE`] apart.
+/// The number of scans in one pass that are [`SCAN_PAUSE`] apart.
 pub const QUICK_SCANS_MAX: u32 = 16;
-/// Longest pass after the seal: then the caller answers its clients, and tries again.
+/// The longest duration of a pass after the seal. The caller then replies to its clients and tries again.
 pub const PASS_MAX: Nanos = Nanos::from_millis(1_500);
-/// Longest wait for the seal: a flush under load takes tens of ms, a hung disk for ever.
+/// The longest wait for the seal. A flush under load takes tens of ms; a hung disk never finishes.
 pub const SEAL_WAIT_MAX: Nanos = Nanos::from_millis(500);
-/// Shortest wait for the seal, also past the deadline: an unsealed PostgreSQL may be started again
-/// writable, so an ordinary flush is worth waiting for.
+/// The shortest wait for the seal, even after the deadline. An unsealed PostgreSQL instance could be restarted writable, so an
+/// ordinary flush is worth waiting for.
 pub const SEAL_WAIT_MIN: Nanos = Nanos::from_millis(50);
 
-/// Fences a data directory from the calling thread, without a deadline: one pass. A postmaster that is held ends wherever it
-/// works. A hung disk hangs this; the guard process has a thread for the disk instead.
+/// Performs one fence pass on a data directory from the calling thread, without a deadline. A postmaster that is passed in is
+/// stopped whatever its working directory is. A hung disk blocks this call; the guard process uses a separate disk thread
+/// instead.
 pub fn fence_directly(dir: &DataDir, postmaster: Option<&Watched>) -> FenceOutcome {
     let by = boot_now().plus_nanos(PASS_MAX.0);
     let mut dir = dir.clone();
-    // One that works in another directory is sealed there, too (I2); held open, since its end takes the way there.
+    // A postmaster that runs in another directory is sealed there too (I2). That directory is held open, because the path to
+    // it disappears when the process exits.
     let elsewhere = postmaster.and_then(|held| place_apart(&dir, held.postmaster.pid));
-    // Before it is signalled: its backends work where it does, and may outlive it.
+    // This must happen before the postmaster is signalled. Its backends have the same working directory, and may outlive it.
     let unknown = postmaster.and_then(|held| dir.count_place_of(held.postmaster.pid).err());
     let outcome =
         fence(&dir, Some(by), postmaster.map_or(Head::Unknown, Head::Watched), &mut |_| match seal_both(
@@ -57,13 +59,13 @@ pub fn fence_directly(dir: &DataDir, postmaster: Option<&Watched>) -> FenceOutco
     match unknown {
         None => outcome,
         Some(e) => {
-            let why = format!("where the postmaster works can't be told: {e}");
+            let why = format!("could not determine the postmaster's working directory: {e}");
             FenceOutcome { left: u32::MAX, seal_error: Some(super::frame::cut_text(why)), ..outcome }
         }
     }
 }
 
-/// Returns the directory that a process works in, if that is not `dir`.
+/// Returns the working directory of a process, unless it is `dir`.
 fn place_apart(dir: &DataDir, pid: ProcessId) -> Option<io::Result<File>> {
     match dir.is_cwd_of(pid) {
         Ok(true) => None,
@@ -77,27 +79,28 @@ fn seal_both(data_dir: &Path, elsewhere: Option<&io::Result<File>>) -> io::Resul
     let place = place.as_ref().map_err(|e| io::Error::new(e.kind(), e.to_string()))?;
     let there = seal::seal(&PathBuf::from(format!("/proc/self/fd/{}", place.as_raw_fd())))?;
     match seal::seal(data_dir) {
-        // Nothing can be started where nothing is.
+        // Nothing can be started in a directory that does not exist.
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(there),
         Ok(Sealed::Created) => Ok(Sealed::Created),
         other => other.map(|_| there),
     }
 }
 
-/// What is known of the postmaster when a fence begins.
+/// What is known about the postmaster when a fence begins.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Head<'a> {
-    /// It was seen to end: what is left are orphans, which nobody can ask to end, and whose clients
-    /// hear nothing from them. They are killed at once (D3: one may still acknowledge).
+    /// The postmaster was seen to exit. The remaining processes are orphans: no postmaster can shut them down, and they send
+    /// their clients no reason. They are killed immediately, because one may still acknowledge a commit (D3).
     Gone,
-    /// It may live: it is asked first.
+    /// The postmaster may be running, so it is first asked to shut down.
     Unknown,
-    /// It lives, and is held by a descriptor: it ends wherever its data directory has gone, and whatever can be looked at.
+    /// The postmaster is running and is held by a descriptor. It is stopped even if its data directory has moved or the scan
+    /// fails.
     Watched(&'a Watched),
 }
 
-/// Makes one pass. `by`: when the lease ends; none: it has, so there is no grace. `sealer` seals, and
-/// takes at most the given time.
+/// Performs one pass. `by` is the end of the lease; `None` means that the lease has expired, so there is no grace period.
+/// `sealer` writes the seal and takes at most the given time.
 pub(super) fn fence(
     dir: &DataDir,
     by: Option<BootNanos>,
@@ -116,7 +119,7 @@ pub(super) fn fence(
     let until = boot_now().plus_nanos(PASS_MAX.0);
     let clear = loop {
         let clear = pass.kill_until_clear(until);
-        // Somebody may have removed the seal, and started a PostgreSQL in between: look again.
+        // The seal may have been removed and PostgreSQL started in the meantime, so check the seal again.
         let put_back = pass.seal(SEAL_WAIT_MAX) == Some(Sealed::Created);
         if !clear || !put_back {
             break clear;
@@ -128,13 +131,13 @@ pub(super) fn fence(
     pass.outcome(started, clear)
 }
 
-/// Half of what is left until the lease ends, less the grace, within the bounds above.
+/// Returns half of the remaining lease time after subtracting the grace period, within the bounds above.
 fn seal_wait(by: Option<BootNanos>, now: BootNanos) -> Nanos {
     let left = by.map_or(0, |by| by.nanos_since(now)).saturating_sub(QUIT_GRACE.0);
     Nanos((left / 2).clamp(SEAL_WAIT_MIN.0, SEAL_WAIT_MAX.0))
 }
 
-/// When SIGKILL is due: after the grace, but with half of what is left of the lease in hand.
+/// Returns when SIGKILL is due: after the grace period, but no later than halfway through the remaining lease time.
 fn kill_at(by: Option<BootNanos>, now: BootNanos) -> BootNanos {
     let left = by.map_or(0, |by| by.nanos_since(now));
     now.plus_nanos(QUIT_GRACE.0.min(left / 2))
@@ -147,7 +150,7 @@ struct Pass<'a> {
     killed: Vec<(ProcessId, StartTicks)>,
     scans: u32,
     last: Scan,
-    /// The last word about the seal: there, or why that is not known.
+    /// The last known state of the seal: present, or the reason why that is unknown.
     seal: Option<Result<(), String>>,
 }
 
@@ -156,7 +159,7 @@ impl Pass<'_> {
         let (known, sealed) = match (self.sealer)(Duration::from_nanos(within.0)) {
             SealResult::Sealed(sealed) => (Ok(()), Some(sealed)),
             SealResult::Failed(e) => (Err(e.to_string()), None),
-            SealResult::Unknown => (Err(format!("the disk did not answer within {within}")), None),
+            SealResult::Unknown => (Err(format!("the disk did not respond within {within}")), None),
         };
         self.seal = Some(known);
         sealed
@@ -175,7 +178,7 @@ impl Pass<'_> {
             return;
         }
         for root in procs::roots(&self.last.found) {
-            // A failure here is made good by SIGKILL.
+            // If this fails, SIGKILL follows anyway.
             procs::signal(self.dir, root.pid, Signal::QUIT).ok();
         }
         while boot_now() < kill_at {
@@ -186,7 +189,7 @@ impl Pass<'_> {
         }
     }
 
-    /// As [`Self::quit`], without a look at anything but the postmaster itself; its children end before it does.
+    /// Like [`Self::quit`], but checks only the postmaster itself. Its children exit before it does.
     fn quit_watched(&mut self, postmaster: &Watched, by: Option<BootNanos>) {
         let kill_at = kill_at(by, boot_now());
         postmaster.signal(Signal::QUIT);
@@ -211,7 +214,7 @@ impl Pass<'_> {
         matches!(self.head, Head::Watched(postmaster) if !postmaster.has_ended())
     }
 
-    /// Kills and scans until enough scans in a row are empty; returns whether that came to be.
+    /// Kills and scans until enough consecutive scans are empty. Returns whether that was achieved in time.
     fn kill_until_clear(&mut self, until: BootNanos) -> bool {
         let mut empty = 0;
         loop {
@@ -223,7 +226,8 @@ impl Pass<'_> {
                 return false;
             }
             self.kill();
-            // After an empty scan nobody is waited for: whom a fork hid from it is there for the next.
+            // After an empty scan there is nothing to wait for. A process that a fork hid from this scan is visible to the
+            // next.
             if empty == 0 {
                 self.pause();
             }
@@ -247,13 +251,13 @@ impl Pass<'_> {
         }
     }
 
-    /// `clear`: enough empty scans in a row since the last seal. One empty scan proves nothing (D3).
+    /// `clear` means that enough consecutive scans were empty since the last seal. A single empty scan proves nothing (D3).
     fn outcome(self, started: BootNanos, clear: bool) -> FenceOutcome {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let left = self.last.left();
         let seal = self.seal.unwrap_or_else(|| Err("not tried".into()));
         let sealed = seal.is_ok();
-        let unseen = self.last.unseen.map(|e| format!("it is sealed, but {e}"));
+        let unseen = self.last.unseen.map(|e| format!("the data is sealed, but {e}"));
         FenceOutcome {
             sealed,
             seal_error: seal.err().or(unseen).map(super::frame::cut_text),
@@ -308,7 +312,7 @@ mod tests {
         assert_eq!(orphan.wait().unwrap().code(), None);
     }
 
-    /// An operator puts a new directory in the place of one whose PostgreSQL he takes for stopped.
+    /// An operator replaces the data directory, wrongly believing that PostgreSQL is stopped.
     #[test]
     fn who_is_watched_ends_wherever_its_directory_has_gone() {
         let outer = tempfile::tempdir().unwrap();
@@ -326,7 +330,7 @@ mod tests {
         let replaced = DataDir::resolve(&here).unwrap();
         dir.look_anew(None, replaced.inode());
         dir.forget_deserted();
-        assert!(procs::scan(&replaced).is_empty(), "the new one alone tells nothing");
+        assert!(procs::scan(&replaced).is_empty(), "scanning only the new directory finds nothing");
         let by = boot_now().plus_nanos(PASS_MAX.0);
         let outcome = fence(&dir, Some(by), Head::Watched(&watched), &mut |_| {
             SealResult::Sealed(seal::seal(&here).unwrap())
@@ -337,7 +341,7 @@ mod tests {
         assert_eq!(dir, replaced);
     }
 
-    /// As above, by a fence that is told of nothing but the postmaster: its backends are found by where it works.
+    /// As above, but the fence knows only the postmaster. Its backends are found through its working directory.
     #[test]
     fn who_outlives_the_postmaster_that_is_held_is_found_where_that_worked() {
         let outer = tempfile::tempdir().unwrap();
@@ -353,12 +357,12 @@ mod tests {
         let outcome = fence_directly(&replaced, Some(&watched));
         assert!(outcome.is_complete() && watched.has_ended(), "{outcome:?}");
         assert_eq!((postmaster.wait().unwrap().code(), backend.wait().unwrap().code()), (None, None));
-        // Of one that is gone nobody can tell where it worked.
+        // The working directory of a process that has exited cannot be determined.
         let unknown = fence_directly(&replaced, Some(&watched));
         assert!(!unknown.is_complete() && unknown.left == u32::MAX, "{unknown:?}");
     }
 
-    /// An operator moves the data to another disk, and turns the link to it.
+    /// An operator moves the data to another disk and repoints the symbolic link.
     #[test]
     fn who_works_behind_a_link_that_was_turned_is_fenced_there() {
         let outer = tempfile::tempdir().unwrap();
@@ -376,7 +380,7 @@ mod tests {
         let mut orphan = Command::new("sleep").arg("60").current_dir(&before).spawn().unwrap();
         dir.look_anew(std::fs::canonicalize(&link).ok(), procs::inode_of(&link));
         dir.forget_deserted();
-        assert!(dir.was_replaced(), "somebody still works where it was");
+        assert!(dir.was_replaced(), "a process still runs in the old directory");
         let outcome = fence_directly(&dir, None);
         assert!(outcome.is_complete(), "{outcome:?}");
         assert!(seal::is_sealed(&after).unwrap() && !seal::is_sealed(&before).unwrap());
@@ -407,12 +411,12 @@ mod tests {
                 SealResult::Unknown
             });
         assert!(!outcome.sealed && outcome.left == 0 && !outcome.is_complete());
-        assert!(outcome.seal_error.unwrap().contains("did not answer"));
+        assert!(outcome.seal_error.unwrap().contains("did not respond"));
         child.wait().unwrap();
     }
 
-    /// The pass runs out just as what was left goes, or as the seal is put back: who might have been
-    /// started, or forked, in between was not looked for.
+    /// The pass times out just as the last process exits, or just as the seal is restored. No scan has checked for a process
+    /// that was started or forked in between.
     #[test]
     fn a_pass_that_ran_out_claims_no_emptiness() {
         let dir = seal::stand_in();

@@ -1,23 +1,23 @@
-//! Frames on the guard's socket: four bytes of length, little-endian, then bincode. Bounded before
-//! anything is allocated. Never reads or writes a socket itself.
+//! Frames on the guard's socket: a four-byte little-endian length, followed by bincode. The length is checked before anything
+//! is allocated. This module never reads or writes a socket itself.
 
 pub use crate::core::guard::text::{TEXT_BYTES_MAX, cut_at, cut_text};
 use bincode::Options;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Longest frame body, in bytes. The largest value is a status with two texts; texts are cut to
-/// [`TEXT_BYTES_MAX`], so 2 KiB leave room.
+/// The maximum size of a frame body, in bytes. The largest value is a status with two texts. Texts are truncated to
+/// [`TEXT_BYTES_MAX`], so 2 KiB is enough.
 pub const FRAME_BYTES_MAX: usize = 2048;
-/// Bytes of the length in front of each frame.
+/// The size of the length prefix of each frame, in bytes.
 pub const LENGTH_BYTES: usize = 4;
 
-/// A frame that is not one.
+/// An invalid frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The announced length is zero or over the bound.
-    #[error("a frame of {len} bytes is outside 1..={FRAME_BYTES_MAX}")]
+    /// The length prefix is zero or exceeds the limit.
+    #[error("invalid frame length {len}: it must be between 1 and {FRAME_BYTES_MAX} bytes")]
     Length { len: usize },
-    /// The body is not what was expected, or cannot be written within the bound.
+    /// The body cannot be decoded, or exceeds the limit when encoded.
     #[error("a frame's body is malformed or too long: {0}")]
     Body(#[from] bincode::Error),
 }
@@ -26,7 +26,7 @@ fn codec() -> impl Options {
     bincode::DefaultOptions::new().with_fixint_encoding().with_limit(FRAME_BYTES_MAX as u64)
 }
 
-/// Appends one frame to `out`; on an error `out` is as before.
+/// Appends one frame to `out`. On an error, `out` is unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let body = codec().serialize(value)?;
     let len = u32::try_from(body.len()).map_err(|_| FrameError::Length { len: body.len() })?;
@@ -35,10 +35,10 @@ pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), FrameErr
     Ok(())
 }
 
-/// Takes the first whole frame off `buf`; none if it has not arrived yet.
+/// Removes the first complete frame from `buf` and returns it. Returns `None` if it has not fully arrived yet.
 ///
 /// # Errors
-/// When what arrived is no frame; the connection is of no use then.
+/// Returns an error if the data is not a valid frame. The connection is then unusable.
 pub fn take<T: DeserializeOwned>(buf: &mut Vec<u8>) -> Result<Option<T>, FrameError> {
     let Some((head, rest)) = buf.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let len = body_len(*head)?;
@@ -50,13 +50,13 @@ pub fn take<T: DeserializeOwned>(buf: &mut Vec<u8>) -> Result<Option<T>, FrameEr
     Ok(Some(value))
 }
 
-/// Returns the length of the body that follows this head, in bytes.
+/// Returns the length of the body that follows this length prefix, in bytes.
 pub fn body_len(head: [u8; LENGTH_BYTES]) -> Result<usize, FrameError> {
     let len = u32::from_le_bytes(head) as usize;
     if len == 0 || len > FRAME_BYTES_MAX { Err(FrameError::Length { len }) } else { Ok(len) }
 }
 
-/// Decodes one body, which must be used up entirely.
+/// Decodes one body. Trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     Ok(codec().reject_trailing_bytes().deserialize(body)?)
 }

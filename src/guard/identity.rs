@@ -1,6 +1,6 @@
-//! Whether the PostgreSQL that answers is the one that a fence of this data directory would end (I1): its processes are seen
-//! here, its postmaster works there, and the directory's own files name both. It must never take "could not look" for
-//! "another one".
+//! Verifies that the PostgreSQL instance that answers is the one that a fence of this data directory would stop (I1). Its
+//! processes must be visible here, its postmaster must run in that directory, and the directory's files must name that
+//! postmaster and its system identifier. A failed check must never be mistaken for a different instance.
 
 use super::disk::read_postmaster_pid;
 use super::procs::{self, DataDir, Watched};
@@ -12,25 +12,25 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// What the PostgreSQL that answers was found to be.
+/// The result of identifying the PostgreSQL instance that answers.
 #[derive(Debug)]
 pub enum Found {
-    /// The one that a fence of the data directory ends.
+    /// It is the instance that a fence of the data directory stops.
     Own(Watched),
-    /// Its postmaster works in another directory, and is held.
+    /// Its postmaster runs in another directory, and is held by a descriptor.
     Elsewhere {
         postmaster: Watched,
-        /// Where it works, as the kernel names it.
+        /// The postmaster's working directory, as the kernel reports it.
         directory: PathBuf,
     },
-    /// No process of it is seen here.
+    /// None of its processes is visible here.
     OutOfSight { why: String },
-    /// That could not be looked at.
+    /// The check failed.
     Unknown { why: String },
 }
 
-/// Looks whose backend `backend` is, which tells this number for itself over a connection that stands, and this system
-/// identifier. Reads the disk of the data directory.
+/// Identifies the instance that `backend` belongs to. `backend` and `told` are the PID and the system identifier that
+/// PostgreSQL reported over a connection that is still open. Reads from the disk of the data directory.
 pub fn identify(data_dir: &Path, backend: ProcessId, told: SystemId) -> Found {
     match look(data_dir, backend, told) {
         Ok(found) => found,
@@ -38,22 +38,22 @@ pub fn identify(data_dir: &Path, backend: ProcessId, told: SystemId) -> Found {
     }
 }
 
-/// Returns the postmaster of a backend, held: the number is only good while the backend lives.
+/// Returns a handle to the postmaster of a backend. The backend's PID is valid only while the backend is running.
 pub fn postmaster_of(backend: ProcessId) -> Result<Result<Watched, String>, String> {
-    let unseen = || Ok(Err(format!("its backend, process {backend}, is not seen here")));
+    let unseen = || Ok(Err(format!("its backend, process {backend}, is not visible here")));
     let (name, parent) = match procs::name_and_parent(backend) {
         Ok(Some(found)) => found,
         Ok(None) => return unseen(),
-        Err(e) => return Err(format!("can't look at process {backend}: {e}")),
+        Err(e) => return Err(format!("could not inspect process {backend}: {e}")),
     };
-    // Another PID namespace counts its own processes: here the number is somebody else's.
+    // Another PID namespace numbers its processes separately, so here the PID belongs to a different process.
     if !names_postgres(&name) {
-        return Ok(Err(format!("its backend calls itself process {backend}, which is {name:?} here")));
+        return Ok(Err(format!("its backend reports PID {backend}, but that PID belongs to {name:?} here")));
     }
     match procs::hold(parent) {
         Ok(Some(postmaster)) => Ok(Ok(postmaster)),
         Ok(None) => unseen(),
-        Err(e) => Err(format!("can't look at the postmaster, process {parent}: {e}")),
+        Err(e) => Err(format!("could not inspect the postmaster, process {parent}: {e}")),
     }
 }
 
@@ -63,50 +63,64 @@ fn look(data_dir: &Path, backend: ProcessId, told: SystemId) -> Result<Found, St
         Err(why) => return Ok(Found::OutOfSight { why }),
     };
     let pid = postmaster.postmaster.pid;
-    let at = |e: io::Error| format!("can't look at {}: {e}", data_dir.display());
+    let at = |e: io::Error| format!("could not access {}: {e}", data_dir.display());
     let dir = DataDir::resolve(data_dir).map_err(at)?;
     if !dir
         .is_cwd_of(pid)
-        .map_err(|e| format!("can't see where the postmaster, process {pid}, works: {e}"))?
+        .map_err(|e| format!("could not read the working directory of the postmaster, process {pid}: {e}"))?
     {
         return match std::fs::read_link(format!("/proc/{pid}/cwd")) {
             Ok(directory) => Ok(Found::Elsewhere { postmaster, directory }),
-            Err(e) if is_gone(&e) => Err(format!("the postmaster, process {pid}, has just ended")),
-            Err(e) => Err(format!("can't see where the postmaster, process {pid}, works: {e}")),
+            Err(e) if is_gone(&e) => Err(format!("the postmaster, process {pid}, has just exited")),
+            Err(e) => {
+                Err(format!("could not read the working directory of the postmaster, process {pid}: {e}"))
+            }
         };
     }
     match read_postmaster_pid(data_dir) {
         Some(named) if named == pid => {}
-        Some(named) => return Err(format!("postmaster.pid names process {named}, and {pid} answers")),
-        None => return Err(format!("postmaster.pid can't be read, and process {pid} answers")),
+        Some(named) => {
+            return Err(format!(
+                "postmaster.pid names process {named}, but the postmaster that responds is process {pid}"
+            ));
+        }
+        None => {
+            return Err(format!(
+                "could not read postmaster.pid; the postmaster that responds is process {pid}"
+            ));
+        }
     }
-    let kept =
-        ControlFile::read(data_dir).map_err(|e| format!("can't read global/pg_control: {e}"))?.system_id();
+    let kept = ControlFile::read(data_dir)
+        .map_err(|e| format!("could not read global/pg_control: {e}"))?
+        .system_id();
     if kept != told {
-        return Err(format!("it tells the system identifier {}, and global/pg_control {}", told.0, kept.0));
+        return Err(format!(
+            "PostgreSQL reports system identifier {}, but global/pg_control has {}",
+            told.0, kept.0
+        ));
     }
     Ok(Found::Own(postmaster))
 }
 
-/// Says what keeps PostgreSQL from starting in a data directory, if that is a `postmaster.pid` whose number has become
-/// another process's: after a power cut, or in a container, where numbers begin anew.
+/// Returns an explanation if PostgreSQL cannot start because the PID in `postmaster.pid` now belongs to another process. This
+/// happens after a power failure or in a container, where PIDs start again from the beginning.
 pub fn stale_lock(data_dir: &Path) -> Option<String> {
     let pid = read_postmaster_pid(data_dir)?;
     if DataDir::resolve(data_dir).ok()?.is_cwd_of(pid).ok()? {
         return None;
     }
-    // PostgreSQL takes a process of its own user for its postmaster, whatever it is (`CreateLockFile`).
+    // PostgreSQL assumes that any process of its own user with that PID is its postmaster (`CreateLockFile`).
     let process = std::fs::metadata(format!("/proc/{pid}")).ok()?;
     if process.uid() != std::fs::metadata(data_dir).ok()?.uid() {
         return None;
     }
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
     let what = match procs::name_and_parent(pid) {
-        Ok(None) => "has ended, and whose parent does not ask for its end".to_owned(),
-        _ => "has nothing to do with it".to_owned(),
+        Ok(None) => "has exited but has not been reaped by its parent".to_owned(),
+        _ => "is an unrelated process".to_owned(),
     };
     Some(format!(
-        "PostgreSQL can't start in {}: its postmaster.pid names process {pid} ({}), which {what}",
+        "PostgreSQL cannot start in {}: its postmaster.pid names process {pid} ({}), which {what}",
         data_dir.display(),
         name.trim_end()
     ))
@@ -117,14 +131,14 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// As after a power cut: the number is another process's by now.
+    /// As after a power failure, the PID now belongs to another process.
     #[test]
     fn a_postmaster_pid_that_names_a_stranger_is_told_as_that() {
         let dir = tempfile::tempdir().unwrap();
         let mut stranger = Command::new("sleep").arg("60").current_dir("/").spawn().unwrap();
         std::fs::write(dir.path().join("postmaster.pid"), format!("{}\n", stranger.id())).unwrap();
         let told = stale_lock(dir.path()).unwrap();
-        assert!(told.contains("(sleep), which has nothing to do with it"), "{told}");
+        assert!(told.contains("(sleep), which is an unrelated process"), "{told}");
         stranger.kill().unwrap();
         stranger.wait().unwrap();
         assert_eq!(stale_lock(dir.path()), None, "PostgreSQL removes the file by itself");
@@ -135,7 +149,7 @@ mod tests {
         own.wait().unwrap();
     }
 
-    /// The number that a backend tells for itself is another process's in another PID namespace.
+    /// The PID that a backend reports belongs to a different process in another PID namespace.
     #[test]
     fn a_process_that_is_no_postgres_is_no_backend() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
@@ -146,6 +160,6 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         let found = identify(dir.path(), pid, SystemId(1));
-        assert!(matches!(&found, Found::OutOfSight { why } if why.contains("not seen")), "{found:?}");
+        assert!(matches!(&found, Found::OutOfSight { why } if why.contains("not visible")), "{found:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! Tells when something in the data directory's top level comes or goes: `postmaster.pid`, the seal.
-//! A hint only: the tick finds what it misses.
+//! Reports when an entry at the top level of the data directory appears or disappears, such as `postmaster.pid` or the seal.
+//! This is only a hint: the periodic tick finds any change that it misses.
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use std::io;
@@ -7,12 +7,12 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-/// Room for a few dozen changes; more are read at the next turn.
+/// Enough for a few dozen changes. Further changes are read in the next iteration.
 const BUF_BYTES: usize = 4096;
-/// Changes drained at one turn; the data directory's top level changes rarely.
+/// The maximum number of changes drained in one iteration. The top level of the data directory rarely changes.
 const CHANGES_MAX: usize = 64;
 
-/// The watch, moved along when the directory is replaced.
+/// The inotify watch. It moves to the new directory when the directory is replaced.
 #[derive(Debug)]
 pub(super) struct DirWatch {
     fd: OwnedFd,
@@ -28,8 +28,8 @@ impl DirWatch {
         self.fd.as_fd()
     }
 
-    /// Watches `path`, unless it is watched already. `inode` was just looked up by the disk's thread,
-    /// so this lookup finds it in memory.
+    /// Watches `path`, unless it is already watched. The disk thread has just looked up `inode`, so this lookup is served from
+    /// memory.
     pub(super) fn follow(&mut self, path: &Path, inode: Option<(u64, u64)>) {
         if inode.is_none() || inode == self.watched {
             return;
@@ -40,11 +40,11 @@ impl DirWatch {
             | WatchFlags::MOVED_FROM
             | WatchFlags::CLOSE_WRITE
             | WatchFlags::ONLYDIR;
-        // Without it the tick still looks.
+        // If the watch fails, the periodic tick still checks the directory.
         self.watched = inotify::add_watch(&self.fd, path, flags).ok().and(inode);
     }
 
-    /// Forgets what has changed; returns whether anything had.
+    /// Discards the pending changes, and returns whether there were any.
     pub(super) fn drain(&mut self) -> bool {
         let mut buf = [MaybeUninit::<u8>::uninit(); BUF_BYTES];
         let mut reader = inotify::Reader::new(&self.fd, &mut buf);

@@ -1,5 +1,6 @@
-//! The deadline and whose it is, kept where the next guard finds them should this one be killed (L6): by the guard, and while
-//! there is none, by the daemon. Must never wait for a disk: it is kept in memory (a tmpfs, as `/run` is), or not at all.
+//! Stores the deadline and its owner where the next guard finds them if this one is killed (L6). The guard writes them; while
+//! there is no guard, the daemon does. This must never wait for a disk, so the files are kept in memory (on a tmpfs such as
+//! `/run`) or not at all.
 
 use super::state::Held;
 use crate::events::{BootId, Incarnation, Term};
@@ -13,14 +14,14 @@ use std::path::Path;
 
 /// Name of the file within the run directory.
 const FILE: &str = "guard.deadline";
-/// Name of that which the daemon writes.
+/// Name of the file that the daemon writes.
 const SAID: &str = "daemon.deadline";
-/// What statfs(2) calls a tmpfs.
+/// The statfs(2) type of a tmpfs.
 const TMPFS_MAGIC: i128 = 0x0102_1994;
-/// A boot's identity and what is held, in hexadecimal digits.
+/// The length of the file: the boot ID and the held deadline, in hexadecimal digits.
 const LENGTH: usize = 32 + 4 * (1 + 16);
 
-/// The file, and what it says.
+/// The file and its current content.
 pub(super) struct Kept {
     file: File,
     boot: BootId,
@@ -28,23 +29,24 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Opens the file of a run directory whose lock is held; returns with it what a guard of this boot held
-    /// when it was killed.
+    /// Opens the file in a run directory whose lock is held. Also returns the deadline that a guard of this boot held when it
+    /// was killed.
     pub(super) fn open(run_dir: &Path) -> io::Result<(Self, Option<Held>)> {
         let file = in_memory(run_dir, FILE)?;
         let boot = os::boot_id()?;
         let left = look(&file, boot)?.filter(|left| left.deadline.0 > 0);
         let mut kept = Self { file, boot, said: left };
-        // What the daemon said adds to what the guard kept, which stands without it.
+        // The daemon's file supplements the guard's file, which is also valid without it.
         let Ok(told) = in_memory(run_dir, SAID) else { return Ok((kept, left)) };
         let held = left.and_then(|left| left.as_said(look(&told, boot).ok().flatten()));
-        // It was of the time without a guard. The same tenure may go on after a pause, and be held by this one.
+        // The daemon's entry covered only the time without a guard. The same tenure may continue after a pause, and this guard
+        // may then hold its deadline.
         kept.keep(held)?;
         told.write_all_at(write(boot, None).as_bytes(), 0)?;
         Ok((kept, held))
     }
 
-    /// Keeps what is held from now on; none when nothing is.
+    /// Stores the deadline that is held from now on, or `None` if none is held.
     pub(super) fn keep(&mut self, held: Option<Held>) -> io::Result<()> {
         if held != self.said {
             self.file.write_all_at(write(self.boot, held).as_bytes(), 0)?;
@@ -54,17 +56,18 @@ impl Kept {
     }
 }
 
-/// Says to the next guard, while there is none, until when the lease of a term stands; 0 once its tenure is over.
+/// Saves, while there is no guard, until when the lease of a term is valid, for the next guard to read. A deadline of 0 means
+/// that the tenure has ended.
 pub fn say(run_dir: &Path, term: Term, incarnation: Incarnation, deadline: BootNanos) -> io::Result<()> {
     let said = Held { term, incarnation, deadline, fences: false };
     in_memory(run_dir, SAID)?.write_all_at(write(os::boot_id()?, Some(said)).as_bytes(), 0)
 }
 
-/// As a guard's standing down, while there is none and the place is locked. Returns whether nothing is fenced any more: who was
-/// killed while it fenced leaves that to the next one.
+/// The equivalent of a guard standing down, for use while there is no guard and the run directory is locked. Returns whether
+/// nothing will be fenced any more. A guard that was killed during a fence leaves that fence to the next guard.
 pub(super) fn stand_down(run_dir: &Path) -> io::Result<bool> {
     let file = match in_memory(run_dir, FILE) {
-        // Nothing is kept here, whoever was killed.
+        // No deadline is stored here, even if a guard was killed.
         Err(why) if why.kind() == io::ErrorKind::Unsupported => return Ok(true),
         file => file?,
     };
@@ -79,7 +82,10 @@ fn in_memory(run_dir: &Path, name: &str) -> io::Result<File> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let file = File::from(open(run_dir.join(name), flags, Mode::RUSR | Mode::WUSR)?);
     if i128::from(fstatfs(&file)?.f_type) != TMPFS_MAGIC {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "it is no tmpfs, and a disk may hang"));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the directory is not on a tmpfs, and a disk could hang",
+        ));
     }
     Ok(file)
 }
@@ -91,7 +97,7 @@ fn look(file: &File, boot: BootId) -> io::Result<Option<Held>> {
 }
 
 fn write(boot: BootId, held: Option<Held>) -> String {
-    // Copied: the field lies unaligned.
+    // Copied because the field is unaligned.
     let boot: u128 = boot.0;
     let numbers = held.map_or([0; 4], |h| [h.deadline.0, u64::from(h.fences), h.term.0, h.incarnation.0]);
     numbers.iter().fold(format!("{boot:032x}"), |text, number| format!("{text} {number:016x}"))
@@ -177,6 +183,6 @@ mod tests {
         assert_eq!(Kept::open(dir.path()).unwrap().1, Some(held));
         std::fs::remove_file(&said).unwrap();
         std::fs::create_dir(&said).unwrap();
-        assert_eq!(Kept::open(dir.path()).unwrap().1, Some(held), "it can't be read at all");
+        assert_eq!(Kept::open(dir.path()).unwrap().1, Some(held), "the file is unreadable");
     }
 }

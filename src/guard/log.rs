@@ -1,5 +1,5 @@
-//! Where the guard's few lines for people go. A line that cannot be written at once is dropped: the
-//! deadline does not wait for a log.
+//! The destination of the guard's few log lines. A line that cannot be written immediately is dropped, because the deadline
+//! must not wait for a log.
 
 use super::frame::cut_at;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -9,21 +9,21 @@ use std::io::Write;
 /// Takes one line, without a line feed. Must never block.
 pub type Log = Box<dyn FnMut(&str) + Send>;
 
-/// Longest line written, in bytes: within a pipe's atomic write, and within what `poll` vouches for.
+/// The maximum length of a line, in bytes. It fits into an atomic pipe write, and into the space that `poll` guarantees.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// Returns a log that keeps nothing.
+/// Returns a log that discards everything.
 pub fn silent() -> Log {
     Box::new(|_| {})
 }
 
-/// Returns a log on standard error. When that is a regular file nothing but one line is written to it,
-/// since a hung disk would hang the guard; give it a pipe or the journal.
+/// Returns a log that writes to standard error. If standard error is a regular file, only one line is written to it, because a
+/// hung disk would block the guard. Use a pipe or the journal instead.
 pub fn stderr() -> Log {
     let err = std::io::stderr();
     let is_file = fstat(&err).is_ok_and(|s| FileType::from_raw_mode(s.st_mode) == FileType::RegularFile);
     if is_file {
-        writeln!(&err, "guard: logs nothing here: a file could hang it; give it a pipe or the journal").ok();
+        writeln!(&err, "guard: logging is disabled because standard error is a file, which could block the guard; use a pipe or the journal").ok();
         return silent();
     }
     Box::new(move |line| {
@@ -32,7 +32,7 @@ pub fn stderr() -> Log {
         let is_ready = poll(&mut fds, Some(&at_once)).is_ok_and(|n| n > 0);
         if is_ready && !fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
             let line = &line[..cut_at(line, LINE_BYTES_MAX)];
-            // A reader that went away must not end the guard.
+            // A reader that has gone away must not stop the guard.
             err.lock().write_all(format!("guard: {line}\n").as_bytes()).ok();
         }
     })

@@ -1,7 +1,8 @@
-//! The guard process: owns the deadline and the fence (L6, L7). Must never depend on log, lock or disk latency.
+//! The guard process, which owns the deadline and the fence (L6, L7). It must never depend on the latency of a log, a lock or a
+//! disk.
 //!
-//! `state` decides, `run` performs, `fence` fences; the rest is plumbing. One thread runs the loop; a
-//! second one makes the calls that a hung disk could hold.
+//! `state` decides, `run` performs the actions, and `fence` fences; the rest is plumbing. One thread runs the loop. A second
+//! thread makes the calls that a hung disk could block.
 
 pub mod client;
 mod clients;

@@ -1,5 +1,5 @@
-//! The place of the one guard that a run directory and a data directory may have. A guard that a daemon started makes room for that of
-//! a service manager, whose unit would find it taken for good.
+//! The locks that allow only one guard per run directory and per data directory. A guard that a daemon started exits in favour
+//! of a service manager's guard, whose unit would otherwise never get the locks.
 
 use super::error::GuardError;
 use super::frame;
@@ -16,14 +16,14 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a guard may take to answer, and to end once it makes room.
+/// How long a guard may take to reply, and to exit once it has agreed to.
 const ROOM_MAX: Duration = Duration::from_secs(2);
-/// How often to look whether it has ended: nothing tells of a lock that is free.
+/// The interval for checking whether the other guard has exited. There is no notification when a lock becomes free.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Locks the run directory, whose socket is then ours, and the data directory, which must have one
-/// guard only, whatever its run directory. The latter takes no file: base backups want it empty.
-/// `claims`: a guard that its daemon started is asked to make room.
+/// Locks the run directory, which makes its socket ours, and the data directory, which must have only one guard whatever the
+/// run directory is. The lock on the data directory uses no file, because base backups need that directory empty. If `claims`
+/// is set, a guard that a daemon started is asked to exit.
 pub(super) fn take(
     run_dir: &Path,
     dir: &DataDir,
@@ -42,7 +42,7 @@ pub(super) fn take(
         Ok(data) => match flock(&data, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => locks.push(data),
             Err(Errno::WOULDBLOCK) => return Err(GuardError::AlreadyServed { path: dir.path().to_owned() }),
-            // Network file systems may not lock directories; the run directory's lock stands.
+            // Network file systems may not support locking directories. The run directory's lock still applies.
             Err(e) => log(&format!("cannot lock {}: {e}", dir.path().display())),
         },
         Err(Errno::NOENT) => {}
@@ -51,14 +51,14 @@ pub(super) fn take(
     Ok(locks)
 }
 
-/// Stands down in place of a guard that is gone: the next one fences nothing for what it held. Returns whether that is so: it is not
-/// while there is a guard, nor when the one that is gone was fencing.
+/// Stands down on behalf of a guard that is gone, so that the next guard does not fence for its deadline. Returns whether that
+/// succeeded. It does not while a guard is running, or if the previous guard was in the middle of a fence.
 ///
 /// # Errors
-/// When it can't be looked at or said.
+/// Returns an error if the files cannot be read or written.
 pub fn stand_down_if_free(run_dir: &Path) -> Result<bool, GuardError> {
     let Some(_place) = lock(run_dir)? else { return Ok(false) };
-    kept::stand_down(run_dir).map_err(GuardError::system("tell the next guard to stand down"))
+    kept::stand_down(run_dir).map_err(GuardError::system("save the stand-down order for the next guard"))
 }
 
 fn lock(run_dir: &Path) -> Result<Option<OwnedFd>, GuardError> {
@@ -84,7 +84,7 @@ fn await_room(run_dir: &Path) -> Result<Option<OwnedFd>, GuardError> {
     }
 }
 
-/// Returns whether the guard that serves here says that it makes room. One that can't be asked does not.
+/// Returns whether the guard that runs here agrees to exit. Returns false if it cannot be asked.
 fn makes_room(run_dir: &Path) -> bool {
     let ask = || -> io::Result<Option<Reply>> {
         let mut socket = UnixStream::connect(run_dir.join(SOCKET_FILE))?;
@@ -103,6 +103,6 @@ fn makes_room(run_dir: &Path) -> bool {
             GuardFrame::Notice(_) => None,
         })
     };
-    // An older release hangs up: it does not know the question.
+    // An older release does not know this request and closes the connection.
     matches!(ask(), Ok(Some(Reply::Ok)))
 }

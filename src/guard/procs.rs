@@ -1,6 +1,6 @@
-//! Finds and kills the processes that work in a data directory (D3). Signals go through pidfds after
-//! the working directory was checked again, so never to a process that only inherited a number. Never
-//! reads the disk of the data directory: a hung one must not hold the kill.
+//! Finds and kills the processes whose working directory is a data directory (D3). Signals are sent through pidfds after the
+//! working directory was checked again, so they never reach a process that merely reused a PID. This module never reads the
+//! disk of the data directory, because a hung disk must not delay the kill.
 
 use super::protocol::{Postmaster, ProcessId, StartTicks};
 use crate::os::{cwd_inode, has_ended, if_there, is_short, names_postgres};
@@ -12,25 +12,25 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Device and inode: what a directory is known by, whatever its name.
+/// Device and inode, which identify a directory regardless of its name.
 pub(crate) type Inode = (u64, u64);
 
-/// A data directory, known by path and by inode: a bind mount changes the path that `/proc` shows, a
-/// replaced directory the inode. A process in either counts.
+/// A data directory, identified both by path and by inode. A bind mount changes the path that `/proc` shows, and replacing the
+/// directory changes the inode. A process that matches either counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir {
-    /// As it was given, with its links: one of them may be turned to another directory while the guard serves.
+    /// The path as it was given, with its symbolic links. A link may be repointed to another directory while the guard runs.
     path: PathBuf,
-    /// Without links, as `/proc` shows it.
+    /// The path with links resolved, as `/proc` shows it.
     real: PathBuf,
     /// None while the directory does not exist.
     inode: Option<Inode>,
-    /// Directories that were here before, while somebody may still work there.
+    /// The directories that were previously at this path, for as long as a process may still run in them.
     former: Vec<Inode>,
 }
 
 impl DataDir {
-    /// Resolves links in `path`; a directory that does not exist yet is known by its path alone.
+    /// Resolves the links in `path`. A directory that does not exist yet is identified by its path alone.
     pub fn resolve(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         let real = if_there(std::fs::canonicalize(&path))?.unwrap_or_else(|| path.clone());
@@ -43,13 +43,13 @@ impl DataDir {
         &self.path
     }
 
-    /// Returns device and inode, if the directory was there when it was looked at.
+    /// Returns the device and inode, if the directory existed at the last check.
     pub const fn inode(&self) -> Option<(u64, u64)> {
         self.inode
     }
 
-    /// Takes what a look found; returns whether it is another directory. One that another takes the place of still counts,
-    /// until nobody works there.
+    /// Applies the result of a check, and returns whether the path now leads to a different directory. The replaced directory
+    /// still counts until no process runs in it.
     pub(super) fn look_anew(&mut self, real: Option<PathBuf>, inode: Option<Inode>) -> bool {
         let Some(new) = inode else { return false };
         self.real = real.unwrap_or_else(|| std::mem::take(&mut self.real));
@@ -62,7 +62,7 @@ impl DataDir {
         true
     }
 
-    /// Counts the directory that a process works in, too, wherever this one's name leads by now.
+    /// Also counts the working directory of this process, wherever the data directory's path now leads.
     pub(super) fn count_place_of(&mut self, pid: ProcessId) -> io::Result<()> {
         let place = cwd_inode(pid.0)?;
         if self.inode != Some(place) && !self.former.contains(&place) {
@@ -71,19 +71,19 @@ impl DataDir {
         Ok(())
     }
 
-    /// Whether it is where it was, as far as anybody still works there.
+    /// Whether the directory was replaced and a process may still run in the previous one.
     pub(super) fn was_replaced(&self) -> bool {
         !self.former.is_empty()
     }
 
-    /// Forgets the directories that were here before in which nobody works: their inodes may soon be others'. While somebody
-    /// does they can't be.
+    /// Forgets the previous directories in which no process runs, because their inodes may soon be reused. An inode cannot be
+    /// reused while a process runs in that directory.
     pub(super) fn forget_deserted(&mut self) {
         if self.former.is_empty() {
             return;
         }
         let mut used = Vec::new();
-        // As often as a fence looks: a fork between two reads of `/proc` hides a process from one of them.
+        // Scan as often as a fence does, because a fork between two reads of `/proc` hides a process from one scan.
         for _ in 0..super::fence::EMPTY_SCANS_MIN {
             for pid in pids() {
                 match pid.and_then(cwd_of) {
@@ -95,20 +95,21 @@ impl DataDir {
         self.former.retain(|known| used.contains(known));
     }
 
-    /// Nothing runs any more in a directory that was here before.
+    /// Forgets the previous directories, once no process runs in them any more.
     pub(super) fn forget_former(&mut self) {
         self.former.clear();
     }
 
-    /// Whether that process works in this directory.
+    /// Whether this directory is the working directory of that process.
     pub(super) fn is_cwd_of(&self, pid: ProcessId) -> io::Result<bool> {
         let inode = cwd_of(pid)?;
         let known = |inode| self.inode == Some(inode) || self.former.contains(&inode);
         Ok(inode.is_some_and(|inode| known(inode) || self.names_cwd_of(pid)))
     }
 
-    /// Whether a process works in a directory that had this very place before it was removed, or another disk was mounted over
-    /// it. The name tells that only among this process's own mounts: in another container it leads to another PostgreSQL.
+    /// Whether a process runs in a directory that was at exactly this path before it was removed or another disk was mounted
+    /// over it. The path proves that only within this process's own mount namespace. In another container, the same path leads
+    /// to a different PostgreSQL instance.
     fn names_cwd_of(&self, pid: ProcessId) -> bool {
         let cwd = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
         let cwd = cwd.as_os_str().as_bytes();
@@ -118,27 +119,28 @@ impl DataDir {
     }
 }
 
-/// Returns the directory that a process works in; none of one that is gone, a kernel thread, a zombie, or another user's,
-/// which the kernel shows nobody else.
+/// Returns the working directory of a process. Returns `None` for a process that is gone, a kernel thread, a zombie, or another
+/// user's process, whose directory the kernel hides.
 fn cwd_of(pid: ProcessId) -> io::Result<Option<Inode>> {
     match cwd_inode(pid.0) {
         Ok(inode) => Ok(Some(inode)),
         Err(e) if is_short(&e) => Err(e),
         Err(e) => match hidden_postgres(pid, &e) {
-            Some(name) => {
-                Err(io::Error::new(e.kind(), format!("process {pid} ({name}) hides where it works: {e}")))
-            }
+            Some(name) => Err(io::Error::new(
+                e.kind(),
+                format!("the working directory of process {pid} ({name}) cannot be read: {e}"),
+            )),
             None => Ok(None),
         },
     }
 }
 
-/// Returns device and inode of what `path` names.
+/// Returns the device and inode of `path`.
 pub(super) fn inode_of(path: &Path) -> Option<(u64, u64)> {
     rustix::fs::stat(path).ok().map(|s| (s.st_dev, s.st_ino))
 }
 
-/// One process that works in the data directory; never a zombie.
+/// A process whose working directory is the data directory; never a zombie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
     pub pid: ProcessId,
@@ -148,7 +150,7 @@ pub struct Process {
     pub uninterruptible: bool,
 }
 
-/// What the kernel tells of a process.
+/// The kernel's information about a process.
 pub(crate) struct Stat {
     /// The name of its program, at most 15 bytes.
     pub(crate) name: String,
@@ -173,34 +175,36 @@ impl Stat {
     }
 }
 
-/// Parses `/proc/PID/stat`; the command's name may hold spaces and brackets, so fields are counted
-/// from the last bracket.
+/// Parses `/proc/PID/stat`. The command name may contain spaces and parentheses, so fields are counted from the last
+/// parenthesis.
 fn parse_stat(text: &str) -> Option<Stat> {
     let (head, tail) = text.rsplit_once(')')?;
     let name = head.split_once('(')?.1.to_owned();
     let mut fields = tail.split_ascii_whitespace();
     let state = *fields.next()?.as_bytes().first()?;
     let parent = ProcessId(fields.next()?.parse().ok()?);
-    // State is field 3 and start field 22; two were taken.
+    // The state is field 3 and the start time is field 22. Two fields have already been consumed.
     let start = StartTicks(fields.nth(17)?.parse().ok()?);
     Some(Stat { name, state, parent, start })
 }
 
-/// Returns what the kernel tells of a live process; `None` once it is gone, or a zombie, which holds no socket and
-/// acknowledges nothing.
+/// Returns the kernel's information about a running process. Returns `None` if the process is gone or is a zombie, which holds
+/// no socket and acknowledges nothing.
 ///
 /// # Errors
-/// When that can't be told: too many open files, for instance. It may well live.
+/// Returns an error if the state cannot be determined, for example because too many files are open. The process may still be
+/// running.
 pub(crate) fn live_stat(pid: ProcessId) -> io::Result<Option<Stat>> {
     let Some(text) = if_there(std::fs::read(format!("/proc/{pid}/stat")))? else { return Ok(None) };
     let stat = parse_stat(&String::from_utf8_lossy(&text));
     let stat =
-        stat.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "/proc/PID/stat is not understood"))?;
+        stat.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "could not parse /proc/PID/stat"))?;
     Ok(Some(stat).filter(|s| !s.is_dead()))
 }
 
-/// Returns the name of a process of this very user that is a PostgreSQL by its name, where the kernel hides its directory:
-/// one that is not dumpable, or that a security module protects. Others of the user's hide as well, ssh-agent for one.
+/// Returns the name of a process that belongs to this user, has a PostgreSQL name, and whose working directory the kernel
+/// hides. This applies to a process that is not dumpable or that a security module protects. The name is checked because other
+/// processes of the user, such as ssh-agent, are hidden too.
 fn hidden_postgres(pid: ProcessId, error: &io::Error) -> Option<String> {
     let own = rustix::process::geteuid().as_raw();
     if error.kind() != io::ErrorKind::PermissionDenied
@@ -213,22 +217,22 @@ fn hidden_postgres(pid: ProcessId, error: &io::Error) -> Option<String> {
     names_postgres(name).then(|| name.to_owned())
 }
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Debug, Default)]
 pub struct Scan {
-    /// The processes that work in the data directory.
+    /// The processes whose working directory is the data directory.
     pub found: Vec<Process>,
-    /// What could not be looked at: there may be more.
+    /// The error for a process that could not be inspected. If set, there may be more processes.
     pub unseen: Option<io::Error>,
 }
 
 impl Scan {
-    /// Whether nobody works there, for all that is known; unknown is not empty.
+    /// Whether it is certain that no process runs in the directory. An incomplete scan is not empty.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty() && self.unseen.is_none()
     }
 
-    /// Returns how many are left, [`u32::MAX`] if that is unknown.
+    /// Returns the number of remaining processes, or [`u32::MAX`] if it is unknown.
     pub fn left(&self) -> u32 {
         match self.unseen {
             None => u32::try_from(self.found.len()).unwrap_or(u32::MAX),
@@ -237,7 +241,7 @@ impl Scan {
     }
 }
 
-/// Every process's number, this one's left out.
+/// Returns the PIDs of all processes except this one.
 pub(crate) fn pids() -> impl Iterator<Item = io::Result<ProcessId>> {
     let own = rustix::process::getpid().as_raw_nonzero().get();
     let (entries, failed) = match std::fs::read_dir("/proc") {
@@ -252,8 +256,8 @@ pub(crate) fn pids() -> impl Iterator<Item = io::Result<ProcessId>> {
     failed.into_iter().chain(others).filter(move |pid| !pid.as_ref().is_ok_and(|pid| pid.0 == own))
 }
 
-/// Looks for the processes whose working directory is the data directory, this process left out. What can't be looked at
-/// keeps nobody from being found.
+/// Finds the processes, other than this one, whose working directory is the data directory. A process that cannot be inspected
+/// does not prevent the others from being found.
 pub fn scan(dir: &DataDir) -> Scan {
     let mut scan = Scan::default();
     for pid in pids() {
@@ -277,13 +281,13 @@ fn process_in(dir: &DataDir, pid: ProcessId) -> io::Result<Option<Process>> {
     }))
 }
 
-/// Returns those of `found` whose parent is not among them: the postmaster, and strays.
+/// Returns the processes in `found` whose parent is not among them: the postmaster and any stray processes.
 pub fn roots(found: &[Process]) -> impl Iterator<Item = &Process> {
     found.iter().filter(|p| !found.iter().any(|q| q.pid == p.parent))
 }
 
-/// Sends a signal to a process that still works in the data directory; returns whether it was sent.
-/// The pidfd is opened before the check, so that what was checked is what is signalled.
+/// Sends a signal to a process if it still runs in the data directory, and returns whether the signal was sent. The pidfd is
+/// opened before the check, so that the process that was checked is the one that is signalled.
 pub fn signal(dir: &DataDir, pid: ProcessId, signal: Signal) -> io::Result<bool> {
     let Some(fd) = open(pid)? else { return Ok(false) };
     if !dir.is_cwd_of(pid)? {
@@ -292,7 +296,7 @@ pub fn signal(dir: &DataDir, pid: ProcessId, signal: Signal) -> io::Result<bool>
     send(&fd, signal)
 }
 
-/// Sends a signal to a process that is held; returns whether it was there to get it.
+/// Sends a signal through a pidfd, and returns whether the process still existed.
 pub(crate) fn send(pidfd: impl AsFd, signal: Signal) -> io::Result<bool> {
     match pidfd_send_signal(pidfd, signal) {
         Ok(()) => Ok(true),
@@ -320,23 +324,25 @@ pub fn name_and_parent(pid: ProcessId) -> io::Result<Option<(String, ProcessId)>
 #[derive(Debug)]
 pub struct Watched {
     pub postmaster: Postmaster,
-    /// Readable when it has ended.
+    /// Readable once the process has exited.
     pub pidfd: OwnedFd,
 }
 
-/// Opens the process named by `postmaster.pid`, if it works in the data directory and lives.
+/// Opens the process named in `postmaster.pid`, if it is running in the data directory.
 pub fn watch(dir: &DataDir, pid: ProcessId) -> io::Result<Option<Watched>> {
     let Some(held) = hold(pid)? else { return Ok(None) };
-    // Looked at while it is held, and alive after that: what was read is its own, not a successor's with the same number.
+    // The process is inspected while its pidfd is held, and is still running afterwards. So the data belongs to it, not to a
+    // later process with the same PID.
     let works_there = dir.is_cwd_of(pid)?;
     Ok(Some(held).filter(|held| works_there && !held.has_ended()))
 }
 
-/// Opens a live process, wherever it works.
+/// Opens a running process, whatever its working directory is.
 pub fn hold(pid: ProcessId) -> io::Result<Option<Watched>> {
     let Some(pidfd) = open(pid)? else { return Ok(None) };
     let Some(stat) = live_stat(pid)? else { return Ok(None) };
-    // Alive after it was looked at: what was read is its own, not a successor's with the same number.
+    // If the process is still running after it was inspected, the data belongs to it, not to a later process with the same
+    // PID.
     if has_ended(&pidfd)? {
         return Ok(None);
     }
@@ -344,13 +350,13 @@ pub fn hold(pid: ProcessId) -> io::Result<Option<Watched>> {
 }
 
 impl Watched {
-    /// Signals it, wherever it works and whatever can be looked at. One that has ended is left in peace; a failure shows by
-    /// its not ending.
+    /// Signals the process, whatever its working directory is and even if it cannot be inspected. A process that has exited is
+    /// not affected. A failure shows only in the process not exiting.
     pub fn signal(&self, signal: Signal) {
         pidfd_send_signal(&self.pidfd, signal).ok();
     }
 
-    /// Returns whether it is known to have ended.
+    /// Returns whether the process is known to have exited.
     pub fn has_ended(&self) -> bool {
         has_ended(&self.pidfd).unwrap_or(false)
     }
@@ -398,7 +404,7 @@ mod tests {
         other.wait().unwrap();
     }
 
-    /// Another container's PostgreSQL, of the same user and at the same path.
+    /// A PostgreSQL instance in another container, with the same user and the same path.
     #[test]
     fn the_same_path_among_other_mounts_is_another_directory() {
         let inside = tempfile::tempdir().unwrap();
@@ -421,7 +427,7 @@ mod tests {
         other.wait().unwrap();
     }
 
-    /// A directory that is removed under a PostgreSQL, and made anew, still has that one to be looked for.
+    /// If the data directory is removed and recreated while PostgreSQL runs, that instance must still be found.
     #[test]
     fn who_works_in_a_removed_directory_is_found_by_its_name() {
         let outer = tempfile::tempdir().unwrap();
@@ -435,14 +441,14 @@ mod tests {
         child.wait().unwrap();
     }
 
-    /// Without a descriptor to spare nothing can be looked at: that must not read as an empty list, which would be proof that
-    /// nothing is left.
+    /// Without a free file descriptor, no process can be inspected. That must not look like an empty list, which would prove
+    /// that no process is left.
     #[test]
     fn too_many_open_files_are_no_empty_list() {
         const CHILD: &str = "PGFO_TEST_SHORT_OF_FILES_IN";
         if let Some(dir) = std::env::var_os(CHILD) {
             let dir = DataDir::resolve(Path::new(&dir)).unwrap();
-            // Room for the list of processes, and for nothing else.
+            // Allow one descriptor for listing the processes, and no more.
             let free = std::fs::File::open("/").unwrap();
             let number = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(&free)).unwrap();
             drop(free);

@@ -1,6 +1,5 @@
-//! The guard's loop: waits for the deadline, the postmaster, clients and signals, and performs what
-//! the machine says. Holds no policy: that is [`super::state`]. Never waits for a disk, a log or a
-//! client.
+//! The guard's event loop. It waits for the deadline, the postmaster, clients and signals, and performs the state machine's
+//! actions. It contains no policy; that is in [`super::state`]. It never waits for a disk, a log or a client.
 
 use super::clients::Clients;
 use super::clocks::Reading;
@@ -29,35 +28,36 @@ use std::os::unix::net::UnixListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-/// Longest time between two looks at clocks and data directory while something is guarded.
+/// The longest interval between two checks of the clocks and the data directory while something is guarded.
 const TICK_GUARDING: Nanos = Nanos::from_millis(200);
-/// The same while nothing is: inotify tells of changes, this is the safety net.
+/// The same interval while nothing is guarded. inotify reports changes, so this is only a safety net.
 const TICK_IDLE: Nanos = Nanos::from_millis(2_000);
-/// Pause after a failed poll, so that a broken kernel call does not burn the host.
+/// The delay after a failed poll, so that a failing system call does not cause a busy loop.
 const POLL_FAILED_PAUSE: Duration = Duration::from_millis(10);
 /// Descriptors polled besides the clients: timer, disk, postmaster, inotify, listener, signal.
 const SOURCES_MAX: usize = 6;
 
-/// Longest wait for the disk before another program takes over, which the kernel holds until every thread has ended.
+/// The longest wait for the disk before the guard executes a new program. The kernel blocks the exec until every thread has
+/// exited.
 const RENEW_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Why no other takes over.
-const DEADLINE_LOST: &str = "the next one would not know the deadline";
+/// The reason why no other guard takes over.
+const DEADLINE_LOST: &str = "the next guard would not know the deadline";
 
-/// Lines for people kept within one pass; each input says at most a few.
+/// The maximum number of log lines buffered in one pass. Each input produces at most a few.
 const LINES_MAX: usize = 64;
 
-/// Where requests come from, and what ends the loop.
+/// The sources of requests, and of the events that end the loop.
 pub(super) struct Sources {
     /// Accepts clients; none for a guard inside the daemon.
     pub(super) listener: Option<UnixListener>,
     /// SIGTERM and SIGHUP; none for a guard inside the daemon.
     pub(super) signals: Option<Signals>,
-    /// The first client of a guard inside the daemon; the loop ends after it, when nothing is guarded.
+    /// The first client of a guard inside the daemon. The loop ends once this client has disconnected and nothing is guarded.
     pub(super) only_client: Option<OwnedFd>,
 }
 
-/// The loop and all it holds.
+/// The event loop and its state.
 pub(super) struct Loop {
     machine: Machine,
     dir: DataDir,
@@ -67,27 +67,28 @@ pub(super) struct Loop {
     inline: bool,
     timer: OwnedFd,
     watched: Option<Watched>,
-    /// The last postmaster that was watched has ended.
+    /// Whether the last watched postmaster has exited.
     postmaster_ended: bool,
     changes: DirWatch,
     clocks: Option<Reading>,
     tick_at: BootNanos,
     log: Log,
-    /// Lines said during this pass; written when all else is done.
+    /// The log lines of this pass. They are written after everything else is done.
     lines: Vec<String>,
     last_refusal: String,
-    /// Why the data is not marked as guarded, as it was last said.
+    /// The last logged reason why the data could not be marked as guarded.
     unmarked: Option<String>,
-    /// Where the next guard finds the deadline; none for a guard inside the daemon, or without a place.
+    /// Where the next guard finds the deadline. This is `None` for a guard inside the daemon, or if the deadline cannot be
+    /// stored.
     kept: Option<Kept>,
-    /// Whether it ends for a guard of a service manager: a daemon started it.
+    /// Whether this guard exits in favour of a service manager's guard. That is the case if a daemon started it.
     pub(super) makes_room: bool,
-    /// Another program is to take over as soon as the disk answers.
+    /// Whether the guard is to execute the installed program as soon as the disk responds.
     renews: bool,
     ended: bool,
 }
 
-/// Which descriptors have something.
+/// The descriptors that are ready.
 #[derive(Default)]
 struct Ready {
     postmaster: bool,
@@ -132,19 +133,22 @@ impl Loop {
         })
     }
 
-    /// Keeps the deadline for the next guard, and takes on what the one before held.
+    /// Starts storing the deadline for the next guard, and adopts the deadline that the previous guard held.
     pub(super) fn keep(&mut self, kept: Kept, left: Option<Held>) {
         self.kept = Some(kept);
         if let Some(left) = left {
-            self.say(format!("the guard before left the deadline of term {}, which stands", left.term.0));
+            self.say(format!(
+                "inherited the deadline of term {} from the previous guard; it remains in force",
+                left.term.0
+            ));
             self.machine.inherit(left);
             self.keep_deadline();
             self.disk.mark();
         }
     }
 
-    /// Runs until told to end. A panic while something is guarded fences first: no deadline counts
-    /// as expired.
+    /// Runs until the guard is asked to exit. A panic while something is guarded triggers a fence first, because a missing
+    /// deadline counts as expired.
     pub(super) fn run(mut self) {
         while !self.ended {
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.pass())) {
@@ -166,7 +170,7 @@ impl Loop {
             std::thread::sleep(POLL_FAILED_PAUSE);
             Ready::default()
         });
-        // The deadline comes before anything that waits to be read.
+        // The deadline takes precedence over any pending input.
         self.step(Input::Instant);
         self.check_clocks();
         if ready.postmaster
@@ -174,7 +178,7 @@ impl Loop {
         {
             self.postmaster_ended = true;
             self.step(Input::PostmasterEnded(ended.postmaster));
-            // Another may have been started while this one was watched.
+            // Another postmaster may have been started while this one was being watched.
             self.disk.look();
         }
         if ready.changes && self.changes.drain() {
@@ -195,11 +199,11 @@ impl Loop {
             self.signalled();
         }
         self.tick();
-        // Before anybody is told that a deadline is held.
+        // The deadline must be stored before any client receives a confirmation that it is held.
         self.keep_deadline();
         self.clients.flush();
         for (client, why) in self.clients.sweep() {
-            self.say(format!("connection {} ended: {why}", client.0));
+            self.say(format!("connection {} closed: {why}", client.0));
             self.step(Input::ClientGone(client));
         }
         self.write_lines();
@@ -237,14 +241,14 @@ impl Loop {
 
     fn set_timer(&self, at: BootNanos) -> io::Result<()> {
         let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-        // Zero would disarm the timer; the first nanosecond after boot is long past.
+        // Zero would disarm the timer. The first nanosecond after boot has long passed.
         let at = at.0.max(1);
         let value = Timespec {
             tv_sec: i64::try_from(at / 1_000_000_000).unwrap_or(i64::MAX),
             tv_nsec: i64::try_from(at % 1_000_000_000).unwrap_or(0),
         };
         let spec = Itimerspec { it_interval: zero, it_value: value };
-        // Setting it also forgets an expiration that was not read.
+        // Setting the timer also discards an expiration that was not read.
         timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &spec)?;
         Ok(())
     }
@@ -285,7 +289,7 @@ impl Loop {
             self.unmarked = unmarked;
         }
         self.changes.follow(self.dir.path(), sight.inode);
-        // One that lives is watched to its end, also where another directory takes the place of its own.
+        // A running postmaster is watched until it exits, even if its data directory is replaced.
         let may_change = !self.dir.was_replaced() || self.watched.as_ref().is_none_or(Watched::has_ended);
         if let Some(pid) = sight.pid.filter(|_| may_change)
             && self.watched.as_ref().is_none_or(|w| w.postmaster.pid != pid)
@@ -296,8 +300,8 @@ impl Loop {
         self.step(Input::Looked { sealed: sight.sealed.ok(), postmaster });
     }
 
-    /// Watches whom `postmaster.pid` names, if it works in the data directory. Who was watched till then was named by a
-    /// file that a power cut left behind, and is found by where it works.
+    /// Watches the process named in `postmaster.pid`, if it runs in the data directory. Any process that was watched until now
+    /// came from a stale file left by a power failure; a fence still finds it by its working directory.
     fn watch(&mut self, pid: ProcessId) {
         match procs::watch(&self.dir, pid) {
             Ok(Some(found)) => {
@@ -333,16 +337,16 @@ impl Loop {
 
     fn why_it_stays(&mut self) -> Option<&'static str> {
         if !self.makes_room {
-            return Some("no daemon started it");
+            return Some("it was not started by a daemon");
         }
         if self.kept.is_none() && self.machine.held().is_some() {
             return Some(DEADLINE_LOST);
         }
-        // The kernel would hold its end, and with it the place, until the disk answers.
-        (!self.disk.answers(self.seal_wait().min(RENEW_WAIT_MAX))).then_some("the disk does not answer")
+        // The kernel would block the guard's exit, and with it the release of the locks, until the disk responds.
+        (!self.disk.answers(self.seal_wait().min(RENEW_WAIT_MAX))).then_some("the disk is not responding")
     }
 
-    /// Returns only if this program goes on.
+    /// Executes the installed program. Returns only if this program keeps running.
     fn renew(&mut self) {
         self.keep_deadline();
         let waited = std::mem::take(&mut self.renews);
@@ -350,27 +354,28 @@ impl Loop {
             GuardState::Fenced { outcome, .. }
                 if !outcome.as_ref().is_some_and(FenceOutcome::is_complete) =>
             {
-                Some("a fence is under way")
+                Some("a fence is in progress")
             }
             _ if self.kept.is_none() && self.machine.held().is_some() => Some(DEADLINE_LOST),
             _ => None,
         };
         if let Some(why) = not_now {
-            return self.say(format!("the program that is installed does not take over: {why}"));
+            return self.say(format!("not switching to the installed executable: {why}"));
         }
         if !self.disk.is_idle(self.seal_wait().min(RENEW_WAIT_MAX)) {
             self.renews = true;
             if !waited {
-                self.say("the program that is installed takes over as soon as the disk answers".to_owned());
+                self.say("switching to the installed executable as soon as the disk responds".to_owned());
             }
             return;
         }
         let why = signals::renew(self.sources.listener.as_ref());
         self.say(format!(
-            "the program that is installed does not take over: {why}. This one goes on, and logs nothing more"
+            "could not switch to the installed executable: {why}. The current guard keeps running, but logs nothing more"
         ));
         self.write_lines();
-        // The standard library's exec leaves SIGPIPE as it is for a new program: a log that is gone would end this one.
+        // The standard library's exec has reset SIGPIPE for the new program, so writing to a closed log would kill this
+        // process.
         self.log = log::silent();
     }
 
@@ -386,11 +391,11 @@ impl Loop {
             && let Err(why) = kept.keep(held)
         {
             self.kept = None;
-            self.say(format!("cannot keep the deadline for the next guard: {why}"));
+            self.say(format!("cannot save the deadline for the next guard: {why}"));
         }
     }
 
-    /// Steps the machine and performs all that follows from it.
+    /// Feeds an input to the state machine and performs all resulting actions.
     fn step(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         let mut actions = Vec::new();
@@ -407,11 +412,11 @@ impl Loop {
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
             Action::Fence { why: _, by } => {
-                // Who kills this guard meanwhile does not end the fence.
+                // Store the fence first, so that it continues even if this guard is killed.
                 self.keep_deadline();
                 self.clients.flush();
                 let head = match &self.watched {
-                    // The pidfd knows before the loop has read it.
+                    // The pidfd shows the exit before the loop has processed it.
                     Some(watched) if watched.has_ended() => Head::Gone,
                     Some(watched) => Head::Watched(watched),
                     None if self.postmaster_ended => Head::Gone,
@@ -426,7 +431,7 @@ impl Loop {
             Action::Reply(asker, reply) => {
                 if let Reply::Refused(refusal) = &reply {
                     let line = format!("refused: {refusal}");
-                    // A client that keeps asking is told each time; people are told once.
+                    // A client that repeats the request gets the refusal each time, but it is logged only once.
                     if line != self.last_refusal {
                         self.say(line.clone());
                         self.last_refusal = line;
@@ -446,7 +451,7 @@ impl Loop {
                 let reply = match self.why_it_stays() {
                     None => {
                         self.ended = true;
-                        self.say("making room for the guard of the service manager".to_owned());
+                        self.say("exiting so that the service manager's guard can take over".to_owned());
                         Reply::Ok
                     }
                     Some(why) => Reply::Refused(Refusal::Stays { why: why.to_owned() }),
@@ -463,19 +468,19 @@ impl Loop {
             SealResult::Sealed(_) => Ok(()),
             SealResult::Failed(e) => Err(e.to_string()),
             SealResult::Unknown => {
-                Err("the disk did not answer in time: whether it is sealed is unknown".into())
+                Err("the disk did not respond in time: it is unknown whether the seal was written".into())
             }
         }
     }
 
-    /// A seal that nobody is fenced for must not hold the deadline.
+    /// Returns how long to wait for a seal outside a fence. That wait must not delay the deadline.
     fn seal_wait(&self) -> Duration {
         let left = self.machine.wake_at().map_or(u64::MAX, |at| at.nanos_since(boot_now()));
         Duration::from_nanos(left.min(SEAL_WAIT_MAX.0))
     }
 
-    /// A seal that is there is flushed once more; one that is not is not made here, since a release of
-    /// an older term may arrive beside a primary of a later one.
+    /// An existing seal is flushed once more. A missing seal is not created here, because the release of an older term may
+    /// arrive while PostgreSQL is the primary of a later term.
     fn check_release(&mut self, asker: Asker, term: Term) -> Input {
         let sealed = self.disk.is_sealed(self.seal_wait()) && self.seal().is_ok();
         let left =
@@ -497,12 +502,12 @@ impl Loop {
 
 fn describe(notice: &Notice) -> String {
     match notice {
-        Notice::PostmasterGone { postmaster, .. } => format!("postmaster {} is gone", postmaster.pid),
+        Notice::PostmasterGone { postmaster, .. } => format!("postmaster {} has exited", postmaster.pid),
         Notice::PostmasterSeen { postmaster } => format!("watching postmaster {}", postmaster.pid),
         Notice::FenceStarted { why } => format!("fencing: {why}"),
         Notice::Fenced { outcome } if outcome.is_complete() => {
             format!(
-                "fenced in {}: sealed, {} killed, nothing left after {} scans",
+                "fenced in {}: sealed, {} processes killed, nothing left after {} scans",
                 outcome.took, outcome.killed, outcome.scans
             )
         }
@@ -512,6 +517,6 @@ fn describe(notice: &Notice) -> String {
             outcome.uninterruptible,
             outcome.seal_error.as_deref().unwrap_or("sealed"),
         ),
-        Notice::SealLost => "standby.signal went away after the fence: sealing and killing again".into(),
+        Notice::SealLost => "standby.signal was removed after the fence: sealing and killing again".into(),
     }
 }

@@ -1,5 +1,5 @@
-//! The seal: `standby.signal`, flushed, so that whoever starts this PostgreSQL gets a read-only one
-//! (L7); and the mark that data was guarded (L9). Never decides when to seal.
+//! The seal and the marker file. The seal is a flushed `standby.signal`, which makes PostgreSQL start read-only however it is
+//! started (L7). The marker file shows that the data was guarded (L9). This module never decides when to seal.
 
 use crate::os::if_there;
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -11,56 +11,57 @@ use std::path::Path;
 /// Name of the seal within the data directory.
 pub const SEAL_FILE: &str = "standby.signal";
 
-/// Name of the mark within the data directory that it was guarded. Base backups and rewinds take it along: a copy of a
-/// former primary's data is one, too.
+/// Name of the marker file in the data directory that shows the data was guarded. Base backups and rewinds copy it, because a
+/// copy of a former primary's data is also a former primary's data.
 pub const MARK_FILE: &str = "pgfo.guarded";
 
 /// Without this file a postmaster refuses to start: "is not a valid data directory" (PostgreSQL's
 /// `ValidatePgVersion`).
 const VERSION_FILE: &str = "PG_VERSION";
 
-/// What sealing found.
+/// The result of sealing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sealed {
-    /// The seal was not there, and is now.
+    /// The seal did not exist and has been created.
     Created,
-    /// It was there already; flushed again.
+    /// The seal already existed and was flushed again.
     Already,
-    /// The directory holds no PostgreSQL that could be started, so there is nothing to seal: it is left
-    /// as empty as whoever makes a base backup there needs it.
+    /// The directory contains no PostgreSQL data that could be started, so there is nothing to seal. It is left empty, as a
+    /// base backup requires.
     Nothing,
 }
 
-/// Creates and flushes the seal, and flushes the directory's entry for it; a recovery target that would end the recovery
-/// that it begins goes out of force. Repeating it is harmless.
+/// Creates and flushes the seal, and flushes its directory entry. Also disables any recovery target that would end the recovery
+/// that the seal causes. The call is idempotent.
 ///
 /// # Errors
-/// When any step fails: the seal may or may not be there, and may not survive a power cut.
+/// Returns an error if any step fails. The seal may then be missing, or may not survive a power failure.
 pub fn seal(data_dir: &Path) -> io::Result<Sealed> {
     let sealed = put(data_dir, SEAL_FILE)?;
     if sealed != Sealed::Nothing {
         super::targets::comment_out(data_dir)?;
     }
     if sealed == Sealed::Created {
-        // It is sealed either way; a full disk may have no room for more.
+        // The data is sealed either way. A full disk may have no space for this change.
         let _without = super::targets::shut_archive(data_dir);
     }
     if sealed != Sealed::Nothing {
-        // What a promotion that was cut short left there is of no more use; the seal holds in any case.
+        // The files that an interrupted promotion left behind are no longer needed. The seal is effective either way.
         let _left = crate::restore_command::forget_question(data_dir);
     }
     Ok(sealed)
 }
 
-/// Leaves the mark that this data was guarded, flushed (L9); returns whether there is a PostgreSQL to be marked.
+/// Writes and flushes the marker file that shows this data was guarded (L9). Returns whether there is PostgreSQL data to mark.
 ///
 /// # Errors
-/// When any step fails: the mark may or may not be there.
+/// Returns an error if any step fails. The marker file may or may not exist then.
 pub fn mark(data_dir: &Path) -> io::Result<bool> {
     Ok(put(data_dir, MARK_FILE)? != Sealed::Nothing)
 }
 
-/// Returns whether this data was ever guarded, here or where it was copied from: it may be a former primary's (L9).
+/// Returns whether this data was ever guarded, here or at the source of the copy. If so, it may be a former primary's data
+/// (L9).
 pub fn is_marked(data_dir: &Path) -> io::Result<bool> {
     is_there(&open_dir(data_dir)?, MARK_FILE)
 }
@@ -82,7 +83,7 @@ fn put(data_dir: &Path, name: &str) -> io::Result<Sealed> {
             let there = rustix::fs::openat(&dir, name, flags | OFlags::WRONLY, Mode::empty());
             match there {
                 Ok(file) => rustix::fs::fsync(&file)?,
-                // Another's, such as root's: that it is there is all that it says.
+                // The file belongs to another user, such as root. Only its existence matters.
                 Err(Errno::ACCESS) => {}
                 Err(e) => return Err(e.into()),
             }
@@ -105,10 +106,10 @@ fn give_to_owner_of(dir: &OwnedFd, file: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the seal is there.
+/// Returns whether the seal exists.
 ///
 /// # Errors
-/// When the directory cannot be looked at, or holds no PostgreSQL: unknown then, not unsealed.
+/// Returns an error if the directory cannot be read or contains no PostgreSQL data. The state is then unknown, not unsealed.
 pub fn is_sealed(data_dir: &Path) -> io::Result<bool> {
     let dir = open_dir(data_dir)?;
     if is_there(&dir, SEAL_FILE)? {
@@ -117,7 +118,10 @@ pub fn is_sealed(data_dir: &Path) -> io::Result<bool> {
     if is_there(&dir, VERSION_FILE)? {
         return Ok(false);
     }
-    Err(io::Error::new(io::ErrorKind::NotFound, "it holds no PostgreSQL: there is no PG_VERSION in it"))
+    Err(io::Error::new(
+        io::ErrorKind::NotFound,
+        "the directory is not a PostgreSQL data directory: there is no PG_VERSION in it",
+    ))
 }
 
 fn is_there(dir: &OwnedFd, name: &str) -> io::Result<bool> {
@@ -125,8 +129,8 @@ fn is_there(dir: &OwnedFd, name: &str) -> io::Result<bool> {
     Ok(if_there(found.map_err(io::Error::from))?.is_some())
 }
 
-/// Takes the seal off, flushed; before `pg_rewind`, whose single-user recovery refuses it. Returns
-/// whether it was there. A guard that fenced puts it back: release the term first.
+/// Removes the seal and flushes the removal. This is needed before `pg_rewind`, whose single-user recovery refuses to run with
+/// the seal. Returns whether the seal existed. A guard that has fenced restores the seal, so release the term first.
 pub fn unseal(data_dir: &Path) -> io::Result<bool> {
     let dir = open_dir(data_dir)?;
     let removed = rustix::fs::unlinkat(&dir, SEAL_FILE, AtFlags::empty()).map_err(io::Error::from);
@@ -140,7 +144,7 @@ fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?)
 }
 
-/// Makes a directory that passes for a PostgreSQL's.
+/// Creates a directory that looks like a PostgreSQL data directory.
 #[cfg(test)]
 pub(super) fn stand_in() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -195,7 +199,7 @@ mod tests {
     #[test]
     fn a_seal_that_cannot_be_opened_is_an_error() {
         let dir = stand_in();
-        // PostgreSQL follows it, and finds nothing.
+        // PostgreSQL would follow the link and find no file.
         std::os::unix::fs::symlink("nowhere", dir.path().join(SEAL_FILE)).unwrap();
         assert!(seal(dir.path()).is_err());
     }

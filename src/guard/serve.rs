@@ -1,4 +1,5 @@
-//! The guard process: takes its locks, makes itself hard to swap, kill and detain, and runs the loop.
+//! The guard process. It takes its locks, protects itself against swapping, the OOM killer and CPU starvation, and runs the
+//! loop.
 
 use super::error::GuardError;
 use super::fence;
@@ -22,41 +23,41 @@ use std::path::{Path, PathBuf};
 
 /// Name of the guard's socket within the run directory.
 pub const SOCKET_FILE: &str = "guard.sock";
-/// Name of the file whose lock says that a run directory has a guard.
+/// Name of the file whose lock shows that a run directory has a guard.
 pub const LOCK_FILE: &str = "guard.lock";
-/// Said on standard output, when asked, as soon as the socket answers.
+/// Printed on standard output, if requested, as soon as the socket accepts connections.
 pub(super) const READY_LINE: &str = "ready";
-/// Said on standard output, when asked, in front of why the guard does not serve.
+/// Printed on standard output, if requested, before the reason why the guard cannot run.
 pub(super) const REFUSED_PREFIX: &str = "refused: ";
-/// Locking memory that comes later can make an allocation fail under a small limit, and so end the
-/// guard; from this limit on, in bytes, there is room for all it ever takes.
+/// With a small limit, locking future memory can make an allocation fail and so kill the guard. A limit of at least this many
+/// bytes covers all the memory that the guard ever uses.
 const MEMLOCK_BYTES_MIN: u64 = 64 << 20;
-/// The kernel's out-of-memory killer takes everybody else first.
+/// The kernel's out-of-memory killer chooses every other process first.
 const OOM_SCORE_ADJ: &str = "-1000";
 /// Highest priority of the ordinary scheduler.
 const NICE: i32 = -20;
 
-/// What a guard needs to know.
+/// The guard's options.
 pub struct ServeOptions {
-    /// Directory of the socket and the lock; made if missing, for its owner only.
+    /// The directory of the socket and the lock. If it is missing, it is created with access for its owner only.
     pub run_dir: PathBuf,
     /// PostgreSQL's data directory; it may not exist yet.
     pub data_dir: PathBuf,
     /// How long before the deadline the fence begins.
     pub fence_reserve: Nanos,
-    /// Whether to leave the session of the parent, so that what ends it does not end the guard.
+    /// Whether to leave the parent's session, so that whatever ends that session does not also end the guard.
     pub detach: bool,
-    /// Whether to say on standard output that the guard serves, or why not.
+    /// Whether to print on standard output that the guard is ready, or why it is not.
     pub announce: bool,
-    /// Where lines for people go.
+    /// The destination of log lines.
     pub log: Log,
 }
 
-/// Serves until it is stood down and told to end by SIGTERM. Call it on the main thread of a process
-/// of its own, early: it changes the working directory, the session and the handling of signals.
+/// Runs the guard until it has stood down and receives SIGTERM. Call this early, on the main thread of a dedicated process,
+/// because it changes the working directory, the session and signal handling.
 ///
 /// # Errors
-/// When the guard cannot begin to serve; once it serves it does not give up.
+/// Returns an error if the guard cannot start. Once it runs, it does not give up.
 pub fn serve(options: ServeOptions) -> Result<(), GuardError> {
     let announce = options.announce;
     let prepared = prepare(options);
@@ -65,13 +66,13 @@ pub fn serve(options: ServeOptions) -> Result<(), GuardError> {
             Ok(_) => READY_LINE.to_owned(),
             Err(e) => format!("{REFUSED_PREFIX}{e}"),
         };
-        // Who started the guard may be gone already; it serves all the same.
+        // The process that started the guard may already be gone. The guard runs regardless.
         writeln!(io::stdout(), "{line}").ok();
     }
     let (ready, _locks) = prepared?;
     if !announce {
-        // Nobody started it but a service manager, which starts PostgreSQL once this is said. Without one there is nobody
-        // to tell.
+        // No daemon started this guard, so a service manager may be waiting for this notification before it starts PostgreSQL.
+        // Without a service manager there is nothing to notify.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     }
     ready.run();
@@ -88,21 +89,21 @@ fn prepare(options: ServeOptions) -> Result<(Loop, Vec<OwnedFd>), GuardError> {
     let locks = place::take(&run_dir, &dir, !detach, &mut log)?;
     let signals = Signals::catch()?;
     if detach && let Err(e) = setsid() {
-        log(&format!("cannot leave the session: {e}; what ends it may end the guard"));
+        log(&format!("cannot detach from the session: {e}; the guard may be killed when that session ends"));
     }
-    // A guard within the data directory would be counted as PostgreSQL's by others.
-    crate::os::go_to_root_directory().map_err(GuardError::system("change to /"))?;
+    // If the guard's working directory were in the data directory, other scans would count it as a PostgreSQL process.
+    crate::os::go_to_root_directory().map_err(GuardError::system("change directory to /"))?;
     rehearse(&run_dir, &mut log);
     harden(&mut log);
     let listener = bind(&run_dir)?;
     let sources = Sources { listener: Some(listener), signals: Some(signals), only_client: None };
-    log(&format!("serving {}, fencing {fence_reserve} before each deadline", dir.path().display()));
+    log(&format!("guarding {}; fencing begins {fence_reserve} before each deadline", dir.path().display()));
     let kept = Kept::open(&run_dir);
     if let Err(why) = &kept {
-        log(&format!("{} keeps no deadline for the next guard: {why}", run_dir.display()));
+        log(&format!("cannot save deadlines for the next guard in {}: {why}", run_dir.display()));
     }
-    let mut ready =
-        Loop::new(dir, fence_reserve, sources, log).map_err(GuardError::system("set up the loop"))?;
+    let mut ready = Loop::new(dir, fence_reserve, sources, log)
+        .map_err(GuardError::system("set up the guard's event loop"))?;
     ready.makes_room = detach;
     if let Ok((kept, left)) = kept {
         ready.keep(kept, left);
@@ -113,11 +114,11 @@ fn prepare(options: ServeOptions) -> Result<(Loop, Vec<OwnedFd>), GuardError> {
 fn check_owner(dir: &DataDir) -> Result<(), GuardError> {
     let euid = rustix::process::geteuid();
     let found = if_there(std::fs::metadata(dir.path()));
-    match found.map_err(GuardError::system(format!("look at {}", dir.path().display())))? {
+    match found.map_err(GuardError::system(format!("access {}", dir.path().display())))? {
         Some(m) if !euid.is_root() && m.uid() != euid.as_raw() => {
             Err(GuardError::NotOwner { data_dir: dir.path().to_owned() })
         }
-        // Where it is not there yet, the first base backup makes it.
+        // If the directory does not exist yet, the first base backup creates it.
         _ => Ok(()),
     }
 }
@@ -127,39 +128,39 @@ fn make_run_dir(run_dir: &Path) -> Result<(), GuardError> {
         .recursive(true)
         .mode(0o700)
         .create(run_dir)
-        .map_err(GuardError::system(format!("make the run directory {}", run_dir.display())))
+        .map_err(GuardError::system(format!("create the run directory {}", run_dir.display())))
 }
 
 fn bind(run_dir: &Path) -> Result<UnixListener, GuardError> {
     let path = run_dir.join(SOCKET_FILE);
     let place = || format!("bind {}", path.display());
-    // The lock is ours, so a socket found here is a dead guard's.
+    // We hold the lock, so any socket found here belongs to a dead guard.
     if_there(std::fs::remove_file(&path)).map_err(GuardError::system(place()))?;
-    // Left by the program that this one took over from, if any.
+    // Left behind by the previous executable, if this one replaced it.
     let _ = std::fs::remove_file(path.with_extension(ASIDE));
-    // By the mask, so that there is no instant at which others could connect.
+    // The mode is set through the umask, so that other users cannot connect at any moment.
     let before = umask(Mode::from_raw_mode(0o177));
     let listener = UnixListener::bind(&path);
     umask(before);
     listener.map_err(GuardError::system(place()))
 }
 
-/// Fences an empty directory once, so that the code of a fence is in memory before it is locked there:
-/// the disk it would be read from may hang just then.
+/// Fences an empty directory once, so that the fencing code is in memory before the memory is locked. The disk that holds the
+/// code may hang exactly when a fence is needed.
 fn rehearse(run_dir: &Path, log: &mut Log) {
     let stage = run_dir.join("guard.rehearsal");
     let rehearsed = std::fs::create_dir_all(&stage).and_then(|()| DataDir::resolve(&stage)).map(|dir| {
         let outcome = fence::fence_directly(&dir, None);
         if !outcome.is_complete() {
-            log(&format!("the rehearsal of a fence in {} failed: {outcome:?}", stage.display()));
+            log(&format!("the test fence in {} failed: {outcome:?}", stage.display()));
         }
     });
     if let Err(e) = rehearsed.and_then(|()| std::fs::remove_dir_all(&stage)) {
-        log(&format!("cannot rehearse a fence in {}: {e}", stage.display()));
+        log(&format!("cannot run a test fence in {}: {e}", stage.display()));
     }
 }
 
-/// Keeps the guard in memory and ahead of others, as far as the kernel permits; says what it does not.
+/// Locks the guard in memory and raises its priority, as far as the kernel permits. Logs each step that is not permitted.
 fn harden(log: &mut Log) {
     let limit = getrlimit(Resource::Memlock).current;
     let mut flags = MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT;
@@ -170,9 +171,9 @@ fn harden(log: &mut Log) {
         log(&format!("memory is not locked: {e}; raise LimitMEMLOCK to {MEMLOCK_BYTES_MIN} bytes"));
     }
     if let Err(e) = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ) {
-        log(&format!("the out-of-memory killer may take the guard: {e}; set OOMScoreAdjust={OOM_SCORE_ADJ}"));
+        log(&format!("the out-of-memory killer may kill the guard: {e}; set OOMScoreAdjust={OOM_SCORE_ADJ}"));
     }
-    // Real time, as its unit may have given it, goes before any nice value.
+    // A real-time policy, which the unit may have set, takes precedence over any nice value.
     if !is_real_time()
         && let Err(e) = setpriority_process(None, NICE)
     {
@@ -181,7 +182,7 @@ fn harden(log: &mut Log) {
     }
 }
 
-/// Reads the scheduling policy: the 41st field of the process's line, of which the second may hold anything.
+/// Reads the scheduling policy, which is field 41 of `/proc/self/stat`. The second field may contain any characters.
 fn is_real_time() -> bool {
     const POLICY: usize = 41;
     /// SCHED_FIFO, SCHED_RR, SCHED_DEADLINE.

@@ -1,4 +1,4 @@
-//! The guard's signals as something to poll, and how it becomes the program that was installed in its place.
+//! Makes the guard's signals pollable, and replaces the running guard with a newly installed executable.
 
 use super::error::GuardError;
 use crate::os::begin_anew;
@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What the socket of a guard that is being replaced is called.
+/// The file extension of the socket of a guard that is being replaced.
 pub(super) const ASIDE: &str = "before";
 
-/// Which signals arrived. SIGINT is caught and means nothing.
+/// The signals that have arrived. SIGINT is caught and ignored.
 pub(super) struct Signals {
     wakes: UnixStream,
     terminated: Arc<AtomicBool>,
@@ -27,7 +27,7 @@ impl Signals {
         wakes.set_nonblocking(true).map_err(wrap())?;
         let [terminated, renewed] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
         for (signal, arrived) in [(SIGTERM, &terminated), (SIGHUP, &renewed)] {
-            // In this order: who is woken finds it set.
+            // The order matters: the flag must be set before the loop is woken.
             signal_hook::flag::register(signal, arrived.clone()).map_err(wrap())?;
             let waker = waker.try_clone().map_err(wrap())?;
             signal_hook::low_level::pipe::register(signal, waker).map_err(wrap())?;
@@ -36,23 +36,23 @@ impl Signals {
         Ok(Self { wakes, terminated, renewed })
     }
 
-    /// Readable when one arrived.
+    /// Returns a descriptor that is readable when a signal has arrived.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.wakes.as_fd()
     }
 
     /// Returns whether SIGTERM and whether SIGHUP arrived since the last call.
     pub(super) fn take(&self) -> (bool, bool) {
-        // Empty, or a byte for each signal: what they were, the flags say.
+        // The pipe is empty or has one byte per signal. The flags show which signals arrived.
         let _ = (&self.wakes).read(&mut [0; 64]);
         (self.terminated.swap(false, Ordering::AcqRel), self.renewed.swap(false, Ordering::AcqRel))
     }
 }
 
-/// Becomes the program that lies where this one was started from, with the same arguments: the process stays, and with it the
-/// unit that PostgreSQL depends on. Returns only when that fails, and why.
+/// Executes the program at the path from which this one was started, with the same arguments. The process continues, and so
+/// does the unit that PostgreSQL depends on. Returns only on failure, with the error.
 pub(super) fn renew(listener: Option<&UnixListener>) -> io::Error {
-    // Who is cut off shall find the next guard here, and not the end of this one.
+    // A client that is disconnected must reach the next guard at this path, not this guard as it exits.
     let place = listener.and_then(|l| l.local_addr().ok()?.as_pathname().map(Path::to_owned));
     let aside = place.as_ref().map(|place| place.with_extension(ASIDE));
     let turn = |from: &Option<PathBuf>, to: &Option<PathBuf>| match (from, to) {
@@ -65,6 +65,8 @@ pub(super) fn renew(listener: Option<&UnixListener>) -> io::Error {
     let why = begin_anew();
     match turn(&aside, &place) {
         Ok(()) => why,
-        Err(e) => io::Error::new(e.kind(), format!("{why}; and nobody can reach this guard any more: {e}")),
+        Err(e) => {
+            io::Error::new(e.kind(), format!("{why}; in addition, this guard is no longer reachable: {e}"))
+        }
     }
 }

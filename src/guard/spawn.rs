@@ -1,4 +1,4 @@
-//! Starts the guard process, so that it outlives the daemon. Decides nothing.
+//! Starts the guard process in such a way that it outlives the daemon. This module decides nothing.
 
 use super::client::{GuardClient, GuardEvents};
 use super::error::GuardError;
@@ -13,12 +13,12 @@ use tokio::process::Command;
 /// Longest line expected from a starting guard, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Starts `exe args…`, which must call [`super::serve()`] with `detach` and `announce` set, waits until its
-/// socket answers, and connects. The process is not ended when the caller is.
+/// Starts `exe args…`, which must call [`super::serve()`] with `detach` and `announce` set. Waits until the guard's socket
+/// accepts connections, and connects. The guard keeps running when the caller exits.
 ///
 /// # Errors
-/// [`GuardError::NotStarted`] with the process's own words; [`GuardError::Unknown`] when it said
-/// nothing within the deadline: it may serve later.
+/// Returns [`GuardError::NotStarted`] with the process's own message, or [`GuardError::Unknown`] if the process printed nothing
+/// before the timeout. In the latter case the guard may still start later.
 pub async fn spawn<S: AsRef<OsStr>>(
     exe: &Path,
     args: impl IntoIterator<Item = S>,
@@ -38,13 +38,13 @@ pub async fn spawn<S: AsRef<OsStr>>(
             BufReader::new(stdout.take(LINE_BYTES_MAX))
                 .read_line(&mut line)
                 .await
-                .map_err(GuardError::system("read what the guard process says"))?;
+                .map_err(GuardError::system("read the output of the guard process"))?;
         }
         match line.trim_end() {
             READY_LINE => GuardClient::connect(run_dir).await,
-            "" => {
-                Err(GuardError::NotStarted { why: "it ended without a word; see its standard error".into() })
-            }
+            "" => Err(GuardError::NotStarted {
+                why: "it exited without a message; see its standard error".into(),
+            }),
             said => {
                 let why = said.strip_prefix(REFUSED_PREFIX).unwrap_or(said).to_owned();
                 Err(GuardError::NotStarted { why })

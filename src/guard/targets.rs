@@ -1,6 +1,6 @@
-//! The recovery targets that a restore left in `postgresql.auto.conf`, put out of force with the seal: with one of them a
-//! sealed PostgreSQL would stop replaying there, or even end its recovery and accept writes (L7, S2). One byte a line is
-//! written in place: a full disk does not prevent it, and a server that runs finds either line in order.
+//! Disables, together with the seal, the recovery targets that a restore left in `postgresql.auto.conf`. With such a target, a
+//! sealed PostgreSQL instance would stop replay there, or even end recovery and accept writes (L7, S2). One byte per line is
+//! overwritten in place. That works on a full disk, and a running server sees a valid line both before and after.
 
 use crate::os::if_there;
 use crate::restore_command::sealed;
@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The settings that end recovery somewhere, or keep it on one timeline.
+/// The settings that end recovery at some point, or keep it on one timeline.
 const RECOVERY_TARGETS: [&str; 6] = [
     "recovery_target",
     "recovery_target_lsn",
@@ -18,15 +18,16 @@ const RECOVERY_TARGETS: [&str; 6] = [
     "recovery_target_xid",
     "recovery_target_timeline",
 ];
-/// What `ALTER SYSTEM` and the tools that restore backups write; read last, so that it beats every other file.
+/// The file that `ALTER SYSTEM` and backup restore tools write. PostgreSQL reads it last, so it overrides every other file.
 const AUTO_CONF: &str = "postgresql.auto.conf";
-/// It has a line for each setting at most; PostgreSQL has some 400.
+/// The file has at most one line per setting, and PostgreSQL has about 400 settings.
 const AUTO_CONF_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Makes a comment of each line that sets a recovery target, flushed.
+/// Comments out each line that sets a recovery target, and flushes the file.
 ///
 /// # Errors
-/// When the file can't be read, or holds such a line that can't be changed: the seal alone is no seal then.
+/// Returns an error if the file cannot be read, or contains such a line that cannot be changed. The seal alone is not effective
+/// in that case.
 pub(super) fn comment_out(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join(AUTO_CONF);
     let Some(text) = read(&path)? else { return Ok(()) };
@@ -48,9 +49,10 @@ pub(super) fn comment_out(data_dir: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Shuts a former primary off from the WAL archive until it follows: with its `restore_command` its next start would take the
-/// newest line there for its own, though a dead winner left it; or not start at all, where it is past that one's fork. Where it
-/// can't be written, as on a full disk, the seal holds without.
+/// Blocks a former primary's access to the WAL archive until it follows the new primary. With its own `restore_command`, its
+/// next start would adopt the newest timeline in the archive, even if a dead winner left it there. If it is past that
+/// timeline's fork, it would not start at all. If the setting cannot be written, for example on a full disk, the seal is still
+/// effective.
 pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
     let path = data_dir.join(AUTO_CONF);
     let Some(text) = read(&path)? else { return Ok(()) };
@@ -58,7 +60,7 @@ pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
     for line in text.split(|byte| *byte == b'\n') {
         let (name, value) = setting(line);
         if name.eq_ignore_ascii_case(b"restore_command") {
-            // Written by hand, it may say what is not understood here.
+            // A hand-written value may use syntax that is not understood here.
             let Some(value) = unquoted(value) else { return Ok(()) };
             command = Some(value);
         }
@@ -70,7 +72,7 @@ pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
     let line = format!("{begin}restore_command = '{quoted}'\n");
     let written = file.write_all_at(line.as_bytes(), end).and_then(|()| file.sync_all());
     if written.is_err() {
-        // PostgreSQL does not start with half a line.
+        // PostgreSQL does not start with an incomplete line.
         file.set_len(end)?;
     }
     written
@@ -83,7 +85,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(text))
 }
 
-/// Returns name and value of a line `name = value` or `name value`.
+/// Returns the name and value of a line `name = value` or `name value`.
 pub(crate) fn setting(line: &[u8]) -> (&[u8], &[u8]) {
     let line = line.trim_ascii();
     let end = line.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b'=').unwrap_or(line.len());
@@ -92,7 +94,7 @@ pub(crate) fn setting(line: &[u8]) -> (&[u8], &[u8]) {
     (name, rest.strip_prefix(b"=").unwrap_or(rest).trim_ascii_start())
 }
 
-/// Returns what a value as `ALTER SYSTEM` writes it stands for.
+/// Unquotes a value in the format that `ALTER SYSTEM` writes.
 pub(crate) fn unquoted(value: &[u8]) -> Option<String> {
     let inner = std::str::from_utf8(value).ok()?.strip_prefix('\'')?.strip_suffix('\'')?;
     let mut out = String::new();
@@ -106,7 +108,8 @@ pub(crate) fn unquoted(value: &[u8]) -> Option<String> {
     Some(out)
 }
 
-/// Whether a line sets a recovery target. An empty one is none: it overrides another file's. So is the latest timeline.
+/// Whether a line sets a recovery target. An empty value does not: it overrides a target from another file. The timeline
+/// `latest` does not either.
 fn sets_target(line: &[u8]) -> bool {
     let (name, value) = setting(line);
     RECOVERY_TARGETS.iter().any(|target| name.eq_ignore_ascii_case(target.as_bytes()))

@@ -1,30 +1,30 @@
-//! The form of `repmgr.conf`: `key = value` lines as in `postgresql.conf`, comments, and other files that it includes.
+//! Parses the syntax of `repmgr.conf`: `key = value` lines as in `postgresql.conf`, comments, and include directives.
 
 use super::{Place, Unfit};
 use crate::text::look_alike;
 use std::path::{Path, PathBuf};
 
-/// How deep files include each other; PostgreSQL has the same bound.
+/// Maximum nesting depth of included files. PostgreSQL has the same limit.
 const DEPTH_MAX: usize = 10;
-/// How many files are read in all: two that include each other twice would be a thousand.
+/// Maximum total number of files read. Two files that include each other twice would otherwise be read a thousand times.
 const FILES_MAX: usize = 100;
 
-/// How many settings are read: repmgr has less than a hundred.
+/// Maximum number of settings read. repmgr has fewer than a hundred.
 const SETTINGS_MAX: usize = 1000;
 
-/// What a file includes.
+/// The kind of an include directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Include {
     File,
     FileIfExists,
-    /// All `*.conf` in a directory, in the order of their names.
+    /// All `*.conf` files in a directory, sorted by name.
     Directory,
 }
 
-/// Reads what is included: the files and their texts, or why that is not possible.
+/// Reads the target of an include directive. Returns the paths and contents of the files, or an error message.
 pub type Included<'a> = dyn Fn(Include, &Path) -> Result<Vec<(PathBuf, String)>, String> + 'a;
 
-/// One `key = value`.
+/// One `key = value` setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Setting {
     pub(super) place: Place,
@@ -32,7 +32,7 @@ pub(super) struct Setting {
     pub(super) value: String,
 }
 
-/// Reads the text of the file `path`, and what it includes.
+/// Parses `text`, the contents of the file `path`, and the files that it includes.
 pub(super) fn read(path: &Path, text: &str, included: &Included<'_>) -> Result<Vec<Setting>, Unfit> {
     let mut reader = Reader { included, files: 0, settings: Vec::new() };
     reader.read(path, text, 0)?;
@@ -61,7 +61,7 @@ impl Reader<'_> {
                 _ if self.settings.len() == SETTINGS_MAX => {
                     return Err(Unfit::at(
                         place,
-                        format!("more than {SETTINGS_MAX} settings: this is no repmgr.conf"),
+                        format!("the file has more than {SETTINGS_MAX} settings, so it is not a repmgr.conf"),
                     ));
                 }
                 _ => {
@@ -69,13 +69,14 @@ impl Reader<'_> {
                     continue;
                 }
             };
-            // As in PostgreSQL, a relative name counts from the file that has it.
+            // As in PostgreSQL, a relative path is resolved from the directory of the including file.
             let target = path.parent().unwrap_or(Path::new("")).join(value);
             let files = (self.included)(include, &target).map_err(|why| Unfit::at(place.clone(), why))?;
             self.files += files.len();
             if depth == DEPTH_MAX || self.files > FILES_MAX {
                 let why = format!(
-                    "more than {DEPTH_MAX} files deep, or {FILES_MAX} in all: do they include each other?"
+                    "includes are nested more than {DEPTH_MAX} levels deep, or exceed {FILES_MAX} files in total: do \
+                     the files include each other?"
                 );
                 return Err(Unfit::at(place, why));
             }
@@ -87,7 +88,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads one line; `None`: it says nothing.
+/// Parses one line. Returns `None` for a blank line or a comment.
 fn setting(line: &str) -> Result<Option<(String, String)>, String> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
@@ -96,7 +97,7 @@ fn setting(line: &str) -> Result<Option<(String, String)>, String> {
     let end = line.find(|c: char| c == '=' || c.is_whitespace()).unwrap_or(line.len());
     let (key, rest) = line.split_at(end);
     if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-        return Err("this is no line of a repmgr.conf: write `key = 'value'`".to_owned());
+        return Err("this line is not valid repmgr.conf syntax: write `key = 'value'`".to_owned());
     }
     let rest = rest.trim_start();
     let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
@@ -106,9 +107,9 @@ fn setting(line: &str) -> Result<Option<(String, String)>, String> {
 fn value(text: &str) -> Result<String, String> {
     let Some(quoted) = text.strip_prefix('\'') else {
         if let Some(found) = text.chars().next().and_then(look_alike) {
-            return Err(format!("{found} is before the value: write {} instead", found.instead));
+            return Err(format!("the value begins with {found}: write {} instead", found.instead));
         }
-        // Old releases took all up to the comment, spaces included.
+        // Old repmgr releases read everything up to the comment, including spaces.
         let plain = text.split('#').next().unwrap_or_default().trim_end();
         let inner = plain.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         return Ok(inner.unwrap_or(plain).to_owned());
@@ -124,7 +125,7 @@ fn value(text: &str) -> Result<String, String> {
                     "" => Ok(value),
                     rest if rest.starts_with('#') => Ok(value),
                     _ => {
-                        Err("something follows the closing quote: write a quote in a value twice".to_owned())
+                        Err("unexpected text follows the closing quote: to include a quote in a value, write it twice".to_owned())
                     }
                 };
             }
@@ -160,8 +161,8 @@ mod tests {
         }
         assert_eq!((setting("\u{a0}"), setting(" # a = b")), (Ok(None), Ok(None)));
         for (line, why) in [
-            ("[repmgr]", "no line of a repmgr.conf"),
-            ("= 1", "no line of a repmgr.conf"),
+            ("[repmgr]", "not valid repmgr.conf syntax"),
+            ("= 1", "not valid repmgr.conf syntax"),
             ("a = 'b", "not closed"),
             ("a = 'b' c", "follows the closing quote"),
             ("a = ‘b’", "write a plain ' instead"),
@@ -178,14 +179,14 @@ mod tests {
                 Ok(vec![(path.to_path_buf(), "\nb = 2\ninclude 'two'".to_owned())])
             }
             (Include::File, "/etc/d/two") => Ok(vec![(path.to_path_buf(), "c = 3".to_owned())]),
-            _ => Err(format!("can't read {}", path.display())),
+            _ => Err(format!("could not read {}", path.display())),
         };
         let text = "a = 1\ninclude_if_exists 'none'\ninclude 'd/one'\nd = 4\n";
         let read = read_all(text, &included).unwrap();
         let keys: Vec<&str> = read.iter().map(|(key, _)| key.as_str()).collect();
         assert_eq!(keys, ["top:1 a", "/etc/d/one:2 b", "/etc/d/two:1 c", "top:4 d"]);
         let unfit = read_all("\ninclude 'none'", &included).unwrap_err();
-        assert_eq!((unfit.place, unfit.why.as_str()), (Place::line(2), "can't read /etc/none"));
+        assert_eq!((unfit.place, unfit.why.as_str()), (Place::line(2), "could not read /etc/none"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A configuration in the making: what all formats come down to, written and checked in one place.
+//! A draft configuration. Every source format is converted to a draft, so that the file is written and validated in one place.
 
 use super::{Host, Imported, Note, Place, Unfit};
 use crate::config::{CommandLine, Config, ConfigWriter, PeerAddress, is_name};
@@ -6,35 +6,35 @@ use crate::events::ListedMember;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Where the packages have it; `pgfo cert` fills it.
+/// The TLS directory that the packages use. `pgfo cert` creates the files in it.
 const TLS: &str = "/etc/pgfo/tls";
-/// Where a `bin_directory` is guessed that nobody knows.
+/// The fallback for `bin_directory` when the real directory is unknown.
 const PROGRAMS: &str = "/usr/bin";
 
-/// A member as other tools know it.
+/// A member as the other tool describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) name: String,
     pub(super) host: String,
-    /// What leads to its PostgreSQL; a witness has none.
+    /// The connection string for the member's PostgreSQL instance. A witness has none.
     pub(super) conninfo: Option<String>,
     pub(super) location: String,
 }
 
-/// What is written. Whoever makes one leaves out what pgfo does by default.
+/// The contents of the file to write. Importers omit the settings that match pgfo's defaults.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Draft {
-    /// Whose cluster it was.
+    /// The name of the tool that managed the cluster.
     pub(super) from: &'static str,
-    /// What has to be done before pgfo starts.
+    /// The step that the operator must take before pgfo starts.
     pub(super) before: &'static str,
     pub(super) cluster: String,
     /// The name of this member.
     pub(super) node: String,
-    /// Section, key and value; those of a section together.
+    /// Section, key and value of each setting. The settings of one section are adjacent.
     pub(super) settings: Vec<(&'static str, &'static str, toml::Value)>,
     pub(super) members: Vec<Candidate>,
-    /// For people, below the members: several lines, or none.
+    /// A comment that is written after the members. It is either empty or has several lines.
     pub(super) more: String,
     pub(super) notes: Vec<Note>,
 }
@@ -44,24 +44,27 @@ impl Draft {
         self.settings.push((section, key, value.into()));
     }
 
-    /// Returns the name for what another tool calls `text`, and tells if it is another one.
+    /// Converts `text`, a name from the other tool, to a valid pgfo name. Adds a note if the name changes.
     pub(super) fn name(&mut self, text: &str, place: Place, key: &str) -> Result<String, Unfit> {
         let name = name_of(text);
         if name.is_empty() {
             return Err(Unfit::at(
                 place,
-                format!("{key}: {text:?} has no letter that a name in pgfo may have: a-z, A-Z, 0-9"),
+                format!(
+                    "{key}: {text:?} contains none of the characters that a pgfo name can begin with: a-z, A-Z, 0-9"
+                ),
             ));
         }
         if name != text {
-            let what =
-                format!("{text:?} is called {name}: names have letters, digits, \"-\", \"_\" and \".\" only");
+            let what = format!(
+                "{text:?} was renamed to {name}: names can contain only letters, digits, \"-\", \"_\" and \".\""
+            );
             self.notes.push(Note::new(place, key, what));
         }
         Ok(name)
     }
 
-    /// Writes a command that stands at `place` as `theirs`, unless it holds a password.
+    /// Sets a command, unless it contains a password. `theirs` is the other tool's key, found at `place`.
     pub(super) fn set_command(
         &mut self,
         key: (&'static str, &'static str),
@@ -71,7 +74,8 @@ impl Draft {
     ) {
         if CommandLine::new(line).has_secret() {
             let what = format!(
-                "left out, because a password is in it: have the command read it from a file, and write it as {}",
+                "not copied because it contains a password: make the command read the password from a file, then set \
+                 the command as {}",
                 key.1
             );
             self.notes.push(Note::new(place, theirs, what));
@@ -80,26 +84,26 @@ impl Draft {
         }
     }
 
-    /// Writes `bin_directory`: as the file has it, else as this host does.
+    /// Sets `bin_directory` to the value from the source file, or else to the directory found on this host.
     pub(super) fn set_programs(&mut self, named: Option<&str>, data: &Path, host: Host<'_>) {
         let found = named.map(str::to_owned).or_else(|| Some((host.programs)(data)?.display().to_string()));
         if found.is_none() {
             let what = format!(
-                "not found on this host: {PROGRAMS} stands there; write where pg_ctl and pg_rewind are"
+                "not found on this host, so {PROGRAMS} was used; set it to the directory that contains pg_ctl and pg_rewind"
             );
             self.notes.push(Note::overall("bin_directory", what));
         }
         self.set("postgres", "bin_directory", found.unwrap_or_else(|| PROGRAMS.to_owned()));
     }
 
-    /// Writes the configuration, and has it checked as the daemon does.
+    /// Writes the configuration and validates it in the same way as the daemon.
     pub(super) fn finish(mut self, host: Host<'_>) -> Result<Imported, Unfit> {
         let members = self.listed(host.port);
         let mut file = ConfigWriter::default();
         file.comment(&format!(
-            "A member of what was a {} cluster. Run `pgfo import` on every host: [cluster] and the members are the same\n\
-             everywhere, all else is this host's. Make the certificates by `pgfo cert`, and check this file by `pgfo daemon --check`.\n\
-             Before the first daemon starts that is no shadow, {}.",
+            "Imported from a {} cluster. Run `pgfo import` on every host: [cluster] and the members are the same \
+             everywhere,\nand all other settings apply to this host. Create the certificates with `pgfo cert`, and \
+             check this file with\n`pgfo daemon --check`. Before you start the first daemon without --shadow,\n{}.",
             self.from, self.before
         ));
         file.section("[cluster]").key("name", self.cluster.as_str());
@@ -122,14 +126,17 @@ impl Draft {
             file.member(member);
         }
         if let Some((first, rest)) = self.more.split_once('\n') {
-            // As a section, it gets an empty line before it.
+            // Writing the first line as a section header puts an empty line before it.
             file.section(&format!("# {first}")).comment(rest);
         }
         let config = file.finish();
         let (_, warnings) = Config::parse(Path::new("pgfo.toml"), &config).map_err(|errors| {
             let told =
                 errors.errors().iter().map(|e| format!("{}: {}; {}", e.0.key, e.0.problem, e.0.remedy));
-            Unfit::overall(format!("pgfo can't do with this: {}", told.collect::<Vec<_>>().join("\n")))
+            Unfit::overall(format!(
+                "the imported configuration is not valid: {}",
+                told.collect::<Vec<_>>().join("\n")
+            ))
         })?;
         let told =
             warnings.into_iter().map(|w| Note::overall(&w.0.key, format!("{}; {}", w.0.problem, w.0.remedy)));
@@ -139,7 +146,7 @@ impl Draft {
         Ok(Imported { config, notes: self.notes })
     }
 
-    /// Returns the members, the same on every host, each with an address of its own.
+    /// Returns the member list, which is the same on every host. Each member gets a unique address.
     fn listed(&mut self, port: u16) -> Vec<ListedMember> {
         self.members.sort_by(|a, b| a.name.cmp(&b.name));
         let mut ports: BTreeMap<&str, u16> = BTreeMap::new();
@@ -163,18 +170,18 @@ impl Draft {
     }
 }
 
-/// Returns a name that pgfo takes, as close as possible to another tool's.
+/// Returns the valid pgfo name that is closest to a name from another tool.
 pub(super) fn name_of(text: &str) -> String {
     if is_name(text) {
         return text.to_owned();
     }
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
     let name: String = text.chars().map(plain).collect();
-    // PostgreSQL's names end there, too.
+    // PostgreSQL names have the same length limit.
     name.trim_matches(|c: char| !c.is_ascii_alphanumeric()).chars().take(63).collect()
 }
 
-/// Returns `log.level` for a level as syslog, repmgr or Python call it; `None`: pgfo's default is the closest.
+/// Maps a syslog, repmgr or Python log level to `log.level`. Returns `None` if pgfo's default is the closest match.
 pub(super) fn log_level(level: &str) -> Option<&'static str> {
     match level.to_ascii_uppercase().as_str() {
         "DEBUG" => Some("debug"),
@@ -184,7 +191,8 @@ pub(super) fn log_level(level: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns a command as pgfo takes it, of a tool that knows the placeholders `known`: any other percent sign means itself.
+/// Converts a command from a tool that supports the placeholders in `known`. Every other percent sign is escaped, so that it
+/// stays literal.
 pub(super) fn command(text: &str, known: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -234,7 +242,7 @@ mod tests {
         let written = sound.finish(Host::UNKNOWN).unwrap();
         assert!(written.config.contains("certificate = \"/etc/pgfo/tls/w.crt\""), "{}", written.config);
         assert!(
-            written.notes.iter().any(|note| note.what.contains("nobody can take over")),
+            written.notes.iter().any(|note| note.what.contains("no standby can take over")),
             "{:?}",
             written.notes
         );

@@ -1,5 +1,6 @@
-//! What other tools' configuration is in pgfo's: reads it, and tells what of it has no counterpart. Functions over text: files and
-//! databases are their callers' affair. They must never copy a password, nor a time that means something else here.
+//! Converts the configuration of other tools to pgfo's, and reports the settings that have no equivalent. These functions work
+//! on text only; the callers access files and databases. They must never copy a password, or a timing setting that has a
+//! different meaning in pgfo.
 
 mod conf;
 mod draft;
@@ -19,17 +20,16 @@ pub use repmgr::Repmgr;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
-/// The largest file that is read: a hundred times what people write by hand.
+/// Maximum file size. It is a hundred times the size of a hand-written file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is told of both tools' settings for logs.
+/// The note for the log settings of both tools.
 const JOURNAL: &str =
-    "no counterpart: the text log goes to standard error, which systemd keeps in its journal";
-/// And of those for password files.
-const PASSFILE: &str =
-    "not copied: pgfo and standbys find passwords in ~/.pgpass; `passfile=` in a conninfo names another file";
+    "no equivalent: pgfo writes its text log to standard error, which systemd stores in the journal";
+/// The note for the password file settings of both tools.
+const PASSFILE: &str = "not copied: pgfo and the standbys read passwords from ~/.pgpass; use `passfile=` in a conninfo to specify another file";
 
-/// Whose configuration a file is.
+/// The tool that a configuration file belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     Repmgr,
@@ -38,7 +38,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Tells by the first line that says something: `key = value`, `key: value` or `[section]`.
+    /// Detects the format from the first line that is not blank or a comment: `key = value`, `key: value` or `[section]`.
     pub fn of(text: &str) -> Self {
         let says =
             |line: &&str| !line.is_empty() && !line.starts_with(['#', '%']) && !line.starts_with("---");
@@ -51,13 +51,13 @@ impl Format {
     }
 }
 
-/// Where something stands.
+/// The location of a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Place {
-    /// The file, if it is one that the imported file includes.
+    /// The file, if it is an included file rather than the imported file itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
-    /// From 1; `None`: no line says it.
+    /// The line number, starting at 1, or `None` if no line applies.
     pub line: Option<usize>,
 }
 
@@ -66,19 +66,19 @@ impl Place {
         Self { file: None, line: Some(line) }
     }
 
-    /// Returns it as `file:line`; `imported` is the file that the command was given.
+    /// Formats the location as `file:line`. `imported` is the file that was passed to the command.
     pub fn told(&self, imported: &Path) -> String {
         let file = self.file.as_deref().unwrap_or(imported).display();
         self.line.map_or_else(|| file.to_string(), |line| format!("{file}:{line}"))
     }
 }
 
-/// Something that a person has to know of the new configuration.
+/// A note for the operator about the new configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
     #[serde(flatten)]
     pub place: Place,
-    /// The setting, as the other tool calls it.
+    /// The name of the setting in the other tool.
     pub key: String,
     pub what: String,
 }
@@ -88,21 +88,21 @@ impl Note {
         Self { place, key: key.to_owned(), what: what.into() }
     }
 
-    /// Makes one that is about no line.
+    /// Creates a note that does not refer to a line.
     pub fn overall(key: &str, what: impl Into<String>) -> Self {
         Self::new(Place::default(), key, what)
     }
 }
 
-/// A configuration of this host, and what to know about it.
+/// The imported configuration for this host, with notes for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Imported {
     pub config: String,
-    /// In the order of the file; at the end those about no line.
+    /// The notes in file order. Notes without a line come last.
     pub notes: Vec<Note>,
 }
 
-/// Why a file gives no configuration, and what to do.
+/// The reason why a file cannot be imported, with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit {
     pub place: Place,
@@ -119,12 +119,12 @@ impl Unfit {
     }
 }
 
-/// What this host adds to a file.
+/// Information that comes from this host rather than from the file.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
-    /// Finds PostgreSQL's programs for a data directory.
+    /// Finds the PostgreSQL programs for a data directory.
     pub programs: &'a dyn Fn(&Path) -> Option<PathBuf>,
-    /// Where members listen.
+    /// The port on which members listen.
     pub port: u16,
 }
 
@@ -134,7 +134,7 @@ mod tests {
     use crate::config::Config;
 
     impl Host<'_> {
-        /// A host that has nothing to say.
+        /// A host that provides no information.
         pub(super) const UNKNOWN: Self = Self { programs: &|_| None, port: 7654 };
     }
 
@@ -143,7 +143,7 @@ mod tests {
             Config::parse(Path::new("pgfo.toml"), &self.config).unwrap().0
         }
 
-        /// Returns what is told of a setting, each with its line.
+        /// Returns the notes about a setting, each with its line.
         pub(super) fn said(&self, key: &str) -> String {
             let notes = self.notes.iter().filter(|note| note.key == key);
             notes.map(|note| format!("{:?} {}\n", note.place.line, note.what)).collect()

@@ -1,18 +1,19 @@
-//! The nodes of a repmgr cluster: as its table has them, as `\copy` wrote that table, or as `repmgr cluster show` prints it.
+//! Reads the nodes of a repmgr cluster from its `repmgr.nodes` table, from a `\copy` of that table, or from the output of
+//! `repmgr cluster show`.
 
 use super::{Place, Unfit};
 use std::collections::BTreeMap;
 
-/// Asks for them; more than pgfo takes members tells that there are too many.
+/// The query for the nodes. Its limit is one more than pgfo's maximum number of members, so that too many nodes are detected.
 pub const QUERY: &str = "BEGIN READ ONLY; \
  SELECT node_id, node_name, type, location, priority, conninfo, active, upstream_node_id FROM repmgr.nodes \
  ORDER BY node_id LIMIT 251; COMMIT";
 
-/// How to come by a file of them.
-pub const REMEDY: &str = "on a node whose PostgreSQL runs, write the nodes to a file by \
- `psql -d repmgr -c \"\\copy repmgr.nodes to 'nodes.csv' csv header\"`, and name it by --nodes nodes.csv";
+/// Tells the operator how to export the nodes to a file.
+pub const REMEDY: &str = "on a node where PostgreSQL is running, export the nodes with `psql -d repmgr -c \"\\copy repmgr.nodes to \
+     'nodes.csv' csv header\"`, and pass the file with --nodes nodes.csv";
 
-/// What `repmgr cluster show` writes above the columns of the table.
+/// Maps the column headers of `repmgr cluster show` to the columns of the table.
 const SHOWN: [(&str, &str); 7] = [
     ("id", "node_id"),
     ("name", "node_name"),
@@ -31,11 +32,11 @@ pub struct Node {
     pub(super) witness: bool,
     pub(super) location: String,
     pub(super) priority: i64,
-    /// With its password, if it has one.
+    /// The connection string, including its password if it has one.
     pub(super) conninfo: String,
-    /// Whether repmgr counts on it.
+    /// Whether repmgr considers the node active.
     pub(super) active: bool,
-    /// The number or the name of the node that it streams from.
+    /// The ID or name of the node that this node streams from.
     pub(super) upstream: Option<String>,
 }
 
@@ -48,10 +49,10 @@ impl Node {
         let witness = match cell("type").unwrap_or("standby") {
             "witness" => true,
             "primary" | "master" | "standby" => false,
-            other => return Err(format!("{name} is of type {other:?}, which pgfo doesn't know")),
+            other => return Err(format!("{name} is of type {other:?}, which pgfo does not support")),
         };
         Ok(Self {
-            id: id.parse().map_err(|_| format!("the node_id of {name} is no number: {id:?}"))?,
+            id: id.parse().map_err(|_| format!("the node_id of {name} is not a number: {id:?}"))?,
             witness,
             location: cell("location").unwrap_or("default").to_owned(),
             priority: cell("priority").and_then(|priority| priority.parse().ok()).unwrap_or(100),
@@ -63,15 +64,15 @@ impl Node {
     }
 }
 
-/// Takes the rows that [`QUERY`] returned.
+/// Converts the rows that [`QUERY`] returned.
 ///
 /// # Errors
-/// In words, if a row is of another kind.
+/// Returns a message if a row does not describe a valid node.
 pub fn nodes_of_rows(rows: &[BTreeMap<String, String>]) -> Result<Vec<Node>, String> {
     rows.iter().map(Node::of).collect()
 }
 
-/// Reads a file of them.
+/// Parses a file that lists the nodes.
 pub fn nodes_of_text(text: &str) -> Result<Vec<Node>, Unfit> {
     let start = text.len() - text.trim_start().len();
     let first = text[start..].lines().next().unwrap_or_default();
@@ -82,9 +83,9 @@ pub fn nodes_of_text(text: &str) -> Result<Vec<Node>, Unfit> {
     if !columns.iter().any(|column| column == "node_name") {
         let why = match header.len() {
             3 if header.iter().all(|cell| cell.parse::<i64>().is_ok()) => {
-                "`repmgr cluster show --csv` writes neither names nor addresses"
+                "the output of `repmgr cluster show --csv` contains neither names nor addresses"
             }
-            _ => "the first line names no column node_name",
+            _ => "the first line has no node_name column",
         };
         return Err(Unfit::at(Place::line(line.max(1)), format!("{why}: {REMEDY}")));
     }
@@ -96,7 +97,7 @@ pub fn nodes_of_text(text: &str) -> Result<Vec<Node>, Unfit> {
     Ok(nodes)
 }
 
-/// Returns the table's name for a column.
+/// Returns the name that a column has in the `repmgr.nodes` table.
 fn column(name: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     SHOWN.iter().find(|(shown, _)| *shown == name).map_or(name, |(_, column)| (*column).to_owned())
@@ -104,14 +105,14 @@ fn column(name: &str) -> String {
 
 type Record = (usize, Vec<String>);
 
-/// Reads a table as psql and repmgr draw it; what follows an empty line is no part of it.
+/// Parses a table in the aligned format of psql and repmgr. The table ends at an empty line.
 fn drawn(text: &str) -> Vec<Record> {
     let lines = (1..).zip(text.lines()).skip_while(|(_, line)| line.trim().is_empty());
     let lines = lines.take_while(|(_, line)| line.contains('|') || line.contains("-+-"));
     let rows = lines.filter(|(_, line)| !line.contains("-+-"));
     let mut columns = usize::MAX;
     rows.map(|(number, line)| {
-        // The last one is a connection string, which may hold the separator.
+        // The last column is a connection string, which may contain the separator.
         let cells: Vec<String> = line.splitn(columns, '|').map(|cell| cell.trim().to_owned()).collect();
         columns = columns.min(cells.len());
         (number, cells)
@@ -119,7 +120,7 @@ fn drawn(text: &str) -> Vec<Record> {
     .collect()
 }
 
-/// Reads comma-separated values: quoted ones may hold separators, line ends, and quotes written twice.
+/// Parses CSV. A quoted value may contain separators, line breaks and doubled quotes.
 fn separated(text: &str, separator: char) -> Vec<Record> {
     let (mut records, mut cells, mut cell) = (Vec::new(), Vec::new(), String::new());
     let (mut line, mut begun, mut quoted) = (1, 1, false);
@@ -191,15 +192,15 @@ mod tests {
 
     #[test]
     fn what_names_no_nodes_is_refused_with_its_line() {
-        assert!(refused("1,0,0\n2,0,1\n").contains("writes neither names nor addresses"));
+        assert!(refused("1,0,0\n2,0,1\n").contains("contains neither names nor addresses"));
         assert!(refused("").contains("\\copy repmgr.nodes"));
         assert!(
-            refused("1,,t,node1,primary,default,100,host=a,repmgr,,\n").contains("names no column node_name")
+            refused("1,,t,node1,primary,default,100,host=a,repmgr,,\n").contains("has no node_name column")
         );
         let header = "node_id,node_name,type,conninfo\n";
         for (row, why) in [
             ("1,a,bdr,host=a", "Some(3) a is of type \"bdr\""),
-            ("x,a,standby,host=a", "Some(3) the node_id of a is no number"),
+            ("x,a,standby,host=a", "Some(3) the node_id of a is not a number"),
             ("1,a,standby", "Some(3) a has no conninfo"),
             ("1,,standby,host=a", "Some(3) a node has no node_name"),
         ] {

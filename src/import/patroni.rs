@@ -1,4 +1,5 @@
-//! A member of a Patroni cluster as a member of pgfo's. Its file names no other member: whoever runs the command does.
+//! Converts the configuration of a Patroni member to pgfo's. A Patroni file does not list the other members, so the operator
+//! specifies them on the command line.
 
 use super::draft::{Candidate, Draft, command, log_level, name_of};
 use super::patroni_keys::{SECTIONS, told};
@@ -12,10 +13,10 @@ use std::path::Path;
 
 const SUPERUSER: &str = "postgresql.authentication.superuser.";
 const PORT: u16 = 5432;
-/// What everybody has in Patroni, against pgfo's 100.
+/// The ratio of the default priorities: 100 in pgfo, 1 in Patroni.
 const PRIORITY_FACTOR: u32 = 100;
 
-/// A member that the command names.
+/// A member specified on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Another {
     name: String,
@@ -32,7 +33,7 @@ impl Another {
     }
 }
 
-/// Reads `HOST[:PORT]`, an IPv6 address in brackets if a port follows.
+/// Parses `HOST[:PORT]`. An IPv6 address must be in brackets if a port follows.
 fn host_port(text: &str) -> Result<(String, Option<u16>), String> {
     let text = text.trim();
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -41,7 +42,7 @@ fn host_port(text: &str) -> Result<(String, Option<u16>), String> {
         None if text.matches(':').count() > 1 => (text, None),
         None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
     };
-    let wrong = || format!("{text:?} is no HOST or HOST:PORT");
+    let wrong = || format!("{text:?} is not a valid HOST or HOST:PORT");
     let port = port.map(|port| port.parse().map_err(|_| wrong())).transpose()?;
     if host.is_empty() || host.contains(char::is_whitespace) {
         Err(wrong())
@@ -50,29 +51,29 @@ fn host_port(text: &str) -> Result<(String, Option<u16>), String> {
     }
 }
 
-/// A configuration file of Patroni that was read.
+/// A parsed Patroni configuration file.
 #[derive(Debug)]
 pub struct Patroni {
     tree: Tree,
 }
 
 impl Patroni {
-    /// Reads the text of a file.
+    /// Parses the contents of a file.
     ///
     /// # Errors
-    /// When it is no YAML, or larger than any configuration.
+    /// Returns an error if the text is not valid YAML, or is too large to be a configuration.
     pub fn read(text: &str) -> Result<Self, Unfit> {
         Ok(Self { tree: Tree::parse(text)? })
     }
 
-    /// Makes a configuration for the member that the file is about, with the others.
+    /// Builds the configuration for the member that the file describes. `others` are the other members.
     pub fn import(&self, others: &[Another], host: Host<'_>) -> Result<Imported, Unfit> {
         let settings =
             Settings(self.tree.settings(&SECTIONS).into_iter().map(|f| (f.path.clone(), f)).collect());
         let mut draft = Draft {
             from: "Patroni",
-            before: "run `patronictl pause`, so that Patroni leaves PostgreSQL running when it ends; then stop\n\
-                 and disable Patroni on every host",
+            before: "run `patronictl pause`, so that Patroni leaves PostgreSQL running when it exits; then stop\nand disable \
+                 Patroni on every host",
             notes: settings.notes(),
             ..Draft::default()
         };
@@ -87,7 +88,7 @@ impl Patroni {
         settings.postgres(&mut draft, port, host)?;
         settings.failover(&mut draft)?;
         let own = Another { name: draft.node.clone(), host: own, port: Some(port) };
-        // The same command line does on every host, if it names this one, too.
+        // Ignore this member if it is listed, so that the same command line works on every host.
         let others = others.iter().filter(|other| name_of(&other.name) != own.name);
         for member in others.chain([&own]) {
             let name = draft.name(&member.name, Place::default(), "--member")?;
@@ -101,9 +102,9 @@ impl Patroni {
         if draft.members.len() == 1 {
             let example = settings.server(Some("HOST"), port)?.conninfo;
             draft.more = format!(
-                "Patroni's file names no other member. Add a section like this one for each, or run `pgfo import` with\n\
-                 --member NAME=HOST for each:\n\
-                 [[member]]\nname = \"NAME\"\naddress = \"HOST:{}\"\nconninfo = \"{example}\"",
+                "The Patroni file does not list the other members. Add a section like this one for each of them, or \
+                 run\n`pgfo import` with --member NAME=HOST for each:\n[[member]]\nname = \"NAME\"\naddress = \
+                 \"HOST:{}\"\nconninfo = \"{example}\"",
                 host.port
             );
         }
@@ -111,7 +112,7 @@ impl Patroni {
     }
 }
 
-/// All settings by their paths.
+/// All settings, indexed by path.
 struct Settings<'t>(BTreeMap<String, Found<'t>>);
 
 impl<'t> Settings<'t> {
@@ -131,14 +132,14 @@ impl<'t> Settings<'t> {
     fn needed(&self, path: &str) -> Result<(Place, &'t str), Unfit> {
         let text = self.text(path).filter(|text| !text.trim().is_empty()).ok_or_else(|| {
             let why = format!(
-                "{path} is missing: write it into the file, also if Patroni has it from its environment"
+                "{path} is missing: add it to the file, even if Patroni reads it from the environment"
             );
             Unfit::at(self.place(path), why)
         })?;
         Ok((self.place(path), text))
     }
 
-    /// Returns what is told of the settings that are not taken over.
+    /// Returns the notes about the settings that are not imported.
     fn notes(&self) -> Vec<Note> {
         let off = |found: &Found<'_>| {
             found
@@ -147,7 +148,8 @@ impl<'t> Settings<'t> {
         };
         let dcs =
             self.0.values().filter(|found| found.path.starts_with("bootstrap.dcs.")).map(|found| found.line);
-        let what = "Patroni reads this once, when it makes a cluster: compare with `patronictl show-config`, which tells what counts";
+        let what = "Patroni reads this section only when it bootstraps a cluster: compare it with `patronictl show-config`, \
+             which shows the current values";
         let dcs = dcs.min().map(|line| Note::new(Place::line(line), "bootstrap.dcs", what));
         let on = self.0.values().filter(|found| !off(found));
         let told =
@@ -155,14 +157,14 @@ impl<'t> Settings<'t> {
         dcs.into_iter().chain(told).collect()
     }
 
-    /// Returns where the others reach this member's PostgreSQL.
+    /// Returns the host and port at which the other members reach this member's PostgreSQL instance.
     fn address(&self) -> Result<(String, u16), Unfit> {
         let (place, address) = self.needed("postgresql.connect_address")?;
         let (host, port) = host_port(address).map_err(|why| Unfit::at(place, why))?;
         Ok((host, port.unwrap_or(PORT)))
     }
 
-    /// Returns how to reach a PostgreSQL of this cluster; without a host, by this host's socket.
+    /// Returns the connection string for a PostgreSQL instance of this cluster. Without a host, it uses the local Unix socket.
     fn server(&self, host: Option<&str>, port: u16) -> Result<Server, Unfit> {
         let port = port.to_string();
         let mut parameters =
@@ -179,7 +181,7 @@ impl<'t> Settings<'t> {
     }
 
     fn postgres(&self, draft: &mut Draft, port: u16, host: Host<'_>) -> Result<(), Unfit> {
-        // Patroni takes the first address, too; the port stands behind the last one.
+        // Patroni also uses the first address. The port follows the last address.
         let listens = self.text("postgresql.listen").unwrap_or_default().split(',');
         let port = listens.clone().next_back().and_then(|last| host_port(last).ok()?.1).unwrap_or(port);
         let address = match listens.clone().next().and_then(|first| Some(host_port(first).ok()?.0)) {
@@ -207,8 +209,9 @@ impl<'t> Settings<'t> {
         );
         draft.notes.push(Note::overall(
             "start_command",
-            "Patroni started PostgreSQL itself, and now `pg_ctl` does; if systemd has a unit for it, write `start_command` and \
-             `stop_command` into [postgres], such as \"sudo systemctl start postgresql@15-main\"",
+            "Patroni started PostgreSQL itself, and pgfo will use `pg_ctl`; if PostgreSQL has a systemd unit, set \
+             `start_command` and `stop_command` in [postgres], for example \"sudo systemctl start \
+             postgresql@15-main\"",
         ));
         Ok(())
     }
@@ -218,7 +221,7 @@ impl<'t> Settings<'t> {
             draft.set("failover", "priority", priority);
             if priority > 0 {
                 let what = format!(
-                    "written as {priority}: members without a priority have 1 in Patroni, and {PRIORITY_FACTOR} in pgfo"
+                    "converted to {priority}: the default priority is 1 in Patroni and {PRIORITY_FACTOR} in pgfo"
                 );
                 draft.notes.push(Note::new(
                     self.place("tags.failover_priority"),
@@ -231,9 +234,10 @@ impl<'t> Settings<'t> {
         if let Some(text) = self.text(lag) {
             let bytes = text
                 .parse()
-                .map_err(|_| Unfit::at(self.place(lag), format!("{lag} is no number of bytes")))?;
+                .map_err(|_| Unfit::at(self.place(lag), format!("{lag} is not a number of bytes")))?;
             draft.set("failover", "lag_max", ByteCount(bytes).to_string());
-            let what = "copied: a standby that is further behind is never promoted; take `lag_max` out if a failover matters more";
+            let what = "copied: a standby with more replication lag is never promoted; remove `lag_max` if you prefer a \
+                 failover in that case";
             draft.notes.push(Note::new(self.place(lag), lag, what));
         }
         if let Some(line) = self.text("postgresql.pre_promote").filter(|line| !line.trim().is_empty()) {
@@ -241,7 +245,7 @@ impl<'t> Settings<'t> {
             let place = self.place(theirs);
             draft.set_command(("failover", "validation_command"), &command(line, ""), place, theirs);
         }
-        // Either the file or the store may say so.
+        // The setting may be in the local file or in the DCS section.
         let is_on = |key: &str| {
             ["postgresql", "bootstrap.dcs.postgresql"].iter().any(|s| self.is_on(&format!("{s}.{key}")))
         };
@@ -255,7 +259,7 @@ impl<'t> Settings<'t> {
         Ok(())
     }
 
-    /// Returns this member's priority, if it isn't everybody's.
+    /// Returns this member's priority, or `None` if it is the default.
     fn priority(&self) -> Result<Option<u32>, Unfit> {
         if self.is_on("tags.nofailover") {
             return Ok(Some(0));
@@ -263,7 +267,7 @@ impl<'t> Settings<'t> {
         let key = "tags.failover_priority";
         let Some(text) = self.text(key) else { return Ok(None) };
         let priority: i64 =
-            text.parse().map_err(|_| Unfit::at(self.place(key), format!("{key} is no number")))?;
+            text.parse().map_err(|_| Unfit::at(self.place(key), format!("{key} is not a number")))?;
         let priority = u32::try_from(priority.max(0)).unwrap_or(PRIORITY_MAX).saturating_mul(PRIORITY_FACTOR);
         Ok(Some(priority.min(PRIORITY_MAX)).filter(|priority| *priority != PRIORITY_FACTOR))
     }

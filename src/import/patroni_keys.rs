@@ -1,9 +1,9 @@
-//! The settings of Patroni 4, by their dotted paths, and what to know of those that are not taken over.
+//! The settings of Patroni 4, by dotted path, with notes for the settings that are not imported.
 
 use super::{JOURNAL, PASSFILE};
 use crate::text::closest;
 
-/// What holds settings of its own.
+/// The paths that contain further settings.
 pub(super) const SECTIONS: [&str; 8] = [
     "bootstrap",
     "bootstrap.dcs",
@@ -15,22 +15,23 @@ pub(super) const SECTIONS: [&str; 8] = [
     "tags",
 ];
 
-const VOTES: &str = "not needed: the members vote among themselves";
-const NEW: &str = "not needed: it is for making a cluster";
-const TIMES: &str =
-    "not copied: pgfo works otherwise, and has times of its own in [lease], [heartbeat] and [escalation]";
-const SYNCHRONOUS: &str = "no counterpart: pgfo replicates asynchronously, so a failover may lose the last commits; look what Patroni \
-     left in `synchronous_standby_names`, because commits wait for these";
-const SETTINGS: &str = "not copied: pgfo leaves PostgreSQL's settings as they are; but write what Patroni gives PostgreSQL on its command \
-     line, such as listen_addresses, port and max_connections, into postgresql.conf";
-const HBA: &str = "not copied: the file stays as Patroni wrote it, and has to let pgfo's role in from every member, for replication, too";
-const REPLICAS: &str = "not needed: `pgfo rejoin` rewinds a member, or takes a base backup";
-const SLOTS: &str = "no counterpart: pgfo cares for the slots that standbys name in `primary_slot_name`";
-const ROLE: &str = "not copied: pgfo has one role for everything, so standbys will stream as the superuser that is named here, too, which \
-     pg_hba.conf has to allow; docs/privileges.md has a role with fewer rights";
-const API: &str = "no counterpart: what asks Patroni for the primary can use `target_session_attrs=read-write`, or PgBouncer with a [[pooler]]";
+const VOTES: &str = "not needed: pgfo uses no DCS, because the members vote among themselves";
+const NEW: &str = "not needed: it only applies when a new cluster is created";
+const TIMES: &str = "not copied: pgfo detects failures differently, and has its own timing settings in [lease], [heartbeat] and [escalation]";
+const SYNCHRONOUS: &str = "no equivalent: pgfo assumes asynchronous replication, so a failover may lose the latest commits; check the value \
+     that Patroni left in `synchronous_standby_names`, because commits wait for the standbys listed there";
+const SETTINGS: &str = "not copied: pgfo does not manage PostgreSQL's settings; add the settings that Patroni passes on the command line, \
+     such as listen_addresses, port and max_connections, to postgresql.conf";
+const HBA: &str = "not copied: the file stays as Patroni wrote it, and must allow pgfo's role to connect from every member, including \
+     for replication";
+const REPLICAS: &str = "not needed: `pgfo rejoin` rewinds a member or takes a base backup";
+const SLOTS: &str = "no equivalent: pgfo manages the slots that standbys specify in `primary_slot_name`";
+const ROLE: &str = "not copied: pgfo uses one role for everything, so standbys will also stream as the superuser specified in this \
+     file, and pg_hba.conf must allow that; see docs/privileges.md for a role with fewer privileges";
+const API: &str = "no equivalent: clients that ask Patroni for the primary can use `target_session_attrs=read-write`, or PgBouncer \
+     with a [[pooler]] section";
 
-/// Taken over, or told where its value is known.
+/// Marks a setting that is imported, or whose note is written by the code that reads its value.
 const TAKEN: &str = "";
 
 const KEYS: [(&str, &str); 89] = [
@@ -45,18 +46,18 @@ const KEYS: [(&str, &str); 89] = [
     ("kubernetes", VOTES),
     ("raft", VOTES),
     ("restapi", API),
-    ("ctl", "not needed: `pgfo` asks the daemon beside it"),
+    ("ctl", "not needed: `pgfo` commands connect to the local daemon"),
     (
         "watchdog",
-        "not needed: a guard process stops a primary that hears no majority, even if the daemon is dead",
+        "not needed: a guard process stops a primary that cannot reach a majority, even if the daemon has died",
     ),
     (
         "citus",
-        "no counterpart: each group is a cluster of its own for pgfo, and Citus isn't told of a new primary",
+        "no equivalent: pgfo treats each group as a separate cluster, and does not notify Citus of a new primary",
     ),
     ("log.level", TAKEN),
     ("log.traceback_level", JOURNAL),
-    ("log.type", "not copied: for JSON, write `format = \"json\"` into [log]"),
+    ("log.type", "not copied: for JSON, set `format = \"json\"` in [log]"),
     ("log.format", JOURNAL),
     ("log.dateformat", JOURNAL),
     ("log.static_fields", JOURNAL),
@@ -82,7 +83,7 @@ const KEYS: [(&str, &str); 89] = [
     ("bootstrap.dcs.master_stop_timeout", TIMES),
     (
         "bootstrap.dcs.primary_race_backoff",
-        "not needed: a member that reaches the primary votes against a failover",
+        "not needed: a member that can reach the primary votes against a failover",
     ),
     ("bootstrap.dcs.maximum_lag_on_failover", TAKEN),
     ("bootstrap.dcs.maximum_lag_on_syncnode", SYNCHRONOUS),
@@ -90,9 +91,12 @@ const KEYS: [(&str, &str); 89] = [
     ("bootstrap.dcs.synchronous_mode_strict", SYNCHRONOUS),
     ("bootstrap.dcs.synchronous_node_count", SYNCHRONOUS),
     ("bootstrap.dcs.failsafe_mode", VOTES),
-    ("bootstrap.dcs.check_timeline", "always so: a standby of another history is not promoted"),
-    ("bootstrap.dcs.max_timelines_history", "not needed: the event log keeps every failover"),
-    ("bootstrap.dcs.standby_cluster", "no counterpart: the primary has to be one of the members"),
+    (
+        "bootstrap.dcs.check_timeline",
+        "always enabled: a standby with a diverged timeline history is not promoted",
+    ),
+    ("bootstrap.dcs.max_timelines_history", "not needed: the event log records every failover"),
+    ("bootstrap.dcs.standby_cluster", "no equivalent: the primary must be one of the members"),
     ("bootstrap.dcs.slots", SLOTS),
     ("bootstrap.dcs.ignore_slots", SLOTS),
     ("bootstrap.dcs.member_slots_ttl", SLOTS),
@@ -120,13 +124,16 @@ const KEYS: [(&str, &str); 89] = [
     ("postgresql.custom_conf", SETTINGS),
     ("postgresql.pg_hba", HBA),
     ("postgresql.pg_ident", HBA),
-    ("postgresql.config_dir", "not needed: pgfo finds it by how PostgreSQL was last started"),
+    (
+        "postgresql.config_dir",
+        "not needed: pgfo derives it from the options that PostgreSQL was last started with",
+    ),
     ("postgresql.pgpass", PASSFILE),
     (
         "postgresql.callbacks",
-        "no counterpart: to move an address, write a `failover.promote_command`, which has to promote PostgreSQL, too",
+        "no equivalent: to move an IP address, set `failover.promote_command` to a command that also promotes PostgreSQL",
     ),
-    ("postgresql.before_stop", "no counterpart: a `stop_command` of your own can run it"),
+    ("postgresql.before_stop", "no equivalent: run it from a custom `stop_command`"),
     ("postgresql.proxy_address", API),
     ("postgresql.create_replica_methods", REPLICAS),
     ("postgresql.basebackup", REPLICAS),
@@ -136,11 +143,11 @@ const KEYS: [(&str, &str); 89] = [
     ("tags.clonefrom", REPLICAS),
     (
         "tags.replicatefrom",
-        "not copied: this standby goes on streaming from there; after a failover it follows the new primary",
+        "not copied: this standby keeps streaming from its current upstream; after a failover it follows the new primary",
     ),
 ];
 
-/// Returns what to know of a setting that is not taken over; `None`: it is.
+/// Returns the note for a setting that is not imported, or `None` if the setting is imported.
 pub(super) fn told(path: &str) -> Option<String> {
     if path.starts_with("postgresql.authentication.superuser.") {
         return None;
@@ -148,13 +155,13 @@ pub(super) fn told(path: &str) -> Option<String> {
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == path) {
         return (*what != TAKEN).then(|| (*what).to_owned());
     }
-    // Tags, and ways to make replicas, may have any name.
+    // Tags and replica creation methods can have any name.
     let section = path.rfind('.').map_or("", |dot| &path[..=dot]);
     let others =
         KEYS.iter().filter_map(|(name, _)| name.strip_prefix(section)).filter(|name| !name.contains('.'));
     let meant = closest(&path[section.len()..], others);
-    let meant = meant.map_or_else(String::new, |meant| format!("; was {meant} meant?"));
-    Some(format!("no counterpart{meant}"))
+    let meant = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
+    Some(format!("no equivalent{meant}"))
 }
 
 #[cfg(test)]
@@ -169,11 +176,11 @@ mod tests {
         assert_eq!(keys.len(), KEYS.len() + SECTIONS.len());
         for key in &keys {
             let above = key.rsplit_once('.').map(|(section, _)| section);
-            assert!(above.is_none_or(|section| SECTIONS.contains(&section)), "{key} is never looked at");
+            assert!(above.is_none_or(|section| SECTIONS.contains(&section)), "{key} is never read");
         }
         assert_eq!((told("scope"), told("postgresql.authentication.superuser.sslmode")), (None, None));
         assert!(told("etcd3").unwrap().contains("vote"));
-        assert_eq!(told("postgresql.datadir").unwrap(), "no counterpart; was data_dir meant?");
-        assert_eq!(told("tags.rack").unwrap(), "no counterpart");
+        assert_eq!(told("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
+        assert_eq!(told("tags.rack").unwrap(), "no equivalent");
     }
 }

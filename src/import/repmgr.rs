@@ -1,4 +1,5 @@
-//! A repmgr cluster as a cluster of pgfo: `repmgr.conf` says what this host does, and the table of nodes who belongs to it.
+//! Converts a repmgr cluster to a pgfo cluster. `repmgr.conf` provides the settings of this host, and the `repmgr.nodes` table
+//! provides the members.
 
 use super::conf::{self, Included, Setting};
 use super::draft::{Candidate, Draft, command, log_level, name_of};
@@ -8,34 +9,34 @@ use super::{Host, Imported, Node, Note, Place, Unfit};
 use crate::config::{MEMBERS_MAX, PRIORITY_MAX};
 use std::path::Path;
 
-/// repmgr's clusters have no name; pgfo's examples call theirs so.
+/// repmgr clusters have no name, so use the name from pgfo's examples.
 const CLUSTER: &str = "main";
 
-/// A `repmgr.conf` that was read.
+/// A parsed `repmgr.conf`.
 #[derive(Clone, Debug)]
 pub struct Repmgr {
     settings: Vec<Setting>,
 }
 
 impl Repmgr {
-    /// Reads the text of the file `path`.
+    /// Parses `text`, the contents of the file `path`.
     ///
     /// # Errors
-    /// When a line has another form, or an included file can't be read.
+    /// Returns an error if a line has invalid syntax, or if an included file cannot be read.
     pub fn read(path: &Path, text: &str, included: &Included<'_>) -> Result<Self, Unfit> {
         Ok(Self { settings: conf::read(path, text, included)? })
     }
 
-    /// Returns what leads to the database that knows the nodes, with its password.
+    /// Returns the connection string of the database that lists the nodes, including its password.
     pub fn conninfo(&self) -> Result<&str, Unfit> {
         self.needed("conninfo").map(|setting| setting.value.as_str())
     }
 
-    /// Makes a configuration for the node that the file is about.
+    /// Builds the configuration for the node that the file describes.
     pub fn import(&self, nodes: &[Node], host: Host<'_>) -> Result<Imported, Unfit> {
         if nodes.len() > MEMBERS_MAX {
             return Err(Unfit::overall(format!(
-                "there are more nodes than the {MEMBERS_MAX} members that pgfo takes"
+                "there are too many nodes: pgfo supports at most {MEMBERS_MAX} members"
             )));
         }
         let own = self.own(nodes)?;
@@ -46,7 +47,7 @@ impl Repmgr {
             node: name_of(&own.name),
             ..Draft::default()
         };
-        // In the order of the file, each once: the last one counts.
+        // Report each key once, in file order. The last occurrence takes effect.
         for setting in &self.settings {
             if let Some(what) = told(&setting.key).filter(|_| self.get(&setting.key) == Some(setting)) {
                 draft.notes.push(Note::new(setting.place.clone(), &setting.key, what));
@@ -63,12 +64,12 @@ impl Repmgr {
         draft.notes.push(Note::overall(
             "cluster.name",
             format!(
-                "repmgr has none: {CLUSTER} stands there; another cluster of these hosts needs another one"
+                "repmgr clusters have no name, so {CLUSTER} was used; a second cluster on the same hosts needs a different name"
             ),
         ));
         draft.notes.push(Note::overall(
             "shared_preload_libraries",
-            "take repmgr out of it before you remove repmgr's package: PostgreSQL would not start",
+            "remove repmgr from this setting before you uninstall the repmgr package, or PostgreSQL will not start",
         ));
         draft.finish(host)
     }
@@ -81,19 +82,20 @@ impl Repmgr {
         let given = self.get(key).filter(|setting| !setting.value.is_empty());
         given.ok_or_else(|| {
             Unfit::overall(format!(
-                "{key} is missing: name the repmgr.conf that repmgrd runs with, or Patroni's file"
+                "{key} is missing: specify the repmgr.conf that repmgrd uses, or a Patroni configuration file"
             ))
         })
     }
 
-    /// Returns the node that the file is about.
+    /// Returns the node that the file describes.
     fn own<'n>(&self, nodes: &'n [Node]) -> Result<&'n Node, Unfit> {
         let id = self.needed("node_id")?;
         nodes.iter().find(|node| node.id.to_string() == id.value).ok_or_else(|| {
             let known: Vec<String> = nodes.iter().map(|node| format!("{} ({})", node.id, node.name)).collect();
-            let known = if known.is_empty() { "there is none".to_owned() } else { known.join(", ") };
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let why = format!(
-                "node {} is not registered: {known}; run `repmgr standby register`, or name the file of another node",
+                "node {} is not registered (registered nodes: {known}); run `repmgr standby register`, or specify \
+                 the file of another node",
                 id.value
             );
             Unfit::at(id.place.clone(), why)
@@ -107,7 +109,7 @@ impl Repmgr {
         draft.notes.extend(server.left_out.into_iter().map(note));
         if let Some(dbname) = server.dbname.filter(|dbname| dbname != "postgres") {
             let what = format!(
-                "pgfo goes on using the database {dbname}: change dbname everywhere before you drop it"
+                "pgfo will keep using the database {dbname}: change dbname on every host before you drop that database"
             );
             draft.notes.push(note(what));
         }
@@ -115,8 +117,10 @@ impl Repmgr {
             self.get("replication_user").filter(|role| server.user.as_ref() != Some(&role.value))
         {
             let user = server.user.as_deref().unwrap_or("the conninfo's user");
-            let what =
-                format!("standbys will stream as {user}: let that role replicate, in pg_hba.conf, too");
+            let what = format!(
+                "standbys will stream as {user}: give that role the REPLICATION attribute, and allow its replication \
+                     connections in pg_hba.conf"
+            );
             draft.notes.push(Note::new(role.place.clone(), &role.key, what));
         }
         draft.set("postgres", "conninfo", server.conninfo);
@@ -142,19 +146,21 @@ impl Repmgr {
         match mode.map_or("manual", |mode| mode.value.as_str()).to_ascii_lowercase().as_str() {
             "automatic" => {}
             "manual" => {
-                let what = "manual, which is repmgr's default: this member is promoted only by `pgfo adopt`; take `mode` out of \
-                     [failover] for automatic failover";
+                let what = "manual, which is repmgr's default: this member is promoted only by `pgfo adopt`; for automatic \
+                     failover, remove `mode` from [failover]";
                 draft.notes.push(Note::new(place, "failover", what));
                 draft.set("failover", "mode", "manual");
             }
-            _ => return Err(Unfit::at(place, "failover is automatic or manual")),
+            _ => return Err(Unfit::at(place, "failover must be automatic or manual")),
         }
-        // repmgr goes by the table, which a changed file reaches only by registering again.
+        // repmgr uses the priority in the table. A change in the file reaches the table only when the node is registered
+        // again.
         let priority = own.priority.clamp(0, i64::from(PRIORITY_MAX));
         if let Some(written) =
             self.get("priority").filter(|written| written.value != own.priority.to_string())
         {
-            let what = format!("{} is registered, and so that counts, not {}", own.priority, written.value);
+            let what =
+                format!("the registered priority {} was used instead of {}", own.priority, written.value);
             draft.notes.push(Note::new(written.place.clone(), &written.key, what));
         }
         if priority != 100 {
@@ -166,7 +172,7 @@ impl Repmgr {
             let key = ("failover", "validation_command");
             draft.set_command(key, &command(&line.value, "%navut"), line.place.clone(), &line.key);
             if line.value.contains("%n") {
-                let what = "%n is now the member's place in the order of names, not its node_id";
+                let what = "%n now expands to the member's position in the list of members sorted by name, not to its node_id";
                 draft.notes.push(Note::new(line.place.clone(), &line.key, what));
             }
         }
@@ -181,22 +187,23 @@ fn members(draft: &mut Draft, nodes: &[Node]) -> Result<(), Unfit> {
         let name = draft.name(&node.name, Place::default(), &key)?;
         let location = draft.name(&node.location, Place::default(), &key)?;
         let mut note = |what: String| {
-            // What holds for many is told once.
+            // A note that applies to several nodes is reported once.
             if !draft.notes.iter().any(|told| told.what == what) {
                 draft.notes.push(Note::overall(&key, what));
             }
         };
-        let server = Server::of(&node.conninfo)
-            .map_err(|why| Unfit::overall(format!("the registered conninfo of {}: {why}", node.name)))?;
+        let server = Server::of(&node.conninfo).map_err(|why| {
+            Unfit::overall(format!("the registered conninfo of {} is invalid: {why}", node.name))
+        })?;
         server.left_out.into_iter().for_each(&mut note);
         if !node.active {
             note(
-                "repmgr counts it as failed: remove its section from every file if it won't come back"
+                "repmgr considers this node failed: if it will not return, remove its section from the file on every host"
                     .to_owned(),
             );
         }
         if node.witness {
-            note("a witness needs no PostgreSQL any more, only a daemon".to_owned());
+            note("a witness no longer needs a PostgreSQL instance, only a daemon".to_owned());
         }
         let upstream = node.upstream.as_ref().filter(|up| {
             primary.is_some_and(|primary| **up != primary.id.to_string() && **up != primary.name)
@@ -207,7 +214,10 @@ fn members(draft: &mut Draft, nodes: &[Node]) -> Result<(), Unfit> {
             ));
         }
         if server.host.is_none() {
-            note(format!("its conninfo names no host, so its address is {name}: correct that if it is none"));
+            note(format!(
+                "its conninfo specifies no host, so {name} was used as its address: correct the address if that is not \
+                 its host name"
+            ));
         }
         draft.members.push(Candidate {
             host: server.host.unwrap_or_else(|| name.clone()),

@@ -1,21 +1,23 @@
-//! Every setting of repmgr 5, and what to know of those that are not taken over.
+//! Every setting of repmgr 5, with notes for the settings that are not imported.
 
 use super::{JOURNAL, PASSFILE};
 use crate::text::closest;
 
-const DETECTION: &str = "not copied: pgfo looks every second, and replaces a PostgreSQL that is gone at once, a lost host within seconds; \
-     [heartbeat], [escalation] and [lease] change that";
-const FOLLOWING: &str = "not copied: `failover.follow_timeout` (60s) is for all of it";
-const SWITCHOVER: &str = "not copied: see --timeout of `pgfo switchover`";
+const DETECTION: &str = "not copied: pgfo checks every second, and fails over immediately when PostgreSQL has exited, or within seconds when \
+     a host is lost; tune this in [heartbeat], [escalation] and [lease]";
+const FOLLOWING: &str =
+    "not copied: `failover.follow_timeout` (60s) covers all steps of following a new primary";
+const SWITCHOVER: &str = "not copied: see the --timeout option of `pgfo switchover`";
 const THRESHOLD: &str =
-    "no counterpart: `pgfo status` shows lag and an archive that fails, but has no thresholds";
-const CHILDREN: &str = "not needed: the guard stops a primary that hears no majority";
-const EVENTS: &str = "no counterpart: pgfo runs no command for events; its text log has them, and `pgfo status --json` what is wrong";
-const CLONING: &str = "not copied: repmgr needs it to clone a standby; those that run keep their settings";
-const OWN: &str = "not needed: it is for repmgr's own programs";
+    "no equivalent: `pgfo status` shows replication lag and archiving failures, but has no thresholds";
+const CHILDREN: &str = "not needed: the guard stops a primary that cannot reach a majority";
+const EVENTS: &str = "no equivalent: pgfo does not run commands on events; its text log records the events, and `pgfo status --json` \
+     reports current problems";
+const CLONING: &str = "not copied: repmgr uses it to clone a standby; existing standbys keep their settings";
+const OWN: &str = "not needed: it only applies to repmgr's own programs";
 const NO_SSH: &str = "not needed: pgfo uses no SSH";
 
-/// Taken over, or told where its value is known.
+/// Marks a setting that is imported, or whose note is written by the code that reads its value.
 const TAKEN: &str = "";
 
 const KEYS: [(&str, &str); 81] = [
@@ -35,15 +37,15 @@ const KEYS: [(&str, &str); 81] = [
     ("failover_validation_command", TAKEN),
     (
         "promote_command",
-        "left out: pgfo promotes by itself. If the command does more, such as move an address, write a command for \
-         `failover.promote_command` that does both, without repmgr",
+        "not copied: pgfo promotes the standby itself. If the command does more, such as moving an IP address, set \
+         `failover.promote_command` to a command that does both without repmgr",
     ),
-    ("follow_command", "left out: pgfo has standbys follow by itself"),
+    ("follow_command", "not copied: pgfo points the standbys at the new primary itself"),
     (
         "service_promote_command",
-        "left out: pgfo promotes by itself; if the command does more than that, write it into `failover.promote_command`",
+        "not copied: pgfo promotes the standby itself; if the command does more than that, set it as `failover.promote_command`",
     ),
-    ("service_restart_command", "not needed: `pgfo restart` stops PostgreSQL, and starts it"),
+    ("service_restart_command", "not needed: `pgfo restart` stops and starts PostgreSQL"),
     ("monitor_interval_secs", DETECTION),
     ("reconnect_attempts", DETECTION),
     ("reconnect_interval", DETECTION),
@@ -51,33 +53,36 @@ const KEYS: [(&str, &str); 81] = [
     ("async_query_timeout", DETECTION),
     (
         "connection_check_type",
-        "not needed: pgfo connects anew, runs a query, and looks whether commits succeed",
+        "not needed: pgfo opens a new connection, runs a query, and checks that commits succeed",
     ),
     (
         "connection_check_query",
-        "not needed: pgfo connects anew, runs a query, and looks whether commits succeed",
+        "not needed: pgfo opens a new connection, runs a query, and checks that commits succeed",
     ),
-    ("primary_visibility_consensus", "always so: a member that reaches the primary votes against a failover"),
-    ("standby_disconnect_on_failover", "always so: standbys stop receiving WAL before they vote"),
-    ("sibling_nodes_disconnect_timeout", "not copied: `election.freeze_timeout` (2s) is its counterpart"),
+    (
+        "primary_visibility_consensus",
+        "always enabled: a member that can reach the primary votes against a failover",
+    ),
+    ("standby_disconnect_on_failover", "always enabled: standbys stop receiving WAL before they vote"),
+    ("sibling_nodes_disconnect_timeout", "not copied: the equivalent is `election.freeze_timeout` (2s)"),
     (
         "election_rerun_interval",
-        "not needed: if the validation command refuses a member, another one is promoted at once",
+        "not needed: if the validation command rejects a member, another member is promoted immediately",
     ),
-    ("always_promote", "not needed: pgfo keeps no table of who streams from whom"),
-    ("promote_check_timeout", "not copied: `failover.promote_timeout` (60s) is its counterpart"),
-    ("promote_check_interval", "not needed: pgfo sees at once when PostgreSQL is promoted"),
-    ("promote_delay", "no counterpart: it is for tests of repmgr"),
-    ("failover_delay", "no counterpart: it is for tests of repmgr"),
+    ("always_promote", "not needed: pgfo does not keep a table of the replication topology"),
+    ("promote_check_timeout", "not copied: the equivalent is `failover.promote_timeout` (60s)"),
+    ("promote_check_interval", "not needed: pgfo detects a completed promotion immediately"),
+    ("promote_delay", "no equivalent: it is only for testing repmgr"),
+    ("failover_delay", "no equivalent: it is only for testing repmgr"),
     ("primary_notification_timeout", FOLLOWING),
     ("primary_follow_timeout", FOLLOWING),
     ("standby_follow_timeout", FOLLOWING),
     ("repmgrd_standby_startup_timeout", FOLLOWING),
-    ("standby_follow_restart", "not needed: standbys follow without a restart"),
+    ("standby_follow_restart", "not needed: standbys follow a new primary without a restart"),
     ("shutdown_check_timeout", SWITCHOVER),
     ("standby_reconnect_timeout", SWITCHOVER),
     ("wal_receive_check_timeout", SWITCHOVER),
-    ("node_rejoin_timeout", "not copied: see --timeout of `pgfo rejoin`"),
+    ("node_rejoin_timeout", "not copied: see the --timeout option of `pgfo rejoin`"),
     ("replication_lag_warning", THRESHOLD),
     ("replication_lag_critical", THRESHOLD),
     ("archive_ready_warning", THRESHOLD),
@@ -90,17 +95,17 @@ const KEYS: [(&str, &str); 81] = [
     ("child_nodes_disconnect_command", CHILDREN),
     ("event_notification_command", EVENTS),
     ("event_notifications", EVENTS),
-    ("monitoring_history", "not needed: each member's event log keeps what it saw"),
-    ("degraded_monitoring_timeout", "not needed: a daemon never gives up"),
-    ("witness_sync_interval", "not needed: a witness keeps no copy of a table"),
+    ("monitoring_history", "not needed: each member records its observations in its event log"),
+    ("degraded_monitoring_timeout", "not needed: the daemon never stops monitoring"),
+    ("witness_sync_interval", "not needed: a witness does not keep a copy of the node table"),
     ("log_file", JOURNAL),
     ("log_facility", JOURNAL),
     ("log_status_interval", JOURNAL),
     (
         "use_replication_slots",
-        "not needed: a standby with `primary_slot_name` gets that slot on each new primary",
+        "not needed: if a standby has a `primary_slot_name`, pgfo creates that slot on each new primary",
     ),
-    ("replication_type", "not needed: pgfo is for streaming replication only"),
+    ("replication_type", "not needed: pgfo supports only streaming replication"),
     ("use_primary_conninfo_password", PASSFILE),
     ("passfile", PASSFILE),
     ("restore_command", CLONING),
@@ -114,7 +119,7 @@ const KEYS: [(&str, &str); 81] = [
     ("barman_config", CLONING),
     (
         "pg_ctl_options",
-        "not copied: write a `start_command` of your own into [postgres] if `pg_ctl` needs it",
+        "not copied: if `pg_ctl` needs these options, set a custom `start_command` in [postgres]",
     ),
     ("repmgr_bindir", OWN),
     ("repmgrd_pid_file", OWN),
@@ -124,14 +129,14 @@ const KEYS: [(&str, &str); 81] = [
     ("ssh_options", NO_SSH),
 ];
 
-/// Returns what to know of a setting that is not taken over; `None`: it is.
+/// Returns the note for a setting that is not imported, or `None` if the setting is imported.
 pub(super) fn told(key: &str) -> Option<String> {
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == key) {
         return (*what != TAKEN).then(|| (*what).to_owned());
     }
     let meant = closest(key, KEYS.iter().map(|(name, _)| *name));
-    let meant = meant.map_or_else(String::new, |meant| format!("; was {meant} meant?"));
-    Some(format!("repmgr 5 doesn't know it, and ignores it{meant}"))
+    let meant = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
+    Some(format!("repmgr 5 does not recognize this setting and ignores it{meant}"))
 }
 
 #[cfg(test)]
@@ -146,7 +151,7 @@ mod tests {
         assert_eq!(keys.len(), KEYS.len());
         assert_eq!(told("node_id"), None);
         assert!(told("ssh_options").unwrap().contains("no SSH"));
-        assert!(told("reconnection_attempts").unwrap().ends_with("was reconnect_attempts meant?"));
+        assert!(told("reconnection_attempts").unwrap().ends_with("did you mean reconnect_attempts?"));
         assert!(told("xyz").unwrap().ends_with("ignores it"));
     }
 }

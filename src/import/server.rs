@@ -1,41 +1,40 @@
-//! Connection strings on their way into a configuration: without passwords, and without what pgfo doesn't take.
+//! Prepares connection strings for a configuration file by removing passwords and the parameters that pgfo does not support.
 
 use crate::config::Conninfo;
 use crate::postgres::{ConnInfo, ConnInfoError};
 
-/// Where passwords go instead.
-pub(super) const PASSWORD: &str =
-    "the password is left out: write it to ~/.pgpass (mode 0600) of the daemon's user, on every host";
+/// The note that tells the operator where to put a password.
+pub(super) const PASSWORD: &str = "the password was not copied: add it to the ~/.pgpass file (mode 0600) of the daemon's user on every host";
 
-/// How to reach a PostgreSQL.
+/// How to connect to a PostgreSQL instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Server {
     pub(super) conninfo: String,
-    /// The host that it names, if that is one that others may reach.
+    /// The host in the connection string, unless it is a Unix socket that other hosts cannot reach.
     pub(super) host: Option<String>,
     pub(super) dbname: Option<String>,
     pub(super) user: Option<String>,
-    /// What was left out, and why.
+    /// One note for each removed parameter, with the reason.
     pub(super) left_out: Vec<String>,
 }
 
 impl Server {
-    /// Takes a connection string as libpq does.
+    /// Parses a connection string by libpq's rules.
     ///
     /// # Errors
-    /// When libpq wouldn't take it either.
+    /// Returns an error if libpq would also reject the string.
     pub(super) fn of(text: &str) -> Result<Self, String> {
         let wrong = |error: ConnInfoError| format!("{error}; {}", error.remedy());
         let mut parameters = ConnInfo::parameters_of(text).map_err(wrong)?;
         let mut text = text.to_owned();
         let mut left_out = Vec::new();
         while let Err(error) = ConnInfo::check(&text) {
-            // Each refusal names one that is there, so this ends.
+            // The loop terminates, because each error names a parameter that is then removed.
             let ConnInfoError::Unsupported { key, remedy } = &error else { return Err(wrong(error)) };
             if parameters.remove(key).is_none() {
                 return Err(wrong(error));
             }
-            left_out.push(format!("{key} is left out, which pgfo doesn't support: {remedy}"));
+            left_out.push(format!("{key} was not copied because pgfo does not support it: {remedy}"));
             text = ConnInfo::of_parameters(&parameters);
         }
         let conninfo = Conninfo::new(&text).map_err(|error| error.to_string())?;

@@ -1,15 +1,15 @@
-//! YAML as a tree that knows its lines. An alias is a second way to the same place, never a copy, so that a small file can't become a
-//! large tree. It must never follow a path that nobody asked for: a tree may contain itself.
+//! Parses YAML into a tree with line numbers. An alias is a reference to the same node, never a copy, so a small file cannot
+//! expand into a large tree. The code must only follow the paths that the caller requests, because a tree may contain itself.
 
 use super::{Place, Unfit};
 use crate::text::invisible;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// More values than any configuration has.
+/// Maximum number of values. No real configuration has this many.
 const NODES_MAX: usize = 100_000;
 
-/// A YAML document. Its values are numbered, from the root's 0.
+/// A YAML document. Its values are numbered, and the root is number 0.
 #[derive(Debug, Default)]
 pub(super) struct Tree {
     nodes: Vec<Node>,
@@ -17,7 +17,7 @@ pub(super) struct Tree {
 
 #[derive(Debug)]
 enum Node {
-    /// Not given.
+    /// A missing or null value.
     Empty,
     Text(String),
     List(Vec<usize>),
@@ -31,12 +31,12 @@ struct Pair {
     value: usize,
 }
 
-/// A setting, by its dotted path.
+/// A setting, identified by its dotted path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found<'t> {
     pub(super) path: String,
     pub(super) line: usize,
-    /// Its value, if that is a text, a number or a word.
+    /// The value, if it is a scalar.
     pub(super) text: Option<&'t str>,
 }
 
@@ -46,7 +46,7 @@ impl Tree {
         for event in Parser::new_from_str(text) {
             let (event, span) = event.map_err(|error| {
                 let line = error.marker().line();
-                Unfit::at(Place::line(line), format!("no YAML: {}{}", error.info(), unseen(text, line)))
+                Unfit::at(Place::line(line), format!("invalid YAML: {}{}", error.info(), unseen(text, line)))
             })?;
             let line = span.start.line();
             builder.take(event, line).map_err(|why| Unfit::at(Place::line(line), why))?;
@@ -54,7 +54,7 @@ impl Tree {
         Ok(builder.tree)
     }
 
-    /// Returns all settings in the root and in the named sections, which are no settings themselves. In no order.
+    /// Returns all settings in the root and in `sections`, in no particular order. The sections themselves are not returned.
     pub(super) fn settings(&self, sections: &[&str]) -> Vec<Found<'_>> {
         let mut found = Vec::new();
         let mut open = vec![(String::new(), 0)];
@@ -76,7 +76,8 @@ impl Tree {
         found
     }
 
-    /// Returns what a mapping holds, with what it merges (`<<`): its own comes first, and of two the last one.
+    /// Returns the entries of a mapping, including merged ones (`<<`). The mapping's own entries take precedence, and the last
+    /// of two duplicate keys wins.
     fn pairs(&self, map: usize) -> BTreeMap<&str, &Pair> {
         let (mut found, mut seen, mut open) = (BTreeMap::new(), BTreeSet::new(), vec![map]);
         while let Some(at) = open.pop() {
@@ -101,23 +102,24 @@ impl Tree {
     }
 }
 
-/// Names a character that looks like a space up to this line: an error may come later than its cause.
+/// Describes the first character up to `line` that looks like a space but is not one. The parser may report an error on a later
+/// line than its cause.
 fn unseen(text: &str, line: usize) -> String {
     let found = (1..)
         .zip(text.lines().take(line))
         .find_map(|(at, line)| Some((at, line.chars().find_map(invisible)?)));
     found.map_or_else(String::new, |(at, found)| {
-        format!("; {found} is in line {at}: write {} instead", found.instead)
+        format!("; line {at} contains {found}: write {} instead", found.instead)
     })
 }
 
-/// A tree in the making.
+/// Builds a tree from parser events.
 #[derive(Default)]
 struct Builder {
     tree: Tree,
-    /// Who was given a name, by the parser's number for it.
+    /// Maps the parser's anchor IDs to nodes.
     anchors: BTreeMap<usize, usize>,
-    /// The lists and mappings that are not at their end, each mapping with the key that waits for its value.
+    /// The lists and mappings that are still open. Each mapping has the key that is waiting for its value.
     open: Vec<(usize, Option<(String, usize)>)>,
 }
 
@@ -134,7 +136,7 @@ impl Builder {
                 }
             }
             Event::Alias(_) | Event::SequenceStart(..) | Event::MappingStart(..) if wants_key => {
-                return Err("a key that is no plain text: is this a template?".to_owned());
+                return Err("a key is not a plain string: is this file a template?".to_owned());
             }
             Event::Scalar(text, style, anchor, _) => {
                 let empty =
@@ -143,7 +145,7 @@ impl Builder {
             }
             Event::Alias(anchor) => {
                 let at = self.anchors.get(&anchor).copied();
-                self.hang(at.ok_or("an alias for a key, not for a value")?);
+                self.hang(at.ok_or("an alias refers to a key instead of a value")?);
             }
             Event::SequenceStart(anchor, _) => {
                 let at = self.add(Node::List(Vec::new()), anchor)?;
@@ -157,7 +159,7 @@ impl Builder {
                 self.open.pop();
             }
             Event::DocumentStart(_) if !self.tree.nodes.is_empty() => {
-                return Err("a second document begins: keep one of them".to_owned());
+                return Err("a second document begins here: keep only one document in the file".to_owned());
             }
             _ => {}
         }
@@ -167,7 +169,9 @@ impl Builder {
     fn add(&mut self, node: Node, anchor: usize) -> Result<usize, String> {
         let at = self.tree.nodes.len();
         if at == NODES_MAX {
-            return Err(format!("more than {NODES_MAX} values: this is no configuration"));
+            return Err(format!(
+                "the file has more than {NODES_MAX} values, so it is not a configuration file"
+            ));
         }
         self.tree.nodes.push(node);
         if anchor > 0 {
@@ -177,7 +181,7 @@ impl Builder {
         Ok(at)
     }
 
-    /// Puts a value where it stands.
+    /// Attaches a value to the list or mapping that is currently open.
     fn hang(&mut self, value: usize) {
         let Some((at, key)) = self.open.last_mut() else { return };
         match &mut self.tree.nodes[*at] {
@@ -240,14 +244,14 @@ mod tests {
     fn what_is_no_configuration_is_refused_with_its_line() {
         let many = format!("a:\n  [{}]", "1,".repeat(NODES_MAX));
         for (text, line, why) in [
-            ("a: 1\nb: [1\nc: 2\n", None, "no YAML"),
-            ("a: {{ name }}\n", Some(1), "a key that is no plain text"),
+            ("a: 1\nb: [1\nc: 2\n", None, "invalid YAML"),
+            ("a: {{ name }}\n", Some(1), "a key is not a plain string"),
             ("a: 1\n---\nb: 2\n", Some(2), "a second document"),
-            ("a: *b\n", Some(1), "no YAML"),
+            ("a: *b\n", Some(1), "invalid YAML"),
             (
                 "a:\u{a0}1\nb: 2\n",
                 None,
-                "a non-breaking space (U+00A0) is in line 1: write a plain space instead",
+                "line 1 contains a non-breaking space (U+00A0): write a plain space instead",
             ),
             (&many, Some(2), "more than 100000 values"),
         ] {

@@ -1,10 +1,10 @@
-//! Owns work on several threads that is told in order: each in turn goes to whichever thread is free.
+//! Processes items on several threads and delivers the results in the order of the items. Each free thread takes the next item.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError, mpsc};
 
-/// Makes something of each item, on so many threads. `each` hears of everything in the order of the items, and says whether
-/// to go on.
+/// Processes each item on `threads` threads. `each` receives the results in the order of the items, and decides whether to
+/// continue.
 pub(crate) fn in_order<I, T: Send, F: FnMut(I) -> T>(
     threads: usize,
     items: impl Iterator<Item = I> + Send,
@@ -27,7 +27,7 @@ pub(crate) fn in_order<I, T: Send, F: FnMut(I) -> T>(
             });
         }
         drop(sender);
-        // Those that were made before one that came earlier: not many, since each thread takes the next item.
+        // Results that finished before the result of an earlier item. There are few, because each thread takes the next item.
         let mut early = BTreeMap::new();
         let mut due = 0;
         for (at, made) in receiver {
@@ -42,7 +42,7 @@ pub(crate) fn in_order<I, T: Send, F: FnMut(I) -> T>(
     });
 }
 
-/// Makes something of every item, as [`in_order`] does, and tells `done` after each.
+/// Processes every item as [`in_order`] does, calls `done` after each, and returns all results.
 pub(crate) fn all_in_order<I, T: Send>(
     threads: usize,
     items: impl Iterator<Item = I> + Send,

@@ -1,4 +1,4 @@
-//! The laboratory: rehearses and measures failovers. Nothing that a member runs may need it.
+//! The laboratory: simulates and measures failovers. Code that runs on a member must not depend on this module.
 
 pub mod commands;
 mod in_order;

@@ -1,5 +1,5 @@
-//! Owns `pgfo replay --what-if`: what would have happened under another configuration. It must always say
-//! which part is recorded and which is modelled, and never mix the two.
+//! `pgfo replay --what-if`: shows what would have happened with another configuration. The output must always say which part is
+//! recorded and which is modelled, and must never mix the two.
 
 mod changes;
 mod happened;
@@ -29,11 +29,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use window::Window;
 
-/// Simulations of the modelled part, if nobody asked for more or fewer.
+/// The default number of simulations for the modelled part.
 const RUNS: u64 = 40;
 
-/// Why nothing can be asked of logs that are not whole.
-const NO_INCIDENT_READ: &str = "not known: no incident in what could be read of these logs";
+/// The reason why incomplete logs cannot be evaluated.
+const NO_INCIDENT_READ: &str = "unknown: the readable part of these logs contains no incident";
 
 /// One incident of one set of logs.
 #[derive(Debug, Serialize)]
@@ -43,17 +43,17 @@ pub(super) struct Case {
     asked: Asked,
 }
 
-/// Logs, or incidents in them, that the question is not asked of.
+/// Logs, or incidents in them, that are not evaluated.
 #[derive(Debug, Serialize)]
 pub(super) struct LeftOut {
     set: String,
     why: String,
-    /// How the command ends if nothing else was asked: a quiet month is no mistake.
+    /// The exit status if nothing else was evaluated. Logs without an incident are not an error.
     #[serde(skip)]
     exit: Exit,
 }
 
-/// The answers to one question.
+/// The results of one what-if query.
 struct Answers {
     cases: Vec<Case>,
     left_out: Vec<LeftOut>,
@@ -61,12 +61,12 @@ struct Answers {
     asked: Vec<String>,
 }
 
-/// Answers what `pgfo replay` was asked, writing to standard output.
+/// Evaluates the what-if query of `pgfo replay`, writing to standard output.
 pub fn run(args: &ReplayArgs) -> anyhow::Result<Exit> {
     run_to(args, &mut pipe::buffered(), &mut anstream::stderr())
 }
 
-/// As [`run`], writing to `out`, and what is wrong with the command line to `err`.
+/// Like [`run`], but writes results to `out` and usage errors to `err`.
 pub fn run_to(args: &ReplayArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
     let mut audited = Audited::default();
     let found = match ask_all(args, &mut audited) {
@@ -96,11 +96,11 @@ pub fn run_to(args: &ReplayArgs, out: &mut impl Write, err: &mut impl Write) -> 
     }
 }
 
-/// What the audits found, whatever is asked.
+/// The audit results, which do not depend on the query.
 #[derive(Default)]
 struct Audited {
     reports: Vec<Json>,
-    /// For people: what is wrong with the logs.
+    /// Warnings about the logs, as text.
     reservations: Vec<u8>,
 }
 
@@ -113,7 +113,7 @@ impl Audited {
     }
 }
 
-/// Parts the changes that follow the first one from the logs: a path hardly has their form.
+/// Separates the changes after the first one from the log paths. A path rarely has the form of a change.
 fn changes_and_logs(args: &ReplayArgs) -> Result<(Vec<String>, Vec<PathBuf>), String> {
     let is_change = |named: &&PathBuf| {
         let text = named.to_str().filter(|text| text.contains('=') && !text.contains('/'));
@@ -121,7 +121,7 @@ fn changes_and_logs(args: &ReplayArgs) -> Result<(Vec<String>, Vec<PathBuf>), St
     };
     let (more, logs): (Vec<&PathBuf>, Vec<&PathBuf>) = args.logs.iter().partition(is_change);
     if logs.is_empty() {
-        return Err("no log is named; write it behind the changes".to_owned());
+        return Err("no event log was specified; add its path after the changes".to_owned());
     }
     let more = more.into_iter().map(|text| text.display().to_string());
     Ok((args.what_if.changes.iter().cloned().chain(more).collect(), logs.into_iter().cloned().collect()))
@@ -129,7 +129,7 @@ fn changes_and_logs(args: &ReplayArgs) -> Result<(Vec<String>, Vec<PathBuf>), St
 
 fn ask_all(args: &ReplayArgs, audited: &mut Audited) -> Result<Answers, Refusal> {
     if args.from.is_some() || args.to.is_some() {
-        let why = "--from and --to choose a part of the story; --at and --term choose the incident that --what-if is asked of";
+        let why = "--from and --to select a part of the replay output; with --what-if, use --at or --term to select the incident";
         return Err(why.to_owned().into());
     }
     let (mut cases, mut left_out) = (Vec::new(), Vec::new());
@@ -151,7 +151,7 @@ fn ask_all(args: &ReplayArgs, audited: &mut Audited) -> Result<Answers, Refusal>
         };
         let found = incidents(&logs);
         let choice = Choice { at: args.what_if.at, term: args.what_if.term };
-        // Each file was cut out for an incident of its own.
+        // Each exported file holds its own incident.
         let is_exported = choice == Choice::default() && set.logs.iter().all(|log| log.is_file());
         let wanted: Vec<usize> = if args.what_if.every_incident || is_exported {
             (0..found.len()).collect()
@@ -163,7 +163,9 @@ fn ask_all(args: &ReplayArgs, audited: &mut Audited) -> Result<Answers, Refusal>
             let (why, exit) = match (is_quiet, lacking(&logs)) {
                 (true, Exit::Unreadable) => (NO_INCIDENT_READ.to_owned(), Exit::Ok),
                 (true, _) => (no_incident(&logs), Exit::Ok),
-                (false, exit) => ("no such incident; `pgfo explain --list` tells all".to_owned(), exit),
+                (false, exit) => {
+                    ("no such incident; `pgfo explain --list` lists all incidents".to_owned(), exit)
+                }
             };
             left_out.push(LeftOut { set: set.name, why, exit });
             continue;
@@ -174,7 +176,7 @@ fn ask_all(args: &ReplayArgs, audited: &mut Audited) -> Result<Answers, Refusal>
             let runs = args.what_if.runs.unwrap_or(RUNS);
             match outcome::ask(&logs, &found[at], window, &page, delay, &changes, runs) {
                 Ok(asked) => cases.push(Case { set: set.name.clone(), asked }),
-                // Such as one whose primary is to be removed.
+                // For example, an incident whose primary is to be removed.
                 Err(why) => {
                     let why = if is_one { why } else { format!("incident {}: {why}", at + 1) };
                     left_out.push(LeftOut { set: set.name.clone(), why, exit: Exit::Usage });
@@ -185,12 +187,12 @@ fn ask_all(args: &ReplayArgs, audited: &mut Audited) -> Result<Answers, Refusal>
             let s = if others == 1 { "" } else { "s" };
             left_out.push(LeftOut {
                 set: set.name,
-                why: format!("{others} more incident{s}; --every-incident asks of all"),
+                why: format!("{others} more incident{s}; use --every-incident to evaluate all"),
                 exit: Exit::Ok,
             });
         }
     }
-    // A set may lack what is asked for, and may have had a quiet month; that all lack it is a mistake.
+    // One set may lack the requested incident, or have no incident at all. It is an error only if every set lacks it.
     if let Some(LeftOut { set, why, exit }) = left_out.iter().find(|set| set.exit != Exit::Ok)
         && cases.is_empty()
     {

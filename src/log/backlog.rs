@@ -1,5 +1,5 @@
-//! Owns the batches between their acceptance and the disk: their order, bytes and hashes are fixed
-//! here, once. It must never forget a batch before it is flushed.
+//! Holds batches from their acceptance until they are on disk. Their order, bytes and hashes are determined here, once. The
+//! backlog must never drop a batch before it is flushed.
 
 use super::chain::Hash;
 use super::codec::{CodecError, encode_frame};
@@ -9,23 +9,25 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
-/// Bound of the batches in memory, bytes. Past it the log takes no more until the disk works again:
-/// at 300 bytes a second of heartbeats that is half a day, and far below the daemon's memory.
+/// The maximum size of the batches in memory, in bytes. Beyond it, the log accepts no more batches until the disk works again.
+/// At 300 bytes of heartbeats per second, this is half a day of records, and far less than the daemon's memory.
 pub const BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Why a batch was not appended, or why that is not known.
+/// The reason why a batch was not appended, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    #[error("a batch holds at least one record")]
+    #[error("a batch must contain at least one record")]
     Empty,
     /// The batch does not continue the log.
-    #[error("record {found} where {due} is due; a batch continues the log without a gap")]
+    #[error("expected record {due}, found record {found}; a batch must continue the log without a gap")]
     OutOfOrder { due: Seq, found: Seq },
-    /// The batch, or a record in it, is too large or can't be encoded.
-    #[error("record {seq} can't be stored: {why}")]
+    /// The batch, or a record in it, is too large or cannot be encoded.
+    #[error("cannot store record {seq}: {why}")]
     Encode { seq: Seq, why: CodecError },
-    /// The log was closed first: whether the batch is on the disk is unknown.
-    #[error("the log was closed before it flushed the batch; whether it is on the disk is unknown")]
+    /// The log was closed before the flush, so it is unknown whether the batch is on disk.
+    #[error(
+        "the event log was closed before it flushed the batch; it is unknown whether the batch is on disk"
+    )]
     Closed,
 }
 
@@ -39,7 +41,7 @@ struct Waiting {
     reply: Option<Reply>,
 }
 
-/// Batches in order; the first `inserted` are in the store, but not known to be on the disk.
+/// The batches in order. The first `inserted` of them are in the store, but are not known to be on disk.
 pub(crate) struct Backlog {
     batches: VecDeque<Waiting>,
     inserted: usize,
@@ -58,7 +60,7 @@ impl Backlog {
         self.bytes
     }
 
-    /// Returns whether another batch may be taken.
+    /// Returns whether there is room for another batch.
     pub(crate) const fn has_room(&self) -> bool {
         self.bytes + BATCH_BYTES_MAX <= BACKLOG_BYTES_MAX
     }
@@ -67,7 +69,7 @@ impl Backlog {
         self.batches.is_empty()
     }
 
-    /// Returns whether anyone waits for a flush.
+    /// Returns whether a caller is waiting for a flush.
     pub(crate) const fn has_waiters(&self) -> bool {
         self.waiters > 0
     }
@@ -76,12 +78,12 @@ impl Backlog {
         Seq(self.next.0 - 1)
     }
 
-    /// Takes a batch. With `flushed` the reply waits for the flush, else it is answered now: the
-    /// batch has its place, and a buffered one is promised no more.
+    /// Accepts a batch. If `flushed` is set, the reply is sent after the flush. Otherwise it is sent now, because a buffered
+    /// batch is only guaranteed its position in the log.
     pub(crate) fn accept<E: Serialize>(&mut self, records: &[Record<E>], flushed: bool, reply: Reply) {
         match self.encode(records) {
             Err(error) => {
-                // A receipt that nobody waits for any more is no error.
+                // It is not an error if the receipt has been dropped.
                 let _ = reply.send(Err(error));
             }
             Ok((value, hash)) => {
@@ -122,7 +124,7 @@ impl Backlog {
             due = due.next();
         }
         let packed = if frames.len() > INLINE_BYTES_MAX {
-            // Compression of bytes in memory fails for want of memory only; then it stays as it is.
+            // In-memory compression fails only when memory runs out. The batch then stays uncompressed.
             pack(&frames, u32::try_from(records.len()).unwrap_or(u32::MAX), self.hash).ok()
         } else {
             None
@@ -130,7 +132,7 @@ impl Backlog {
         Ok((packed.unwrap_or_else(|| hot(&frames)), hash))
     }
 
-    /// Hands the batches that are not in the store yet to `insert`, in order, until it fails.
+    /// Passes the batches that are not yet in the store to `insert`, in order, until a call fails.
     pub(crate) fn insert<X>(&mut self, mut insert: impl FnMut(Seq, &[u8]) -> Result<(), X>) -> Result<(), X> {
         while let Some(batch) = self.batches.get(self.inserted) {
             insert(batch.first, &batch.value)?;
@@ -145,7 +147,7 @@ impl Backlog {
         Some((batch.last, batch.hash))
     }
 
-    /// Forgets what is in the store, which is now flushed, and answers who waited.
+    /// Drops the batches that are in the store, which has now been flushed, and replies to their waiting callers.
     pub(crate) fn flushed(&mut self) {
         for batch in self.batches.drain(..self.inserted) {
             self.bytes -= batch.value.len();
@@ -157,8 +159,8 @@ impl Backlog {
         self.inserted = 0;
     }
 
-    /// After the store was reopened and ends at (`last`, `hash`): sets what is in it. `flushed` is
-    /// what was flushed before. Returns whether the store is a prefix of what was accepted.
+    /// Determines which batches are in the store, after the store was reopened and ends at (`last`, `hash`). `flushed` is the
+    /// last record that was flushed before. Returns whether the store is a prefix of the accepted batches.
     pub(crate) fn reconcile(&mut self, last: Seq, hash: Hash, flushed: (Seq, Hash)) -> bool {
         let place = if (last, hash) == flushed {
             Some(0)

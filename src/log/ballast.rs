@@ -1,16 +1,16 @@
-//! Owns the log's ballast: a file of zeros beside it, whose room is given to the log where it could neither begin nor end
-//! on a full disk. It must never hold room that the log itself needs.
+//! The log's ballast: a file of zeros that reserves disk space. The space is released when a full disk would prevent the log
+//! from opening or closing. The ballast must never hold space that the log itself needs.
 
 use rustix::fs::StatVfs;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// The ballast, in the log's directory.
+/// The name of the ballast file in the log's directory.
 const FILE_NAME: &str = "ballast";
-/// Enough for an idle member's log to go on for days: an hour of heartbeats takes some tens of KB.
+/// Enough for an idle member's log to continue for days: an hour of heartbeats takes a few tens of KB.
 const BYTES: usize = 4 * 1024 * 1024;
-/// It is taken only where this many times as much is free.
+/// The ballast is created only if this multiple of its size is free.
 const FREE_TIMES_MIN: u64 = 4;
 
 /// The ballast of one log.
@@ -19,17 +19,18 @@ pub(crate) struct Ballast {
 }
 
 impl Ballast {
-    /// Returns that of the log in `dir`, whether it is there or not.
+    /// Returns the ballast of the log in `dir`, whether or not the file exists.
     pub(crate) fn of(dir: &Path) -> Self {
         Self { dir: dir.to_path_buf() }
     }
 
-    /// Gives its room free; returns whether there was any.
+    /// Releases the reserved space. Returns whether there was a ballast file.
     pub(crate) fn release(&self) -> bool {
         std::fs::remove_file(self.dir.join(FILE_NAME)).is_ok()
     }
 
-    /// Takes the room again, if the disk has plenty. A log without ballast is as good, until its disk is full.
+    /// Reserves the space again, if the disk has plenty of room. A log works equally well without ballast until its disk is
+    /// full.
     pub(crate) fn restore(&self) {
         let (path, wanted) = (self.dir.join(FILE_NAME), BYTES as u64);
         let there = std::fs::metadata(&path).is_ok_and(|found| found.len() == wanted);

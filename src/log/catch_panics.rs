@@ -1,5 +1,5 @@
-//! Owns the fence around sled's panics: they become values, and stay out of the terminal. It must
-//! never be put around code of our own, whose panics are bugs to be seen.
+//! Catches sled's panics, converts them into values and keeps them off the terminal. This wrapper must never be used around
+//! pgfo's own code, whose panics are bugs that must be visible.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,19 +10,19 @@ thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
     static MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
-/// Guarded calls under way: only meanwhile are panics of sled's own pool threads kept quiet.
+/// The number of wrapped calls in progress. Panics in sled's own pool threads are silenced only during such a call.
 static ACTIVE: AtomicUsize = AtomicUsize::new(0);
 static HOOK: Once = Once::new();
-/// sled names its pool threads so.
+/// The name prefix of sled's pool threads.
 const SLED_THREAD_PREFIX: &str = "sled-io-";
 
 /// A panic that was caught, with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Panicked(pub(crate) String);
 
-/// Runs `call`; a panic in it becomes an error and prints nothing.
+/// Runs `call`. A panic in it becomes an error and prints nothing.
 ///
-/// The values that `call` touches may be left half changed: the caller must drop them.
+/// After a panic, the values that `call` touched may be inconsistent, and the caller must drop them.
 pub(crate) fn catch_panics<T>(call: impl FnOnce() -> T) -> Result<T, Panicked> {
     HOOK.call_once(install_hook);
     DEPTH.with(|depth| depth.set(depth.get() + 1));
@@ -42,7 +42,7 @@ fn install_hook() {
         if DEPTH.with(Cell::get) > 0 {
             MESSAGE.with(|message| {
                 if let Ok(mut message) = message.try_borrow_mut() {
-                    // Where in sled it happened says nothing to whoever reads a log.
+                    // Omit the source location in sled, which means nothing to an operator.
                     let payload = info.payload();
                     let text = payload.downcast_ref::<&str>().copied();
                     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));

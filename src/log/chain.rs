@@ -1,5 +1,5 @@
-//! Owns the hash chain: each record's hash covers the previous one's, so a changed, missing or
-//! reordered record is found at its number. It must never repair what it finds.
+//! The hash chain. Each record's hash covers the previous record's hash, so a changed, missing or reordered record is detected
+//! at its sequence number. This module must never repair the damage that it finds.
 
 use super::codec::{CodecError, Frame};
 use super::damage::{Damage, DamageKind};
@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fmt;
 
-/// A SHA-256 cut to 16 bytes. Half of it keeps records small (heartbeats are about 20 bytes, and
-/// hashes don't compress), and 128 bits still leave no chance of an accidental match; whoever can
-/// forge a whole chain is found by the head and by what the peers remember, not by longer hashes.
+/// A SHA-256 hash truncated to 16 bytes. Truncation keeps records small: heartbeats are about 20 bytes, and hashes do not
+/// compress. 128 bits still rule out an accidental match. A longer hash would not help against a forged chain, which is
+/// detected by the head and by the positions that the peers remember.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Hash(pub [u8; 16]);
 
@@ -19,7 +19,7 @@ impl Hash {
     /// Length in bytes.
     pub const BYTES: usize = 16;
 
-    /// Returns the hash before the first record of the log that began as `incarnation`.
+    /// Returns the hash that precedes the first record of the log that began as `incarnation`.
     pub fn genesis(incarnation: Incarnation) -> Self {
         digest(&[b"pgfo log genesis", &incarnation.0.to_le_bytes()])
     }
@@ -37,12 +37,12 @@ impl fmt::Debug for Hash {
     }
 }
 
-/// Returns the hash of a record whose hashed bytes are `hashed`, after one with hash `previous`.
+/// Returns the hash of a record whose hashed bytes are `hashed` and whose predecessor has the hash `previous`.
 pub(crate) fn link(previous: Hash, hashed: &[u8]) -> Hash {
     digest(&[&previous.0, hashed])
 }
 
-/// Returns the cut SHA-256 of the parts, one after the other.
+/// Returns the truncated SHA-256 of the concatenated parts.
 pub(crate) fn digest(parts: &[&[u8]]) -> Hash {
     let mut hasher = Sha256::new();
     for part in parts {
@@ -54,20 +54,20 @@ pub(crate) fn digest(parts: &[&[u8]]) -> Hash {
     Hash(cut)
 }
 
-/// The place in the chain up to which records were verified.
+/// The position in the chain up to which records have been verified.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Verifier {
-    /// The number that must come next.
+    /// The sequence number that must come next.
     pub(crate) next: Seq,
-    /// The hash of the record before it.
+    /// The hash of the preceding record.
     pub(crate) previous: Hash,
 }
 
 impl Verifier {
-    /// Verifies that `frame` is the next record, and moves past it.
+    /// Verifies that `frame` is the next record, and advances past it.
     pub(crate) fn accept(&mut self, frame: &Frame<'_>) -> Result<Seq, Damage> {
         let due = self.next;
-        // The number first: a record in another's place is better named as such than as altered.
+        // Read the number first, so that a misplaced record is reported as misplaced rather than altered.
         let found = frame.seq();
         if link(self.previous, frame.hashed) != frame.hash {
             let what = match found {
@@ -86,8 +86,8 @@ impl Verifier {
         Ok(due)
     }
 
-    /// Moves past `frame`, whose hash was computed from the record before it and proven by a later one:
-    /// only its number is compared.
+    /// Advances past `frame` and checks only its sequence number. The frame's hash was computed from the preceding record and
+    /// has been verified through a later record.
     pub(crate) fn follow(&mut self, frame: &Frame<'_>) -> Result<Seq, Damage> {
         let due = self.next;
         let undecodable = |error: CodecError| DamageKind::Undecodable(error.to_string());

@@ -1,7 +1,7 @@
-//! Owns the checkpoint: an opaque state as of one record of one log, sealed by a digest. It must never
-//! be believed of another log, nor trusted before its digest is checked.
+//! The checkpoint: an opaque state as of one record of one log, protected by a digest. A checkpoint must never be used for
+//! another log, or trusted before its digest is checked.
 //!
-//! Magic, format version `u16`, bincode of the rest with the state compressed, digest (16 B).
+//! Layout: magic, format version `u16`, bincode of the remaining fields with the state compressed, digest (16 B).
 
 use super::chain::{Hash, digest};
 use super::codec::{decode_bounded, encode_bounded};
@@ -12,23 +12,23 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &[u8; 8] = b"pgfockpt";
 const VERSION: u16 = 1;
 const HEAD_BYTES: usize = 8 + 2;
-/// Bound of the state, bytes: the largest membership fits several times.
+/// The maximum size of the state, in bytes. The state of the largest cluster fits several times.
 pub const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Bound of a sealed checkpoint, bytes. One of a cluster of three takes about 2 KiB.
+/// The maximum size of a sealed checkpoint, in bytes. A checkpoint of a three-member cluster takes about 2 KiB.
 pub const CHECKPOINT_BYTES_MAX: usize = 512 * 1024;
-/// A checkpoint is made once and read rarely.
+/// A checkpoint is written once and rarely read.
 const COMPRESSION_LEVEL: i32 = 9;
 
 /// The state of a member as of one record of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// How the state is laid out; who made it knows.
+    /// The layout version of the state. Only the checkpoint's creator interprets it.
     pub layout: u16,
-    /// Revision of the deciding code that made it.
+    /// The revision of the decision logic that created the checkpoint.
     pub core_revision: u32,
     /// The incarnation that the log began with.
     pub origin: Incarnation,
-    /// The last record that is folded into it.
+    /// The last record that is included in the state.
     pub seq: Seq,
     pub hash: Hash,
     pub boot: BootNanos,
@@ -53,7 +53,10 @@ impl Checkpoint {
     /// Returns the sealed bytes.
     pub fn seal(&self) -> Result<Vec<u8>, String> {
         if self.state.len() > STATE_BYTES_MAX {
-            return Err(format!("a state of {} bytes, more than {STATE_BYTES_MAX}", self.state.len()));
+            return Err(format!(
+                "the state has {} bytes, more than the limit of {STATE_BYTES_MAX}",
+                self.state.len()
+            ));
         }
         let compressed =
             zstd::bulk::compress(&self.state, COMPRESSION_LEVEL).map_err(|error| error.to_string())?;
@@ -77,19 +80,19 @@ impl Checkpoint {
         Ok(bytes)
     }
 
-    /// Opens sealed bytes.
+    /// Verifies and decodes sealed bytes.
     pub fn open(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() > CHECKPOINT_BYTES_MAX + HEAD_BYTES + Hash::BYTES {
-            return Err(format!("a checkpoint of {} bytes", bytes.len()));
+            return Err(format!("the checkpoint is too large ({} bytes)", bytes.len()));
         }
         let Some((sealed, check)) = bytes.split_last_chunk::<{ Hash::BYTES }>() else {
-            return Err("it is cut".to_string());
+            return Err("the checkpoint is truncated".to_string());
         };
         if !sealed.starts_with(MAGIC) || sealed.len() < HEAD_BYTES {
-            return Err("not a checkpoint".to_string());
+            return Err("the data is not a checkpoint".to_string());
         }
         if digest(&[sealed]).0 != *check {
-            return Err("it does not match its digest".to_string());
+            return Err("the checkpoint does not match its digest".to_string());
         }
         let version = u16::from_le_bytes([sealed[8], sealed[9]]);
         if version != VERSION {
@@ -99,12 +102,12 @@ impl Checkpoint {
             decode_bounded(&sealed[HEAD_BYTES..], CHECKPOINT_BYTES_MAX).map_err(|error| error.to_string())?;
         let state_bytes = body.state_bytes as usize;
         if state_bytes > STATE_BYTES_MAX {
-            return Err(format!("a state that claims {state_bytes} bytes"));
+            return Err(format!("the declared state size of {state_bytes} bytes is too large"));
         }
         let state =
             zstd::bulk::decompress(&body.compressed, state_bytes).map_err(|error| error.to_string())?;
         if state.len() != state_bytes || body.seq.0 == u64::MAX {
-            return Err("its state is not as long as it says".to_string());
+            return Err("the size of the state does not match its declared size".to_string());
         }
         Ok(Self {
             layout: body.layout,
@@ -148,7 +151,7 @@ mod tests {
         }
     }
 
-    /// Seals a body that was made by hand: its digest is right, what it claims is not.
+    /// Seals a hand-made body whose digest is correct but whose declared sizes are wrong.
     fn sealed_by_hand(state_bytes: u32, compressed: Vec<u8>) -> Vec<u8> {
         let c = checkpoint();
         let body = Body {

@@ -1,9 +1,9 @@
-//! Owns the bytes: bounded bincode, and the frame that envelops one record. It must never read from
-//! a stream (a hostile length would allocate before it is checked) nor accept trailing bytes.
+//! The byte encoding: size-limited bincode, and the frame that wraps one record. This module must never read from a stream,
+//! because a hostile length would allocate memory before it is checked. It must never accept trailing bytes.
 //!
-//! Frame, little-endian: format version `u16`, payload length `u32`, payload, chained hash (16 B).
-//! The hash covers everything before it and the previous record's hash, see [`super::chain`].
-//! Wire types must hold no zero-sized elements in sequences: no limit on bytes bounds their number.
+//! Frame layout, little-endian: format version `u16`, payload length `u32`, payload, chained hash (16 B). The hash covers
+//! everything before it and the previous record's hash; see [`super::chain`]. Wire types must not contain sequences of
+//! zero-sized elements, because a byte limit does not limit their number.
 
 use super::chain::{Hash, link};
 use bincode::Options;
@@ -11,36 +11,38 @@ use pgfo_replay::{Record, Seq};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The format that is written. Older ones are upcast on reading, newer ones are refused.
+/// The format that is written. Older formats are upcast on reading, and newer formats are refused.
 pub const FORMAT_VERSION: u16 = 1;
-/// Bound of one record's payload, bytes. The largest event carries the effective configuration
-/// (a few KiB); the store keeps values inline only below 128 KiB for a whole leaf of them.
+/// The maximum size of one record's payload, in bytes. The largest event carries the effective configuration (a few KiB). The
+/// store keeps values inline only while a whole leaf of them is below 128 KiB.
 pub const RECORD_BYTES_MAX: usize = 32 * 1024;
-/// Bytes of a frame's head: version and length.
+/// The size of a frame's header: version and length.
 const FRAME_HEAD_BYTES: usize = 2 + 4;
 /// Bytes that a frame adds to its payload.
 pub(crate) const FRAME_EXTRA_BYTES: usize = FRAME_HEAD_BYTES + Hash::BYTES;
 
-/// Why bytes are not a value, or a value can't become bytes.
+/// The reason why bytes cannot be decoded, or a value cannot be encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// More bytes than the bound of this kind of value.
-    #[error("{bytes} bytes, more than the bound of {bytes_max}")]
+    /// The size exceeds the limit for this kind of value.
+    #[error("{bytes} bytes exceed the limit of {bytes_max}")]
     TooLarge {
-        /// Bytes there are, at least.
+        /// A lower bound of the actual size.
         bytes: usize,
         bytes_max: usize,
     },
     /// The bytes end inside a frame.
-    #[error("cut short: {have} bytes where {need} are needed")]
+    #[error("truncated: found {have} bytes, expected {need}")]
     CutShort {
-        /// Bytes there are.
+        /// Bytes available.
         have: usize,
         /// Bytes needed.
         need: usize,
     },
     /// Written by a newer release.
-    #[error("format version {found} is unknown, this release reads up to {known}; use a newer one")]
+    #[error(
+        "format version {found} is unknown; this release reads up to version {known}, so use a newer release"
+    )]
     UnknownFormat {
         found: u16,
         /// The newest version this release reads.
@@ -62,7 +64,7 @@ fn malformed(error: &bincode::Error) -> CodecError {
 /// Returns the encoding of `value`: varint bincode of at most `limit` bytes.
 ///
 /// # Errors
-/// [`CodecError::TooLarge`] past the limit; [`CodecError::Malformed`] if the type can't be encoded.
+/// Returns [`CodecError::TooLarge`] if the limit is exceeded, and [`CodecError::Malformed`] if the type cannot be encoded.
 pub fn encode_bounded<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8>, CodecError> {
     let mut out = Vec::new();
     encode_onto(value, limit, &mut out)?;
@@ -76,12 +78,12 @@ fn encode_onto<T: Serialize + ?Sized>(value: &T, limit: usize, out: &mut Vec<u8>
     })
 }
 
-/// Returns the value that `bytes` encode, all of them. Allocates no more than about `limit` bytes,
-/// whatever lengths the bytes claim.
+/// Decodes one value from all of `bytes`. Allocates at most about `limit` bytes, regardless of the lengths that the input
+/// declares.
 ///
 /// # Errors
-/// [`CodecError::TooLarge`] for more than `limit` bytes; [`CodecError::Malformed`] for anything that
-/// is not exactly one value.
+/// Returns [`CodecError::TooLarge`] for more than `limit` bytes, and [`CodecError::Malformed`] if the input is not exactly one
+/// value.
 pub fn decode_bounded<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, CodecError> {
     if bytes.len() > limit {
         return Err(CodecError::TooLarge { bytes: bytes.len(), bytes_max: limit });
@@ -99,7 +101,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) hash: Hash,
 }
 
-/// Appends `record`'s frame to `out` and returns its hash; leaves `out` as it was on an error.
+/// Appends the frame of `record` to `out` and returns its hash. On an error, `out` is unchanged.
 pub(crate) fn encode_frame<E: Serialize>(
     record: &Record<E>,
     previous: Hash,
@@ -121,7 +123,7 @@ pub(crate) fn encode_frame<E: Serialize>(
     Ok(hash)
 }
 
-/// Returns how many bytes `record` takes in a batch; a type that can't be encoded takes more than there is room for.
+/// Returns the size of `record` in a batch, or `usize::MAX` if it cannot be encoded.
 pub fn frame_bytes<E: Serialize>(record: &Record<E>) -> usize {
     let payload = bincode::DefaultOptions::new().serialized_size(record).ok();
     payload
@@ -129,7 +131,7 @@ pub fn frame_bytes<E: Serialize>(record: &Record<E>) -> usize {
         .map_or(usize::MAX, |bytes| bytes + FRAME_EXTRA_BYTES)
 }
 
-/// Splits the first frame off `bytes`; returns it and how long it is.
+/// Splits the first frame off `bytes`, and returns the frame and its length.
 pub(crate) fn split_frame(bytes: &[u8]) -> Result<(Frame<'_>, usize), CodecError> {
     let short = |need| CodecError::CutShort { have: bytes.len(), need };
     let (head, rest) =
@@ -159,7 +161,7 @@ impl Frame<'_> {
         }
     }
 
-    /// Returns the record, upcast to the present format.
+    /// Returns the record, upcast to the current format.
     pub(crate) fn record<E: DeserializeOwned>(&self) -> Result<Record<E>, CodecError> {
         match self.version {
             1 => decode_bounded(self.payload, RECORD_BYTES_MAX),

@@ -1,10 +1,10 @@
-//! Owns the words for what is wrong with a log, each with the first record number affected.
+//! The kinds of damage to a log, each reported with the first affected record number.
 
 use super::chain::Hash;
 use pgfo_replay::Seq;
 use thiserror::Error;
 
-/// The log can't be trusted from record `seq` on; everything before it was verified.
+/// The log cannot be trusted from record `seq` on. Everything before that record was verified.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("damaged from record {seq} on: {what}")]
 pub struct Damage {
@@ -12,46 +12,51 @@ pub struct Damage {
     pub what: DamageKind,
 }
 
-/// What is wrong with a record, or with the log behind it.
+/// The kind of damage to a record, or to the log after it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DamageKind {
     /// The record's bytes do not match its hash.
     #[error("the record does not match its hash; it was altered")]
     Altered,
-    /// Another record stands in this one's place.
-    #[error("record {found} stands in its place; records were moved or removed")]
+    /// Another record is in this record's position.
+    #[error("found record {found} in its place; records were moved or removed")]
     OutOfPlace { found: Seq },
-    /// Records are missing before the next one there is.
-    #[error("missing; the next record there is has number {until}")]
+    /// Records are missing before the next existing record.
+    #[error("records are missing; the next existing record is {until}")]
     Missing {
-        /// The next record there is.
+        /// The next existing record.
         until: Seq,
     },
-    /// The record can't be split from the bytes around it, or decoded.
-    #[error("not decodable: {0}")]
+    /// The record cannot be split from the surrounding bytes, or cannot be decoded.
+    #[error("could not decode the record: {0}")]
     Undecodable(String),
-    /// A stored batch or packed block is not what it should be.
-    #[error("its block is damaged: {0}")]
+    /// A stored batch or packed block is invalid.
+    #[error("the record's block is damaged: {0}")]
     Block(String),
-    /// The store itself can't be opened or read.
+    /// The store itself cannot be opened or read.
     #[error(
-        "the store can't be read: {0}; take another copy of it, the files in incidents/ beside it, or the other members' logs"
+        "could not read the store: {0}; use another copy of it, the files in incidents/ next to it, or the other \
+         members' event logs"
     )]
     Store(String),
-    /// The header that tells where the chain begins is damaged.
+    /// The header, which records where the chain begins, is damaged.
     #[error("the log's header is damaged: {0}")]
     Header(String),
-    /// The log begins behind its first record, and the state to begin with is damaged or missing.
-    #[error("the checkpoint that the log begins with is damaged: {0}")]
+    /// The log's oldest records were removed, and its initial state is damaged or missing.
+    #[error("the log's initial checkpoint is damaged: {0}")]
     Checkpoint(String),
-    /// The head says that more records were flushed than there are.
-    #[error("missing, as all behind it: the head says that {head} was flushed; the tail is lost")]
+    /// According to the head, more records were flushed than exist.
+    #[error(
+        "the tail is lost: this record and all later ones are missing, although the head file shows that record {head} was flushed"
+    )]
     TailLost {
         /// The last record that was flushed.
         head: Seq,
     },
-    /// The head names another record of this number: this log has another past than the one flushed.
-    #[error("hash {found}, but the head says that {flushed} was flushed; the log was replaced")]
+    /// The head has a different hash for this record number, so this log's history is not the one that was flushed.
+    #[error(
+        "the record has hash {found}, but the head file shows that {flushed} was flushed; the log was replaced"
+    )]
     HeadMismatch {
         /// The record's hash in the log.
         found: Hash,
@@ -59,25 +64,25 @@ pub enum DamageKind {
         flushed: Hash,
     },
     /// The head belongs to another log.
-    #[error("the head beside it belongs to another log")]
+    #[error("the head file belongs to another log")]
     HeadForeign,
-    /// There is no usable head, so a lost tail can't be told from an end.
-    #[error("the head is missing or damaged, so nothing proves that the log ends here")]
+    /// There is no usable head, so a lost tail cannot be distinguished from the real end.
+    #[error("the head file is missing or damaged, so the end of the log cannot be verified")]
     HeadMissing,
-    /// A store that was copied without its head: damage at its end looks like an end.
+    /// The store was copied without its head, so damage at its end looks like the real end.
     #[error(
-        "nothing proves that the log ends here: this copy came without the `head` beside the original; copy the whole \
-         directory of the log"
+        "the end of the log cannot be verified, because this copy lacks the `head` file of the original; copy the \
+         whole log directory"
     )]
     HeadNotCopied,
-    /// As before, and there is more in the store than could be read.
+    /// Like `HeadNotCopied`, but the store also contains more data than could be read.
     #[error(
-        "missing: the store goes on behind the place where it can be read; take another copy of it, with the `head` beside \
-         it, the files in incidents/, or the other members' logs"
+        "records are missing: the store contains more data after the last readable record; use another copy of it \
+         together with its `head` file, the files in incidents/, or the other members' event logs"
     )]
     MoreBehind,
     /// An exported file ends without its trailer.
-    #[error("missing: the exported file ends here without its trailer; it was cut")]
+    #[error("records are missing: the exported file is truncated and ends here without its trailer")]
     Cut,
     /// An exported file's trailer disagrees with its records.
     #[error("the exported file's trailer does not match its records")]

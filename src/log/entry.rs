@@ -1,9 +1,9 @@
-//! Owns the value under one key of the store: a batch as it was appended, or a packed block. It must
-//! never trust a length it reads: every one has a bound.
+//! The value under one key of the store: a batch as it was appended, or a packed block. This module must never trust a length
+//! that it reads, so every length has a limit.
 //!
-//! Hot: kind 1, frames. Packed: kind 2 or 3, raw length `u32`, records `u32`, hash before, hash of the
-//! last record, and the frames: compressed by zstd (2), or as [`super::columns`] (3). The frames are the
-//! same bytes in all of them, so is the chain.
+//! A hot value is kind 1, followed by the frames. A packed value is kind 2 or 3, the raw length `u32`, the record count `u32`,
+//! the preceding hash, the hash of the last record, and the frames. Kind 2 compresses the frames with zstd, and kind 3 stores
+//! them as [`super::columns`]. The frames, and therefore the chain, are the same bytes in all kinds.
 
 use super::chain::Hash;
 use super::codec::{FRAME_EXTRA_BYTES, RECORD_BYTES_MAX, split_frame};
@@ -12,16 +12,16 @@ use crate::events::Incarnation;
 use pgfo_replay::Seq;
 use std::io;
 
-/// Bound of a batch's frames, bytes: twice the largest record, hundreds of common ones.
+/// The maximum size of a batch's frames, in bytes: twice the largest record, or hundreds of typical records.
 pub const BATCH_BYTES_MAX: usize = 2 * (RECORD_BYTES_MAX + FRAME_EXTRA_BYTES);
-/// Bound of a block's frames, bytes; decompression allocates no more.
+/// The maximum size of a block's frames, in bytes. Decompression never allocates more.
 pub(crate) const BLOCK_RAW_BYTES_MAX: usize = 256 * 1024;
-/// The same of a block of columns, whose frames are twenty times as large as itself.
+/// The same limit for a columnar block, whose frames are twenty times as large as the block.
 pub(crate) const COLUMNS_RAW_BYTES_MAX: usize = 1024 * 1024;
-/// A value above this is stored compressed at once. sled writes a whole leaf of up to 20 values as
-/// one item, and an item above 128 KiB goes to a file of its own that sled never syncs.
+/// A larger value is compressed immediately. sled writes a whole leaf of up to 20 values as one item, and an item above 128 KiB
+/// goes to a separate file that sled never syncs.
 pub(crate) const INLINE_BYTES_MAX: usize = 6 * 1024;
-/// zstd's default: blocks this small gain little from a higher one.
+/// zstd's default level. Blocks this small gain little from a higher level.
 const COMPRESSION_LEVEL: i32 = 3;
 const KIND_HOT: u8 = 1;
 const KIND_PACKED: u8 = 2;
@@ -43,11 +43,11 @@ pub(crate) enum Entry<'a> {
 pub(crate) struct Packed<'a> {
     raw_bytes: usize,
     pub(crate) count: u32,
-    /// Hash of the record before the first.
+    /// The hash of the record before the block's first record.
     pub(crate) before: Hash,
     /// Hash of the last record.
     pub(crate) last: Hash,
-    /// Whether its body is columns, whose hashes are computed and not stored.
+    /// Whether the body is columnar, in which case the hashes are computed and not stored.
     pub(crate) columns: bool,
     body: &'a [u8],
 }
@@ -60,15 +60,15 @@ pub(crate) fn hot(frames: &[u8]) -> Vec<u8> {
     value
 }
 
-/// Returns the packed value for `frames`, `count` records after the hash `before`.
+/// Returns the packed value for `frames`, which are `count` records that follow the hash `before`.
 pub(crate) fn pack(frames: &[u8], count: u32, before: Hash) -> io::Result<Vec<u8>> {
-    assert!(frames.len() <= BLOCK_RAW_BYTES_MAX, "a block is bounded before it is packed");
+    assert!(frames.len() <= BLOCK_RAW_BYTES_MAX, "a block's size is checked before it is packed");
     let compressed = zstd::bulk::compress(frames, COMPRESSION_LEVEL)?;
     Ok(packed(KIND_PACKED, frames, count, before, &compressed))
 }
 
-/// Returns the same as columns, of records from `first` on; `None` if these frames can't be split
-/// into columns, or would not be the same again.
+/// Like `pack`, but returns a columnar block whose first record is `first`. Returns `None` if the frames cannot be split into
+/// columns or would not round-trip.
 pub(crate) fn pack_columns(frames: &[u8], first: Seq, count: u32, before: Hash) -> Option<Vec<u8>> {
     if frames.len() > COLUMNS_RAW_BYTES_MAX {
         return None;
@@ -99,15 +99,15 @@ impl<'a> Entry<'a> {
     pub(crate) fn parse(value: &'a [u8]) -> Result<Self, String> {
         match value.split_first() {
             Some((&KIND_HOT, frames)) if frames.len() <= BATCH_BYTES_MAX => Ok(Self::Hot(frames)),
-            Some((&KIND_HOT, frames)) => Err(format!("a batch of {} bytes", frames.len())),
+            Some((&KIND_HOT, frames)) => Err(format!("a batch is too large ({} bytes)", frames.len())),
             Some((&KIND_PACKED, _)) => Packed::parse(value, BLOCK_RAW_BYTES_MAX).map(Self::Packed),
             Some((&KIND_COLUMNS, _)) => Packed::parse(value, COLUMNS_RAW_BYTES_MAX).map(Self::Packed),
-            Some((kind, _)) => Err(format!("unknown kind {kind}")),
+            Some((kind, _)) => Err(format!("unknown entry kind {kind}")),
             None => Err("empty value".to_string()),
         }
     }
 
-    /// Returns the hash of its last record, as stored.
+    /// Returns the stored hash of the entry's last record.
     pub(crate) fn last_hash(&self) -> Option<Hash> {
         match self {
             Self::Hot(frames) => last_hash(frames),
@@ -115,7 +115,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Returns how many records it says it holds, as far as whole frames go.
+    /// Returns the number of records that the entry declares. Only complete frames count.
     pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Hot(frames) => count_frames(frames).unwrap_or_else(|whole| whole),
@@ -124,7 +124,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Returns the number of frames; as an error if the bytes end inside one.
+/// Returns the number of frames. If the bytes end inside a frame, the number of complete frames is returned as the error.
 pub(crate) fn count_frames(mut frames: &[u8]) -> Result<u64, u64> {
     let mut count = 0;
     while !frames.is_empty() {
@@ -137,8 +137,9 @@ pub(crate) fn count_frames(mut frames: &[u8]) -> Result<u64, u64> {
 
 impl<'a> Packed<'a> {
     fn parse(value: &'a [u8], raw_bytes_max: usize) -> Result<Self, String> {
-        let (head, body) =
-            value.split_first_chunk::<PACKED_HEAD_BYTES>().ok_or("a packed block cut inside its head")?;
+        let (head, body) = value
+            .split_first_chunk::<PACKED_HEAD_BYTES>()
+            .ok_or("a packed block is truncated inside its header")?;
         let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let hash = |at: usize| {
             let mut bytes = [0; Hash::BYTES];
@@ -147,15 +148,15 @@ impl<'a> Packed<'a> {
         };
         let raw_bytes = number(1) as usize;
         if raw_bytes > raw_bytes_max {
-            return Err(format!("a packed block that claims {raw_bytes} bytes"));
+            return Err(format!("a packed block declares an invalid size of {raw_bytes} bytes"));
         }
         let count = number(5);
         let columns = head[0] == KIND_COLUMNS;
         Ok(Self { raw_bytes, count, before: hash(9), last: hash(9 + Hash::BYTES), columns, body })
     }
 
-    /// Unpacks the frames into `raw`, which grows to the bound of its kind of block at most (of columns,
-    /// to that and a record). Of columns, the frames are proven to follow from the hash before.
+    /// Unpacks the frames into `raw`, which grows at most to the limit for this kind of block, plus one record for a columnar
+    /// block. For a columnar block, this also verifies that the frames follow from the preceding hash.
     pub(crate) fn unpack(
         &self,
         unpacker: &mut zstd::bulk::Decompressor<'static>,
@@ -166,25 +167,25 @@ impl<'a> Packed<'a> {
             return if last == self.last {
                 Ok(())
             } else {
-                Err("its records do not lead to its last hash; it was altered".to_string())
+                Err("the records do not match the block's last hash; the block was altered".to_string())
             };
         }
         raw.clear();
         raw.reserve(self.raw_bytes);
         let bytes = unpacker.decompress_to_buffer(self.body, raw).map_err(|error| error.to_string())?;
         if bytes != self.raw_bytes {
-            return Err(format!("{bytes} bytes unpacked where {} were packed", self.raw_bytes));
+            return Err(format!("unpacked {bytes} bytes, expected {}", self.raw_bytes));
         }
         Ok(())
     }
 }
 
-/// Where the chain begins: the value under key 0.
+/// The start of the chain, stored under key 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     /// The incarnation that the log began with.
     pub(crate) origin: Incarnation,
-    /// The first record kept; 1 until old ones are removed.
+    /// The first record that is retained. It is 1 until old records are removed.
     pub(crate) first: Seq,
     pub(crate) before: Hash,
 }
@@ -206,7 +207,7 @@ impl Header {
     /// Splits and checks a stored header.
     pub(crate) fn parse(value: &[u8]) -> Result<Self, String> {
         if value.len() != HEADER_BYTES || !value.starts_with(HEADER_MAGIC) {
-            return Err("not a log's header".to_string());
+            return Err("the data is not an event log header".to_string());
         }
         let number = |at: usize| {
             let mut bytes = [0; 8];
@@ -217,7 +218,7 @@ impl Header {
         before.copy_from_slice(&value[24..]);
         let header = Self { origin: Incarnation(number(8)), first: Seq(number(16)), before: Hash(before) };
         if header.first.0 == 0 || (header.first == Seq(1) && header != Self::begin(header.origin)) {
-            return Err("its start does not follow from its incarnation".to_string());
+            return Err("the start of the log does not match its incarnation".to_string());
         }
         Ok(header)
     }
@@ -232,12 +233,12 @@ mod tests {
         let mut bomb = pack(&vec![0; BLOCK_RAW_BYTES_MAX], 1, Hash([0; 16])).unwrap();
         let mut unpacker = zstd::bulk::Decompressor::new().unwrap();
         let mut raw = Vec::new();
-        // It claims less than it holds: refused without growing past the claim.
+        // The block declares less than it holds. It is refused without allocating more than the declared size.
         bomb[1..5].copy_from_slice(&100_u32.to_le_bytes());
         let Ok(Entry::Packed(packed)) = Entry::parse(&bomb) else { panic!("packed") };
         assert!(packed.unpack(&mut unpacker, &mut raw).is_err());
         assert!(raw.capacity() < 4096, "{}", raw.capacity());
-        // It claims more than is allowed.
+        // The block declares more than the limit.
         bomb[1..5].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(Entry::parse(&bomb).is_err());
         assert!(Entry::parse(&[]).is_err());
@@ -251,7 +252,7 @@ mod tests {
         for at in 0..value.len() {
             let mut flipped = value.clone();
             flipped[at] ^= 1;
-            // The number of the first record may change: then the first key is not where it says.
+            // A changed first record number is not detected here, but later, because the first key does not match it.
             let first = (16..24).contains(&at);
             assert!(first || Header::parse(&flipped).is_err(), "byte {at}");
         }

@@ -1,5 +1,5 @@
-//! Owns the handle of a live log: appending, reading, exporting, closing. It must never block the
-//! caller of [`EventLog::append`].
+//! The handle of a live log, for appending, reading, exporting and closing. It must never block the caller of
+//! [`EventLog::append`].
 
 use super::backlog::{AppendError, Backlog};
 use super::chain::Hash;
@@ -36,15 +36,15 @@ use tokio::sync::{mpsc, oneshot};
 /// What a receipt waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// A place in the log's order. On the disk within about a second.
+    /// The batch has its position in the log. It reaches the disk within about a second.
     Buffered,
-    /// The disk, and the head.
+    /// The batch is on disk, and the head has been updated.
     Flushed,
 }
 
-/// A batch that was not taken, handed back.
+/// A batch that was refused and is returned to the caller.
 pub enum AppendRefused<E> {
-    /// Too many batches wait: the disk is stalled or too slow. Nothing was appended.
+    /// Too many batches are waiting, because the disk is stalled or too slow. Nothing was appended.
     Full(Vec<Record<E>>),
     /// The log's thread has ended.
     Closed(Vec<Record<E>>),
@@ -53,8 +53,8 @@ pub enum AppendRefused<E> {
 impl<E> AppendRefused<E> {
     const fn text(&self) -> &'static str {
         match self {
-            Self::Full(_) => "the log's queue is full; retry once the disk takes records again",
-            Self::Closed(_) => "the log is closed",
+            Self::Full(_) => "the event log's queue is full; retry when the disk accepts writes again",
+            Self::Closed(_) => "the event log is closed",
         }
     }
 }
@@ -73,13 +73,12 @@ impl<E> fmt::Display for AppendRefused<E> {
 
 impl<E> std::error::Error for AppendRefused<E> {}
 
-/// Resolves with the batch's last record once its [`Durability`] is reached. Dropping it changes
-/// nothing for the batch.
+/// Resolves to the batch's last record once its [`Durability`] is reached. Dropping the receipt does not affect the batch.
 #[derive(Debug)]
 pub struct Receipt(oneshot::Receiver<Result<Seq, AppendError>>);
 
 impl Receipt {
-    /// Blocks the thread until it resolves; not for use within the runtime.
+    /// Blocks the thread until the receipt resolves. Must not be called within the async runtime.
     pub fn wait(self) -> Result<Seq, AppendError> {
         self.0.blocking_recv().unwrap_or(Err(AppendError::Closed))
     }
@@ -95,7 +94,7 @@ impl Future for Receipt {
 
 /// Records that could not be flushed when the log was closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("log {} was closed, but {why}", dir.display())]
+#[error("event log {} was closed, but {why}", dir.display())]
 pub struct CloseError {
     pub dir: PathBuf,
     pub why: String,
@@ -104,17 +103,17 @@ pub struct CloseError {
 /// A log that was opened.
 pub struct Opened<E> {
     pub log: EventLog<E>,
-    /// In what condition it was found.
+    /// The condition in which the log was found.
     pub condition: Condition,
     /// The last record, `None` if there is none.
     pub last: Option<(Seq, Hash)>,
-    /// Its present incarnation; another one whenever it may have lost records.
+    /// The log's current incarnation. It changes whenever the log may have lost records.
     pub incarnation: Incarnation,
-    /// What the log's thread reports about itself.
+    /// Status reports from the log's thread.
     pub conditions: mpsc::Receiver<LogCondition>,
 }
 
-/// An append-only, hash-chained log of records, written by a thread of its own.
+/// An append-only, hash-chained log of records, written by a dedicated thread.
 pub struct EventLog<E> {
     shared: Arc<Shared>,
     dir: PathBuf,
@@ -127,8 +126,8 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
     /// Opens the log in the directory `dir`, creating it if there is none.
     ///
     /// # Errors
-    /// [`OpenError`] if another process has it, or the system refuses. A damaged log is no error: it
-    /// is put aside, see [`Condition`].
+    /// Returns [`OpenError`] if another process has the log open, or if a system call fails. A damaged log is not an error: it
+    /// is moved aside; see [`Condition`].
     pub fn open(dir: impl AsRef<Path>, options: LogOptions) -> Result<Opened<E>, OpenError> {
         let dir = dir.as_ref().to_path_buf();
         let started = start(&dir, &options)?;
@@ -161,8 +160,8 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         Ok(Opened { log, condition: started.condition, last, incarnation: head.incarnation, conditions })
     }
 
-    /// Hands a batch to the log's thread, to be stored atomically. Its records continue the log
-    /// without a gap. Returns at once.
+    /// Sends a batch to the log's thread, which stores it atomically. The records must continue the log without a gap. Returns
+    /// immediately.
     pub fn append(&self, batch: Vec<Record<E>>, durability: Durability) -> Result<Receipt, AppendRefused<E>> {
         let Some(jobs) = &self.jobs else { return Err(AppendRefused::Closed(batch)) };
         let (reply, receipt) = oneshot::channel();
@@ -174,26 +173,26 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         }
     }
 
-    /// Puts a checkpoint beside the log, over the older of the two newest, and waits until it is
-    /// durable. Blocks; run it where that is allowed.
+    /// Stores a checkpoint with the log, replacing the older of the two most recent ones, and waits until it is durable. This
+    /// function blocks, so call it only where blocking is allowed.
     ///
     /// # Errors
-    /// [`UpkeepError`]; the checkpoints that were there before are as they were.
+    /// Returns [`UpkeepError`] on failure. The existing checkpoints are then unchanged.
     pub fn keep_checkpoint(&self, checkpoint: &Checkpoint) -> Result<(), UpkeepError> {
         self.keep_up(Task::Keep(checkpoint.clone()))
     }
 
-    /// Removes the records up to the one that `base` is of, which the log begins with from now on;
-    /// one atomic write. Blocks; run it where that is allowed.
+    /// Removes the records up to and including the record of `base`, in one atomic write. `base` becomes the log's initial
+    /// checkpoint. This function blocks, so call it only where blocking is allowed.
     ///
     /// # Errors
-    /// [`UpkeepError`]; the log is as it was.
+    /// Returns [`UpkeepError`] on failure. The log is then unchanged.
     pub fn cut_before(&self, base: &Checkpoint) -> Result<(), UpkeepError> {
         self.keep_up(Task::Cut(base.clone()))
     }
 
-    /// Returns once readers see all that was appended before. A receipt does not tell that: a buffered batch has
-    /// one as soon as it has its place.
+    /// Returns once readers can see everything that was appended before. A receipt does not guarantee that, because the receipt
+    /// of a buffered batch resolves as soon as the batch has its position.
     pub async fn shown(&self) -> Result<(), UpkeepError> {
         self.ask(Task::Show)?.await.unwrap_or(Err(UpkeepError::Closed))
     }
@@ -209,8 +208,8 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         Ok(answer)
     }
 
-    /// Returns the checkpoints beside the log, the newest first; damaged ones, and those of records
-    /// that the log does not hold, are left out.
+    /// Returns the stored checkpoints, newest first. Damaged checkpoints, and checkpoints of records that the log does not
+    /// hold, are omitted.
     pub fn checkpoints(&self) -> Result<Vec<Checkpoint>, String> {
         let read = |slot| self.shared.with_store(|store| store.checkpoint(slot));
         let mut found = Vec::new();
@@ -225,18 +224,18 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         Ok(found)
     }
 
-    /// Returns the records behind a checkpoint, in order.
+    /// Returns the records after a checkpoint, in order.
     pub fn records_after(&self, checkpoint: &Checkpoint) -> Result<Records<E>, String> {
         let (stream, _) =
             FrameStream::live(&self.shared, checkpoint.seq.next()).map_err(|e| e.to_string())?;
         if stream.verifier().next != checkpoint.seq.next() || stream.verifier().previous != checkpoint.hash {
-            return Err(format!("the checkpoint of record {} is of another log", checkpoint.seq));
+            return Err(format!("the checkpoint of record {} belongs to another log", checkpoint.seq));
         }
         Ok(Records { stream: Some(stream), hash: None, damage: None, event: PhantomData })
     }
 
-    /// Returns the packed blocks, the oldest first, each with the stamps of its first record: where the
-    /// log may be cut.
+    /// Returns the packed blocks, oldest first, each with the number and time of its first record. The log can be cut at these
+    /// points.
     pub fn blocks(&self) -> impl Iterator<Item = Result<Block, Damage>> {
         let mut next = self.shared.header().first;
         let end = Seq(self.shared.hot_first.load(Ordering::Acquire));
@@ -261,13 +260,13 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
             Some(Ok(Ok(record))) => record,
             Some(Err(damage)) => return Err(damage),
             Some(Ok(Err(error))) => return Err(store(error.to_string())),
-            None => return Err(store("an empty block".to_string())),
+            None => return Err(store("a block is empty".to_string())),
         };
         Ok((Block { first, wall: record.wall, bytes: value.len() as u64 }, Seq(first.0 + count.max(1))))
     }
 
-    /// Returns the records from number `from` to the last one in the store now, in order. Appending
-    /// and packing may go on meanwhile.
+    /// Returns the records from number `from` to the last one that is currently in the store, in order. Appending and packing
+    /// may continue meanwhile.
     pub fn records(&self, from: Seq) -> Records<E> {
         match FrameStream::live(&self.shared, from) {
             Ok((stream, _)) => Records { stream: Some(stream), hash: None, damage: None, event: PhantomData },
@@ -283,12 +282,12 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         }
     }
 
-    /// Writes the records from `from` to `to`, or to the last one in the store now, as a flat file.
-    /// A file that begins behind the log's first record needs the `checkpoint` before it to be
-    /// audited. Blocks; run it where that is allowed.
+    /// Writes the records from `from` to `to`, or to the last one that is currently in the store, as a flat file. A file that
+    /// begins after the log's first record can only be audited if it includes the preceding `checkpoint`. This function blocks,
+    /// so call it only where blocking is allowed.
     ///
     /// # Errors
-    /// [`ExportError`]; the file then lacks its trailer.
+    /// Returns [`ExportError`] on failure. The file then lacks its trailer.
     pub fn export_to(
         &self,
         from: Seq,
@@ -313,18 +312,18 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         self.shared.stats()
     }
 
-    /// Returns the last record that is known to be on the disk. Waits for nobody, whatever the disk does.
+    /// Returns the last record that is known to be on disk. Never blocks, even if the disk hangs.
     pub fn flushed(&self) -> Seq {
         Seq(self.shared.flushed.load(Ordering::Acquire))
     }
 
-    /// Returns how long the log's thread has been at its present work: more than a moment means that the disk
-    /// does not come back.
+    /// Returns how long the log's thread has been busy with its current operation. More than a moment means that the disk is
+    /// not responding.
     pub fn busy_for(&self) -> Duration {
         self.shared.busy_for()
     }
 
-    /// Returns the log's present incarnation.
+    /// Returns the log's current incarnation.
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
@@ -338,7 +337,7 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         &self.dir
     }
 
-    /// Flushes what was appended and ends the log's thread. Blocks.
+    /// Flushes all appended records and ends the log's thread. This function blocks.
     pub fn close(mut self) -> Result<(), CloseError> {
         self.stop()
     }
@@ -349,14 +348,14 @@ impl<E> EventLog<E> {
         self.shared.closing.store(true, Ordering::Release);
         self.jobs = None;
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        let ended = thread.join().unwrap_or_else(|_| Err("its thread panicked".to_string()));
+        let ended = thread.join().unwrap_or_else(|_| Err("its writer thread panicked".to_string()));
         ended.map_err(|why| CloseError { dir: self.dir.clone(), why })
     }
 }
 
 impl<E> Drop for EventLog<E> {
     fn drop(&mut self) {
-        // Who wants to know calls `close`; receipts that were not flushed resolve as unknown.
+        // A caller that needs the result uses `close`. The receipts of unflushed batches resolve as unknown.
         let _ = self.stop();
     }
 }
@@ -373,11 +372,11 @@ fn records_of<E>(order: Order<E>) -> Vec<Record<E>> {
 pub struct Block {
     pub first: Seq,
     pub wall: WallNanos,
-    /// Its bytes as stored.
+    /// The stored size of the block, in bytes.
     pub bytes: u64,
 }
 
-/// Records of a live log, in order; ends after the first damage.
+/// The records of a live log, in order. The iterator ends after the first damage.
 pub struct Records<E> {
     stream: Option<FrameStream>,
     hash: Option<Hash>,
@@ -428,7 +427,7 @@ mod tests {
         vec![Record { seq: Seq(seq), boot, wall, actor: 0, cause: None, event: seq }]
     }
 
-    /// A disk that does not come back is seen, takes in what comes meanwhile, and everything after it.
+    /// A hung disk is detected, and the log accepts batches both during the hang and afterwards.
     #[test]
     fn a_hung_disk_is_seen_and_refuses_nothing() {
         let dir = tempfile::tempdir().unwrap();
@@ -438,10 +437,14 @@ mod tests {
         let first = log.append(batch(2), Durability::Flushed).unwrap();
         let patience = Instant::now() + Duration::from_secs(20);
         while log.busy_for() < Duration::from_millis(20) {
-            assert!(Instant::now() < patience, "the log's thread never began");
+            assert!(Instant::now() < patience, "the log's thread never started the write");
             std::thread::yield_now();
         }
-        assert_eq!(log.flushed(), Seq(1), "a heartbeat, which tells it, waits for no disk");
+        assert_eq!(
+            log.flushed(),
+            Seq(1),
+            "heartbeats report this position, so reading it must not wait for the disk"
+        );
         let many = 2_000;
         for seq in 3..=many {
             log.append(batch(seq), Durability::Buffered).unwrap();

@@ -1,5 +1,5 @@
-//! Owns the copy of evidence: a store is copied before it is opened, because sled writes to what it
-//! opens. It must never write to the original.
+//! Copies a store before it is opened for an audit, because sled writes to every store that it opens. This module must never
+//! write to the original.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// sled's directories are two levels deep.
 const DEPTH_MAX: usize = 2;
 
-/// A copy of a directory in the system's directory for temporary files; removed when dropped.
+/// A copy of a directory in the system's temporary directory. It is removed on drop.
 pub(crate) struct Evidence {
     path: PathBuf,
 }
@@ -20,7 +20,7 @@ impl Evidence {
         let name = format!("pgfo-evidence-{:016x}", rand::random::<u64>());
         let path = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&path)?;
-        // Made first, so that a failed copy is removed, too.
+        // Create the value first, so that a failed copy is also removed.
         let evidence = Self { path };
         copy_files(original, &evidence.path, DEPTH_MAX)?;
         Ok(evidence)
@@ -31,8 +31,8 @@ impl Evidence {
     }
 }
 
-/// Copies regular files. `db` comes last: of a store that is being written to, everything else must
-/// be older than it, because it may refer to a place in it.
+/// Copies regular files. `db` is copied last. If the store is being written, all other files must be older than the copy of
+/// `db`, because they may refer to positions in it.
 fn copy_files(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
     let mut entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(|entry| (entry.file_name() == "db", entry.file_name()));
@@ -56,7 +56,7 @@ fn copy_files(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
 
 impl Drop for Evidence {
     fn drop(&mut self) {
-        // Nobody is left to tell; the system clears its temporary files in the end.
+        // There is no caller to report an error to. The system eventually clears its temporary files.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

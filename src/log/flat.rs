@@ -1,9 +1,9 @@
-//! Owns the flat file: a log in one portable file, as the daemon serves it and incidents keep it. It
-//! must never end without its trailer unless it was cut.
+//! The flat file: a log in one portable file, as the daemon serves it and as incidents are stored. A file lacks its trailer
+//! only if it is truncated.
 //!
-//! Header: magic, version, origin, incarnation, first, last, hash before, check. From version 2 on, a
-//! checkpoint follows: length `u32`, the sealed bytes. Chunks: length
-//! `u32`, check (8 B), a packed block. Trailer: length 0, records `u64`, last hash, check.
+//! The header is magic, version, origin, incarnation, first, last, preceding hash and checksum. From version 2 on, a checkpoint
+//! follows as a length `u32` and the sealed bytes. Each chunk is a length `u32`, a checksum (8 B) and a packed block. The
+//! trailer is a length of 0, the record count `u64`, the last hash and a checksum.
 
 use super::chain::{Hash, Verifier, digest};
 use super::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint};
@@ -16,17 +16,17 @@ use pgfo_replay::Seq;
 use std::io::{self, Read, Write};
 
 pub(crate) const FLAT_MAGIC: &[u8; 8] = b"pgfoflat";
-/// Begins with the log's first record, or can't be audited.
+/// A file without a checkpoint. It can only be audited if it begins with the log's first record.
 const VERSION_PLAIN: u16 = 1;
-/// Begins with a checkpoint.
+/// A file that begins with a checkpoint.
 const VERSION_CHECKPOINT: u16 = 2;
 const HEADER_BODY_BYTES: usize = 8 + 2 + 4 * 8 + Hash::BYTES;
 pub(crate) const HEADER_BYTES: usize = HEADER_BODY_BYTES + Hash::BYTES;
 const TRAILER_BODY_BYTES: usize = 8 + Hash::BYTES;
 const CHECK_BYTES: usize = 8;
-/// Frames gathered for a chunk, bytes; with one more frame it stays below the bound of a block.
+/// The size of the frames collected for one chunk, in bytes. With one more frame, it stays below the limit of a block.
 const CHUNK_RAW_BYTES: usize = BLOCK_RAW_BYTES_MAX / 2;
-/// Bound of a chunk, bytes: what does not compress grows a little.
+/// The maximum size of a chunk, in bytes. Incompressible data grows slightly.
 const CHUNK_BYTES_MAX: usize = 2 * BLOCK_RAW_BYTES_MAX;
 
 /// Where a flat file begins and ends.
@@ -59,13 +59,13 @@ impl FlatHeader {
         match input.read_exact(&mut bytes) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Ok(Err("the file is cut inside its header".to_string()));
+                return Ok(Err("the file is truncated inside its header".to_string()));
             }
             Err(error) => return Err(error),
         }
         let (body, check) = bytes.split_at(HEADER_BODY_BYTES);
         if digest(&[body]).0 != check {
-            return Ok(Err("it does not match its checksum".to_string()));
+            return Ok(Err("checksum mismatch".to_string()));
         }
         let version = u16::from_le_bytes([body[8], body[9]]);
         if version != VERSION_PLAIN && version != VERSION_CHECKPOINT {
@@ -87,7 +87,7 @@ impl FlatHeader {
         };
         let rooted = header.first > Seq(1) || header.before == Header::begin(header.origin).before;
         if !rooted || header.first == Seq(0) || header.last.0 == u64::MAX {
-            return Ok(Err("its start does not follow from its incarnation".to_string()));
+            return Ok(Err("the start of the log does not match its incarnation".to_string()));
         }
         if version == VERSION_PLAIN {
             return Ok(Ok((header, None)));
@@ -95,13 +95,17 @@ impl FlatHeader {
         let base = read_checkpoint(input)?.and_then(|base| {
             let fits =
                 base.seq.next() == header.first && base.hash == header.before && base.origin == header.origin;
-            if fits { Ok(base) } else { Err("it is of another record than the one before the first".into()) }
+            if fits {
+                Ok(base)
+            } else {
+                Err("it does not belong to the record before the file's first record".into())
+            }
         });
         Ok(Ok((header, Some(base))))
     }
 }
 
-/// The checkpoint that a flat file begins with, or what is wrong with it; `None`: it has none.
+/// The checkpoint at the start of a flat file, or the reason why it is invalid. `None` if the file has no checkpoint.
 pub(crate) type FlatBase = Option<Result<Checkpoint, String>>;
 
 fn read_checkpoint(input: &mut impl Read) -> io::Result<Result<Checkpoint, String>> {
@@ -111,13 +115,13 @@ fn read_checkpoint(input: &mut impl Read) -> io::Result<Result<Checkpoint, Strin
         Err(error) => Err(error),
     };
     let mut length = [0; 4];
-    let cut = || Ok(Err("the file is cut inside it".to_string()));
+    let cut = || Ok(Err("the file is truncated inside the checkpoint".to_string()));
     if !whole(&mut length)? {
         return cut();
     }
     let length = u32::from_le_bytes(length) as usize;
     if length > 2 * CHECKPOINT_BYTES_MAX {
-        return Ok(Err(format!("it claims {length} bytes")));
+        return Ok(Err(format!("it declares an invalid size of {length} bytes")));
     }
     let mut sealed = vec![0; length];
     if !whole(&mut sealed)? {
@@ -126,7 +130,7 @@ fn read_checkpoint(input: &mut impl Read) -> io::Result<Result<Checkpoint, Strin
     Ok(Checkpoint::open(&sealed))
 }
 
-/// Of which log, and up to where, a flat file is written.
+/// The identity of the exported log, and the last record to export.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) origin: Incarnation,
@@ -134,7 +138,7 @@ pub(crate) struct Extent {
     pub(crate) last: Seq,
 }
 
-/// What was exported.
+/// The range of records that was exported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exported {
     pub first: Seq,
@@ -144,17 +148,17 @@ pub struct Exported {
     pub hash: Hash,
 }
 
-/// Why an export failed; what was written lacks its trailer and is found to be cut.
+/// The reason why an export failed. The partial file lacks its trailer, so a reader detects it as truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// The log is damaged or away.
-    #[error("the log can't be exported: {0}")]
+    /// The log is damaged or missing.
+    #[error("could not export the event log: {0}")]
     Damaged(#[from] Damage),
     /// The log could not be read.
-    #[error("the log can't be read: {0}")]
+    #[error("could not read the event log: {0}")]
     Unreadable(String),
     /// The file could not be written.
-    #[error("the export can't be written: {0}")]
+    #[error("could not write the export: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -180,7 +184,7 @@ pub(crate) fn export(
         }
         Some(base) => {
             return Err(ExportError::Unreadable(format!(
-                "the checkpoint of record {} is not of the one before {first}",
+                "the checkpoint of record {} does not immediately precede record {first}",
                 base.seq
             )));
         }
@@ -248,16 +252,16 @@ impl<R: Read> FlatFile<R> {
             return self.read_trailer(due).map(|()| None);
         }
         if length > CHUNK_BYTES_MAX {
-            return Err(DamageKind::Block(format!("a chunk that claims {length} bytes")));
+            return Err(DamageKind::Block(format!("a chunk declares an invalid size of {length} bytes")));
         }
         let mut check = [0; CHECK_BYTES];
         self.read(&mut check)?;
         let mut value = vec![0; length];
         self.read(&mut value)?;
-        // Where the chunk still decompresses, the walk names the very record that was altered; what
-        // changes no record is an alteration all the same.
+        // If the chunk still decompresses, the walk identifies the exact record that was altered. An alteration that changes
+        // no record must still be reported.
         if digest(&[&value]).0[..CHECK_BYTES] != check && !names_a_record(&value, due) {
-            return Err(DamageKind::Block("it does not match its checksum".to_string()));
+            return Err(DamageKind::Block("checksum mismatch".to_string()));
         }
         Ok(Some(Stored { first: due.next, value, before: None }))
     }
@@ -283,7 +287,7 @@ impl<R: Read> FlatFile<R> {
     }
 }
 
-/// Returns whether the walk over the altered chunk `value` finds fault with some record.
+/// Returns whether the walk over the altered chunk `value` would detect damage in some record.
 fn names_a_record(value: &[u8], due: Verifier) -> bool {
     let Ok(Entry::Packed(packed)) = Entry::parse(value) else { return true };
     let Ok(mut unpacker) = zstd::bulk::Decompressor::new() else { return false };

@@ -1,8 +1,8 @@
-//! Owns the head: a small synced file that says which record was flushed last, so that a lost tail
-//! is told from an end. It must never be written before the flush it speaks of.
+//! The head: a small synced file that names the last flushed record, so that a lost tail can be distinguished from the real
+//! end. The head must never be written before the flush that it describes.
 //!
-//! Two slots in different pages are written in turn, each with a checksum: a write torn by a power
-//! cut spoils the older of the two, and the other still holds.
+//! Two slots in different pages are written alternately, each with a checksum. A write that is torn by a power failure destroys
+//! only the older slot, and the other slot remains valid.
 
 use super::chain::{Hash, digest};
 use crate::events::Incarnation;
@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Distance of the slots, bytes: one page, the largest unit that common disks tear.
+/// The distance between the slots, in bytes. It is one page, the largest unit that common disks tear.
 const SLOT_STRIDE_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"pgfohead";
 const VERSION: u16 = 1;
@@ -20,19 +20,19 @@ const VERSION: u16 = 1;
 const BODY_BYTES: usize = 8 + 2 + 8 + 8 + 8 + 8 + Hash::BYTES;
 const SLOT_BYTES: usize = BODY_BYTES + Hash::BYTES;
 
-/// What the head says.
+/// The contents of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// The log's present incarnation; changes when a tail was lost.
+    /// The log's current incarnation. It changes when a tail was lost.
     pub(crate) incarnation: Incarnation,
-    /// The incarnation that the log began with; the chain starts from it.
+    /// The incarnation that the log began with. The chain starts from it.
     pub(crate) origin: Incarnation,
-    /// The last flushed record; 0 before the first.
+    /// The last flushed record, or 0 before the first flush.
     pub(crate) last: Seq,
     pub(crate) hash: Hash,
 }
 
-/// What was found where the head should be.
+/// The result of reading the head file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadFound {
     Absent,
@@ -84,13 +84,13 @@ pub(crate) struct HeadFile {
 }
 
 impl HeadFile {
-    /// Opens or creates the file at full length, so that a later write changes no metadata and its
-    /// sync needs no journal commit. `after` is the generation found before. Syncs the directory.
+    /// Opens or creates the file at its full length, so that later writes change no metadata and their syncs need no journal
+    /// commit. `after` is the generation that was found in the file. Also syncs the directory.
     pub(crate) fn open(path: &Path, after: u64) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let length = 2 * SLOT_STRIDE_BYTES;
         if file.metadata()?.len() < length {
-            // Real zeroes: a sparse file would allocate blocks, thus write metadata, later.
+            // Write real zeros. A sparse file would allocate blocks later, which writes metadata.
             let have = file.metadata()?.len();
             let zeroes = vec![0; usize::try_from(length - have).unwrap_or(0)];
             file.write_all_at(&zeroes, have)?;
@@ -104,7 +104,8 @@ impl HeadFile {
 
     /// Writes `head` over the older slot and syncs it.
     pub(crate) fn write(&mut self, head: &Head) -> io::Result<()> {
-        // Counted after the write only: a retry goes to the same slot, never over the good one.
+        // Store the new generation only after the write, so that a retry goes to the same slot and never overwrites the valid
+        // one.
         let generation = self.generation + 1;
         let bytes = encode(head, generation);
         self.file.write_all_at(&bytes, (generation & 1) * SLOT_STRIDE_BYTES)?;
@@ -172,8 +173,8 @@ mod tests {
             file.write(&head(last)).unwrap();
             assert_eq!(read_head(&path).unwrap(), HeadFound::Present(head(last), last));
         }
-        // Generation 5 stands in slot 1: every torn prefix of its successor leaves it, and every
-        // flipped byte of it leaves generation 4.
+        // Generation 5 is in slot 1. It survives every torn write of its successor, and any flipped byte in it makes
+        // generation 4 the head.
         let whole = std::fs::read(&path).unwrap();
         let next = encode(&head(6), 6);
         for torn in 0..SLOT_BYTES {

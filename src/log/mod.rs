@@ -1,4 +1,4 @@
-//! The event log: keeps a member's records on its disk, flushed and chained, and reads them back whole.
+//! The event log: stores a member's records on its disk, flushed and hash-chained, and reads them back with verification.
 
 mod backlog;
 mod ballast;

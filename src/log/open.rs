@@ -1,5 +1,5 @@
-//! Owns the start of a log: finds out in what condition it is, and puts a damaged one aside. It must
-//! never delete anything, nor call a log intact that may have lost a record.
+//! Opens a log: determines its condition, and moves a damaged log aside. This module must never delete anything, or report a
+//! log as intact if it may have lost a record.
 
 use super::ballast::Ballast;
 use super::chain::Hash;
@@ -16,17 +16,17 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// sled's directory, in the log's.
+/// The name of sled's directory within the log's directory.
 pub const STORE_NAME: &str = "events.db";
-/// The head, in the log's directory.
+/// The name of the head file in the log's directory.
 pub const HEAD_NAME: &str = "head";
-/// The same file once more, in sled's directory: a copy of that one alone takes it along.
+/// The name of a hard link to the head in sled's directory, so that a copy of only that directory includes the head.
 pub(crate) const HEAD_INSIDE_NAME: &str = "flushed";
 
-/// How a log is opened.
+/// The options for opening a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Bound of sled's cache, bytes.
+    /// The maximum size of sled's cache, in bytes.
     pub cache_bytes: u64,
     pub pack: PackOptions,
 }
@@ -40,46 +40,45 @@ impl Default for LogOptions {
 /// The condition in which a log was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// There was none; it begins now.
+    /// There was no log, so a new one was created.
     Fresh,
-    /// All that was flushed is there.
+    /// All flushed records are present.
     Intact,
-    /// Flushed records are missing at the end. What is left is kept and continued, under a new
-    /// incarnation.
+    /// Flushed records are missing at the end. The remaining records are kept, and the log continues under a new incarnation.
     TailLost {
         /// The last record that was flushed.
         head: Seq,
-        /// The last record there is; 0 if the whole store was gone.
+        /// The last existing record, or 0 if the whole store was gone.
         last: Seq,
     },
-    /// The head was missing or damaged, so records may be missing at the end. Treat it as
-    /// [`Condition::TailLost`]. The log goes on under a new incarnation.
+    /// The head was missing or damaged, so records may be missing at the end. Treat this like [`Condition::TailLost`]. The log
+    /// continues under a new incarnation.
     HeadLost {
-        /// The last record there is.
+        /// The last existing record.
         last: Seq,
     },
-    /// It could not be opened, or its chain is broken: it was renamed, and a fresh log begun.
+    /// The log could not be opened, or its chain is broken. It was renamed, and a new log was created.
     PutAside {
-        /// Where it is now; an audit can read it there.
+        /// The new location of the old log. An audit can read it there.
         path: PathBuf,
         why: String,
     },
 }
 
-/// [`is_open`] holds the lock for an instant, which must not keep a daemon from starting.
+/// [`is_open`] holds the lock briefly, which must not prevent a daemon from starting.
 const LOOK_TIME_MAX: Duration = Duration::from_millis(50);
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 
-/// Why a log can't be opened. The files are as they were.
+/// The reason why a log cannot be opened. The files are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it open.
-    #[error("log {} is in use by another process; stop that one, or choose another directory", dir.display())]
+    /// Another process has the log open.
+    #[error("event log {} is in use by another process; stop that process or choose another directory", dir.display())]
     Locked { dir: PathBuf },
-    #[error("log {}: {source}; check the disk, the path and its permissions", dir.display())]
+    #[error("could not access event log {}: {source}; check the disk, the path and its permissions", dir.display())]
     Io { dir: PathBuf, source: io::Error },
-    /// The store met an error of the system, not of its files.
-    #[error("log {}: {why}; check the disk and the permissions, then try again", dir.display())]
+    /// The store failed because of a system error, not because its files are damaged.
+    #[error("could not open event log {}: {why}; check the disk and the permissions, then try again", dir.display())]
     Store { dir: PathBuf, why: String },
 }
 
@@ -102,7 +101,8 @@ pub(crate) fn start(dir: &Path, options: &LogOptions) -> Result<Started, OpenErr
     let lock = lock(dir)?;
     let ballast = Ballast::of(dir);
     let started = match begin(dir, options, &lock) {
-        // Whatever is wrong with the disk: if it is full, a healthy primary must not be fenced for want of a daemon.
+        // Retry without the ballast after any disk error. If the disk is full, a healthy primary must not be fenced because
+        // its daemon cannot start.
         Err(OpenError::Io { .. } | OpenError::Store { .. }) if ballast.release() => {
             begin(dir, options, &lock)
         }
@@ -123,16 +123,17 @@ fn begin(dir: &Path, options: &LogOptions, lock: &File) -> Result<Started, OpenE
     };
     let (store, checked, incarnation, condition) = opening.store(found.head())?;
     let head = Head { incarnation, origin: checked.header.origin, last: checked.last, hash: checked.hash };
-    // Put aside with its log, the old head is gone; its generation is continued all the same.
+    // The old head may have been moved aside with its log. Its generation is continued anyway.
     let mut head_file = HeadFile::open(&dir.join(HEAD_NAME), generation).map_err(io_error)?;
     head_file.write(&head).map_err(io_error)?;
-    // A file system may have no links, which harms no log: an audit of the store alone then says that nothing proves its end.
+    // A file system without hard links does not harm the log. An audit of the store alone then reports that its end cannot be
+    // verified.
     let _ = link_head(dir);
     let hot_first = checked.hot_first;
     Ok(Started { store, head_file, head, header: checked.header, hot_first, condition, lock })
 }
 
-/// Links the head into the store's directory, in place of what an older log or a copy left there.
+/// Links the head into the store's directory, replacing any file left there by an older log or a copy.
 fn link_head(dir: &Path) -> io::Result<()> {
     let (head, inside) = (dir.join(HEAD_NAME), dir.join(STORE_NAME).join(HEAD_INSIDE_NAME));
     match std::fs::symlink_metadata(&inside) {
@@ -144,7 +145,7 @@ fn link_head(dir: &Path) -> io::Result<()> {
     std::fs::hard_link(head, inside)
 }
 
-/// Locks the directory itself: the lock stays while its files are renamed and reopened.
+/// Locks the directory itself, so that the lock remains while its files are renamed and reopened.
 fn lock(dir: &Path) -> Result<File, OpenError> {
     let io_error = |source| OpenError::Io { dir: dir.to_path_buf(), source };
     let lock = File::open(dir).map_err(io_error)?;
@@ -161,15 +162,16 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Whether somebody has the log in `dir` open for writing. A copy of it, or one that was moved away, is its own.
+/// Returns whether a process has the log in `dir` open for writing. A copy of the log, or a log that was moved away, counts as
+/// a separate log.
 pub fn is_open(dir: &Path) -> bool {
-    // Shared, so that those who look do not take one another for a writer.
+    // Use a shared lock, so that concurrent checks do not mistake each other for a writer.
     let lock = File::open(dir).map(|dir| dir.try_lock_shared());
     matches!(lock, Ok(Err(TryLockError::WouldBlock)))
 }
 
-/// Renames the store and the head in `dir`, which nobody has open, into a directory of their own that an
-/// audit can read; returns it.
+/// Moves the store and the head in `dir` into a new directory that an audit can read, and returns that directory. The log must
+/// not be open.
 pub fn put_aside(dir: &Path) -> Result<PathBuf, OpenError> {
     let aside = dir.join(format!("aside-{:016x}", rand::random::<u64>()));
     let work = || -> io::Result<()> {
@@ -221,17 +223,17 @@ impl Opening<'_> {
             Ok((store, None)) => {
                 let empty = store.last_entry().map_err(|error| self.environment(error.to_string()))?;
                 if empty.is_none() && flushed == Seq(0) {
-                    // A crash came between the creation of the store and that of its header.
+                    // A crash occurred after the store was created but before its header was written.
                     return self.begin(Some(store), Condition::Fresh);
                 }
                 drop(store);
-                self.replace(format!("the store has no header; {flushed} was flushed last"))
+                self.replace(format!("the store has no header, although record {flushed} was flushed"))
             }
             Ok((store, Some(checked))) => self.resume(store, checked, head),
         }
     }
 
-    /// Continues a sound store, as far as the head agrees with it.
+    /// Continues an undamaged store, provided that the head agrees with it.
     fn resume(&self, store: Store, checked: Checked, head: Option<Head>) -> Result<OpenStore, OpenError> {
         let last = checked.last;
         let fresh = Incarnation(rand::random());
@@ -241,14 +243,14 @@ impl Opening<'_> {
         };
         if head.origin != checked.header.origin {
             drop(store);
-            return self.replace("the head beside it belongs to another log".to_string());
+            return self.replace("the head file belongs to another log".to_string());
         }
         if head.last > last {
             return Ok((store, checked, fresh, Condition::TailLost { head: head.last, last }));
         }
         if head.last >= checked.header.first && checked.met != Some(head.hash) {
             drop(store);
-            return self.replace(format!("record {} is not the one that was flushed", head.last));
+            return self.replace(format!("record {} differs from the record that was flushed", head.last));
         }
         Ok((store, checked, head.incarnation, Condition::Intact))
     }
@@ -262,7 +264,7 @@ impl Opening<'_> {
         put_aside(self.dir)
     }
 
-    /// Begins an empty log, in `store` if there is one.
+    /// Creates an empty log, in `store` if one is given.
     fn begin(&self, store: Option<Store>, condition: Condition) -> Result<OpenStore, OpenError> {
         let origin = Incarnation(rand::random());
         let header = Header::begin(origin);

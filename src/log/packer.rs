@@ -1,5 +1,5 @@
-//! Owns packing: old hot batches become compressed blocks, one small step at a time. It must never
-//! change a byte of a record, nor run while a batch waits.
+//! Packs old hot batches into compressed blocks, in small steps. Packing must never change a byte of a record. It must not run
+//! while a batch is waiting, unless `force_records` is exceeded.
 
 use super::chain::Hash;
 use super::entry::{
@@ -8,46 +8,46 @@ use super::entry::{
 use super::store::{Store, StoreError};
 use pgfo_replay::Seq;
 
-/// Bounds of what stays hot.
+/// The limits for hot (unpacked) records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackOptions {
-    /// The newest records that always stay hot.
+    /// The number of newest records that always stay hot.
     pub keep_records: u64,
-    /// Packing starts when this many more are hot.
+    /// Packing starts when this many additional records are hot.
     pub start_records: u64,
-    /// Past this many hot records a step is taken even while batches wait.
+    /// Above this many hot records, a step is taken even while batches are waiting.
     pub force_records: u64,
-    /// Batches of one step; bounds the time a flush can wait for it.
+    /// The maximum number of batches in one step. This limits how long a flush can wait for the step.
     pub step_batches_max: usize,
 }
 
 impl Default for PackOptions {
-    /// A few minutes of heartbeats hot; a step of some ten milliseconds, a few times in six minutes.
+    /// A few minutes of heartbeats stay hot. A step takes tens of milliseconds and runs a few times in six minutes.
     fn default() -> Self {
         Self { keep_records: 1024, start_records: 4096, force_records: 65_536, step_batches_max: 1024 }
     }
 }
 
-/// A block should come this close to the bound of a value.
+/// The minimum size that a block should reach, close to the limit of a value.
 const FILL_BYTES_MIN: usize = INLINE_BYTES_MAX * 7 / 8;
-/// Frames that are gathered at first.
+/// The initial size of the frames collected for one block, in bytes.
 const TARGET_BYTES: usize = 96 * 1024;
-/// Frames that are gathered at most: with one more batch they stay below the bound of a block.
+/// The maximum size of the frames collected for one block. With one more batch, they stay below the limit of a block.
 const TARGET_BYTES_MAX: usize = COLUMNS_RAW_BYTES_MAX / 2;
 
-/// The packer's place in the log.
+/// The packer's position in the log.
 #[derive(Debug)]
 pub(crate) struct Packer {
     options: PackOptions,
     /// The first record that is still hot.
     hot_first: Seq,
-    /// The last block and its bytes, if there was too little to fill it: the next step begins with it.
+    /// The last block and its size, if there was too little data to fill it. The next step starts with that block.
     unfilled: Option<(Seq, u64)>,
-    /// Bytes of all blocks that were packed.
+    /// The total size of all packed blocks, in bytes.
     packed_bytes: u64,
-    /// Frames to gather for one block, bytes; follows the compression that is seen.
+    /// The size of the frames to collect for one block, in bytes. It adapts to the observed compression ratio.
     target_bytes: usize,
-    /// Packing goes on until only `keep_records` are left.
+    /// Whether packing is in progress. It continues until only `keep_records` hot records are left.
     running: bool,
 }
 
@@ -68,12 +68,12 @@ impl Packer {
         self.hot_first
     }
 
-    /// Returns the bytes of all blocks that were packed.
+    /// Returns the total size of all packed blocks, in bytes.
     pub(crate) const fn packed_bytes(&self) -> u64 {
         self.packed_bytes
     }
 
-    /// Begins again at `hot_first`, the end of what is known to be packed on the disk.
+    /// Restarts at `hot_first`, the end of the records that are known to be packed on disk.
     pub(crate) const fn restart(&mut self, hot_first: Seq) {
         self.hot_first = hot_first;
         self.unfilled = None;
@@ -95,13 +95,13 @@ impl Packer {
         self.running
     }
 
-    /// Returns whether packing can't wait for the log to be idle.
+    /// Returns whether packing cannot wait for the log to be idle.
     pub(crate) const fn must(&self, last: Seq) -> bool {
         self.hot_records(last) > self.options.force_records
     }
 
-    /// Packs one block of old batches. The caller flushes before (so that only durable records are
-    /// moved) and after (so that the space they leave is not reused before the block is durable).
+    /// Packs old batches into one block. The caller flushes before the step, so that only durable records are moved. It also
+    /// flushes afterwards, so that the freed space is not reused before the block is durable.
     pub(crate) fn step(&mut self, store: &Store, last: Seq) -> Result<(), StoreError> {
         let end = Seq((last.0 + 1).saturating_sub(self.options.keep_records));
         let mut gathered = self.gather(store, end)?;
@@ -130,7 +130,7 @@ impl Packer {
             }
             let bytes = value.len();
             store.replace(&gathered.firsts, value)?;
-            // An unfilled block is the first of what was gathered: it is replaced.
+            // An unfilled block is the first entry that was collected, so it has just been replaced.
             self.packed_bytes -= self.unfilled.map_or(0, |(_, bytes)| bytes);
             self.packed_bytes += bytes as u64;
             self.unfilled = (bytes < FILL_BYTES_MIN / 2).then_some((first, bytes as u64));
@@ -144,7 +144,7 @@ impl Packer {
 
     fn gather(&self, store: &Store, end: Seq) -> Result<Gathered, StoreError> {
         let begin = match self.unfilled {
-            // Retention may have removed it meanwhile.
+            // Retention may have removed the unfilled block meanwhile.
             Some((first, _)) if store.entry_before(first)?.is_some_and(|(found, _)| found == first) => first,
             _ => self.hot_first,
         };
@@ -161,8 +161,9 @@ impl Packer {
                     &raw
                 }
             };
-            let count = count_frames(frames)
-                .map_err(|whole| StoreError::Damaged(format!("batch {first} ends after {whole} records")))?;
+            let count = count_frames(frames).map_err(|whole| {
+                StoreError::Damaged(format!("batch {first} is truncated after {whole} records"))
+            })?;
             if first.0 + count > end.0 {
                 break;
             }
@@ -177,11 +178,11 @@ impl Packer {
     }
 }
 
-/// Batches on their way into one block.
+/// The batches collected for one block.
 struct Gathered {
     before: Hash,
     firsts: Vec<Seq>,
-    /// Where each batch's frames end, and how many records there are up to there.
+    /// For each batch, the offset at which its frames end and the number of records up to that offset.
     ends: Vec<(usize, u32)>,
     frames: Vec<u8>,
     count: u32,
@@ -199,7 +200,8 @@ impl Gathered {
         self.ends.push((self.frames.len(), self.count));
     }
 
-    /// Keeps the batches whose frames end within so many bytes; at least one, and not all.
+    /// Keeps the batches whose frames end within `bytes`. At least one batch is kept, and at least one is dropped if there are
+    /// several.
     fn truncate_to(&mut self, bytes: usize) {
         let fit = self.ends.partition_point(|(end, _)| *end <= bytes);
         let batches = fit.min(self.firsts.len() - 1).max(1);
@@ -210,7 +212,7 @@ impl Gathered {
         self.count = count;
     }
 
-    /// Returns the value of a block that begins at `first`; `None` if it is too large for any.
+    /// Returns the value of a block that begins at `first`, or `None` if the frames are too large for any kind of block.
     fn pack(&self, first: Seq) -> Result<Option<Vec<u8>>, StoreError> {
         if let Some(value) = pack_columns(&self.frames, first, self.count, self.before) {
             return Ok(Some(value));

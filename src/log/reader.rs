@@ -1,5 +1,5 @@
-//! Owns the reading of evidence: a log's directory, its store alone, or a flat file. It must never
-//! write to it, panic on it, or pass over damage in silence.
+//! Reads a log as evidence: a log's directory, its store alone, or a flat file. The reader must never write to the log, panic
+//! on its contents, or skip damage silently.
 
 use super::chain::{Hash, Verifier};
 use super::checkpoint::Checkpoint;
@@ -20,26 +20,26 @@ use std::io::{self, BufReader, Read, Write};
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
-/// sled's cache of a copy that is read once, bytes.
+/// The size of sled's cache for a copy that is read once, in bytes.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
-/// Buffer of a flat file, bytes.
+/// The size of the read buffer for a flat file, in bytes.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Why evidence can't be read at all.
+/// The reason why a log cannot be read at all.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// There is no log of any kind.
-    #[error("{} is not an event log; name a log's directory, its {STORE_NAME}, or an exported file", path.display())]
+    #[error("{} is not an event log; specify a log directory, its {STORE_NAME}, or an exported file", path.display())]
     NotALog { path: PathBuf },
-    #[error("{}: {error}; check the path, its permissions, and the room for a copy in TMPDIR", path.display())]
+    #[error("could not read {}: {error}; check the path, its permissions, and that TMPDIR has space for a copy", path.display())]
     Io { path: PathBuf, error: io::Error },
 }
 
-/// Reads the records of a log, verifying the chain from the first to the last.
+/// Reads the records of a log, verifying the chain from the first record to the last.
 ///
-/// Yields each record, and after the last verified one at most one [`Damage`], which ends it.
+/// Yields each record. After the last verified record it yields at most one [`Damage`], which ends the iteration.
 pub struct LogReader<E> {
-    /// `None` when the end or damage was met. Before `_evidence`, because it is dropped first.
+    /// `None` once the end or damage was reached. This field is declared before `_evidence`, because it must be dropped first.
     stream: Option<FrameStream>,
     /// Damage found before the first record.
     damage: Option<Damage>,
@@ -53,21 +53,21 @@ pub struct LogReader<E> {
     _event: PhantomData<fn() -> E>,
 }
 
-/// What proves that the log ends where it ends.
+/// The proof that the log is complete up to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Head(Head),
-    /// The head should, but there is none.
+    /// The head should provide the proof, but it is missing.
     HeadMissing,
     Trailer,
-    /// Nothing: a store without what was beside it.
+    /// There is no proof, because the store was copied without its head.
     Unproven {
-        /// There is more in it than can be read.
+        /// Whether the store contains more data than can be read.
         goes_on: bool,
     },
 }
 
-/// No entries: of a log that can't be opened.
+/// An empty source, for a log that cannot be opened.
 struct Nothing;
 
 impl EntrySource for Nothing {
@@ -77,11 +77,11 @@ impl EntrySource for Nothing {
 }
 
 impl<E: DeserializeOwned> LogReader<E> {
-    /// Opens the log at `path`: a log's directory, the `events.db` in it, or a flat file. Stores are
-    /// copied to the directory for temporary files first.
+    /// Opens the log at `path`: a log's directory, the `events.db` in it, or a flat file. A store is first copied to the
+    /// temporary directory.
     ///
     /// # Errors
-    /// [`ReadError`] if there is no log or it can't be copied. Damage is no error: it is yielded.
+    /// Returns [`ReadError`] if there is no log or it cannot be copied. Damage is not an error: the iterator yields it.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, ReadError> {
         let path = path.as_ref();
         let io_error = |error| ReadError::Io { path: path.to_path_buf(), error };
@@ -107,7 +107,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         let mut magic = Vec::new();
         let file = File::open(path).map_err(io_error)?;
         (&file).take(FLAT_MAGIC.len() as u64).read_to_end(&mut magic).map_err(io_error)?;
-        // A file cut or altered within its magic is damaged; anything else is not ours to judge.
+        // A file that is truncated or altered within its magic is a damaged log. Any other file is not a log.
         let alike = magic.iter().zip(FLAT_MAGIC).filter(|(a, b)| a == b).count();
         if alike < magic.len().saturating_sub(1) {
             return Err(ReadError::NotALog { path: path.to_path_buf() });
@@ -132,7 +132,8 @@ impl<E: DeserializeOwned> LogReader<E> {
 
     fn open_store(path: &Path, head: Option<&Path>, head_required: bool) -> Result<Self, ReadError> {
         let io_error = |error| ReadError::Io { path: path.to_path_buf(), error };
-        // Before the copy is made: of a log that is being written, the copy then has at least that.
+        // Read the head before making the copy. If the log is being written, the copy then has at least the records that the
+        // head names.
         let mut found = match head {
             Some(head) => read_head(head).map_err(io_error)?,
             None => HeadFound::Absent,
@@ -152,7 +153,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         }
         let evidence = Evidence::copy(path).map_err(io_error)?;
         let end = match end {
-            // Before sled opens the copy, and clears away what it can't read.
+            // Check this before sled opens the copy and discards what it cannot read.
             End::Unproven { .. } => End::Unproven { goes_on: goes_on(evidence.path()).map_err(io_error)? },
             proven => proven,
         };
@@ -182,7 +183,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         };
         let header = match (header, end) {
             (Ok(header), _) => header,
-            // Nothing was ever flushed: a crash came before the header.
+            // Nothing was ever flushed: a crash occurred before the header was written.
             (Err(_), End::Head(head)) if head.last == Seq(0) => Header::begin(head.origin),
             (Err(why), _) => return Self::unreadable(DamageKind::Header(why)),
         };
@@ -224,7 +225,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         }
     }
 
-    /// Returns the checkpoint that the log begins with: one that lacks its oldest records.
+    /// Returns the initial checkpoint of a log whose oldest records were removed.
     pub const fn checkpoint(&self) -> Option<&Checkpoint> {
         self.base.as_ref()
     }
@@ -234,7 +235,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         self.origin
     }
 
-    /// Returns the number and hash of the last record read; of the one before the first at first.
+    /// Returns the number and hash of the last record read. Initially, these belong to the record before the first.
     pub fn position(&self) -> Option<(Seq, Hash)> {
         self.stream.as_ref().map(|stream| stream.verifier().last())
     }
@@ -261,7 +262,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         Ok(reader)
     }
 
-    /// Returns the log's incarnation: the head's, or the one it began with.
+    /// Returns the log's incarnation: the one in the head, or else the one that the log began with.
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
@@ -271,22 +272,21 @@ impl<E: DeserializeOwned> LogReader<E> {
         self.first
     }
 
-    /// Returns how many records there seem to be, for a progress bar.
+    /// Returns the estimated number of records, for a progress bar.
     pub const fn count_hint(&self) -> u64 {
         (self.last_hint.0 + 1).saturating_sub(self.first.0)
     }
 
-    /// Returns whether a head or trailer proves where the log ends; a store that was named alone may
-    /// lack a tail that nobody can miss.
+    /// Returns whether a head or a trailer proves where the log ends. A store on its own may have lost its tail undetectably.
     pub const fn end_is_proven(&self) -> bool {
         !matches!(self.end, End::Unproven { .. })
     }
 
-    /// Writes what is left to read, up to `to`, as a flat file. One that does not begin with the log
-    /// needs the `checkpoint` of the record last read to be audited.
+    /// Writes the remaining records, up to `to`, as a flat file. A file that does not start at the beginning of the log can
+    /// only be audited with the `checkpoint` of the last record read.
     ///
     /// # Errors
-    /// [`ExportError::Damaged`] at the first damage; the file then lacks its trailer.
+    /// Returns [`ExportError::Damaged`] at the first damage. The file then lacks its trailer.
     pub fn export_to(
         mut self,
         to: Option<Seq>,
@@ -297,7 +297,7 @@ impl<E: DeserializeOwned> LogReader<E> {
             return Err(damage.into());
         }
         let Some(mut stream) = self.stream.take() else {
-            return Err(ExportError::Unreadable("its end was reached before".to_string()));
+            return Err(ExportError::Unreadable("the reader has already reached the end".to_string()));
         };
         let base = self.base.as_ref().filter(|base| base.seq.next() == stream.verifier().next);
         let last = to.map_or(self.last_hint, |to| to.min(self.last_hint));
@@ -305,7 +305,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         export(&mut stream, extent, checkpoint.or(base), out)
     }
 
-    /// Returns what the end of the log tells, after the record `last`.
+    /// Returns the damage, if any, that is implied by the log ending after record `last`.
     fn end_damage(&self, last: Seq) -> Option<Damage> {
         let what = match self.end {
             End::Head(head) if head.last > last => DamageKind::TailLost { head: head.last },

@@ -1,9 +1,9 @@
-//! Owns the look behind the end of a store: sled takes damage for the end of its file, so what lies behind tells whether
-//! there was more. It must never write, and says nothing of how much there was.
+//! Looks for data beyond the apparent end of a store. sled treats damage as the end of its file, so only the bytes after that
+//! point show whether there was more. This module must never write, and does not determine how much is missing.
 //!
-//! sled's file is a row of segments, each with a header (CRC, number) and then messages (CRC, kind, length, number of the
-//! segment, page, body). A segment that is used again keeps what the last use left behind its newest message: that bears
-//! the older segment's number.
+//! sled's file is a sequence of segments. Each has a header (CRC, number), followed by messages (CRC, kind, length, segment
+//! number, page, body). A reused segment keeps the messages of its previous use after its newest message, and those carry the
+//! older segment's number.
 
 use super::store::FILE_NAME;
 use std::fs::File;
@@ -13,16 +13,16 @@ use std::path::Path;
 const SEGMENT_BYTES: usize = 512 * 1024;
 /// CRC, number, newest flushed number.
 const SEGMENT_HEADER_BYTES: usize = 20;
-/// Fewer bytes than this at the end of a segment hold no message.
+/// A remainder of a segment that is smaller than this holds no message.
 const MESSAGE_HEADER_BYTES_MAX: usize = 32;
-/// sled's mask of the numbers in a segment's header.
+/// The mask that sled applies to the numbers in a segment's header.
 const MASK: u64 = 0x7FFF_FFFF_FFFF_FFFF;
 const KINDS: std::ops::RangeInclusive<u8> = 1..=11;
-/// Fills the rest of a segment that nothing more is written to.
+/// The kind of message that pads the rest of a finished segment.
 const KIND_FILLED: u8 = 2;
 
-/// Returns whether the store in the directory `path`, which nobody has opened since, holds messages behind one that can't
-/// be read.
+/// Returns whether the store in the directory `path` has messages after an unreadable one. sled must not have opened the store
+/// since the damage.
 pub(crate) fn goes_on(path: &Path) -> io::Result<bool> {
     let mut file = match File::open(path.join(FILE_NAME)) {
         Ok(file) => file,
@@ -41,7 +41,7 @@ pub(crate) fn goes_on(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether a message follows one that can't be read, or a header that can't.
+/// Returns whether a valid message follows an unreadable message or an unreadable header.
 fn is_torn(segment: &[u8]) -> bool {
     let Some(header) = segment.get(..SEGMENT_HEADER_BYTES) else { return false };
     if crc(&[&header[4..]]) != header[..4] {
@@ -65,7 +65,7 @@ struct Message {
 }
 
 impl Message {
-    /// Reads a whole one of the segment `wanted`, or of any.
+    /// Reads a complete message that belongs to the segment `wanted`, or to any segment if that is `None`.
     fn read(segment: &[u8], at: usize, wanted: Option<u64>) -> Option<Self> {
         let rest = segment.get(at..).filter(|rest| rest.len() >= MESSAGE_HEADER_BYTES_MAX)?;
         let kind = Some(rest[4]).filter(|kind| KINDS.contains(kind))?;
@@ -88,12 +88,12 @@ fn crc(parts: &[&[u8]]) -> [u8; 4] {
     (!hasher.finalize()).to_le_bytes()
 }
 
-/// The first eight bytes, as far as there are so many.
+/// Reads up to eight bytes as a little-endian number.
 fn u64_at(bytes: &[u8]) -> u64 {
     bytes.iter().take(8).rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Reads one of sled's numbers, of at most nine bytes, at `at`, which then is behind it.
+/// Reads one of sled's varints, of at most nine bytes, at `at`, and advances `at` past it.
 fn varint(bytes: &[u8], at: &mut usize) -> u64 {
     let (first, rest) = (u64::from(bytes[*at]), &bytes[*at + 1..]);
     let (number, length) = match first {

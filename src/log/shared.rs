@@ -1,5 +1,5 @@
-//! Owns what the log's thread shares with its readers: the store and the counters. Only the log's
-//! thread replaces the store or writes to it.
+//! The state that the log's thread shares with its readers: the store and the counters. Only the log's thread replaces the
+//! store or writes to it.
 
 use super::entry::Header;
 use super::store::{Store, StoreError};
@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// The log's numbers, at one moment.
+/// A snapshot of the log's statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStats {
-    /// Records in the log, as far as appended.
+    /// The number of records in the log, including those that are appended but not yet flushed.
     pub records: u64,
     pub last: Seq,
-    /// The last record that is known to be on the disk.
+    /// The last record that is known to be on disk.
     pub flushed: Seq,
     /// Records that are not packed.
     pub hot_records: u64,
     /// Bytes of the blocks that were packed since the log was opened.
     pub packed_bytes: u64,
-    /// The first record there is.
+    /// The first existing record.
     pub first: Seq,
     /// Bytes of the stored batches and blocks.
     pub value_bytes: u64,
@@ -35,7 +35,7 @@ pub struct LogStats {
 pub(crate) struct Shared {
     store: RwLock<Option<Store>>,
     header: RwLock<Header>,
-    /// From which record on each reader needs the log: what it needs is not removed.
+    /// For each reader, the first record that it needs. Records that a reader needs are not removed.
     pins: Mutex<Vec<(u64, Seq)>>,
     pin_next: AtomicU64,
     pub(crate) last: AtomicU64,
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub(crate) backlog_bytes: AtomicU64,
     pub(crate) stalled: AtomicBool,
     pub(crate) closing: AtomicBool,
-    /// When the log's thread began its present work, in milliseconds after `origin`; 0: it waits for some.
+    /// When the log's thread began its current operation, in milliseconds after `origin`, or 0 while the thread is idle.
     busy_since: AtomicU64,
     origin: Instant,
 }
@@ -69,12 +69,12 @@ impl Shared {
         }
     }
 
-    /// The log's thread begins work that may need the disk, or has done it.
+    /// Records that the log's thread begins or finishes an operation that may need the disk.
     pub(crate) fn busy(&self, busy: bool) {
         self.busy_since.store(if busy { self.millis() } else { 0 }, Ordering::Release);
     }
 
-    /// Returns how long the log's thread has been at its present work.
+    /// Returns how long the log's thread has been busy with its current operation.
     pub(crate) fn busy_for(&self) -> Duration {
         match self.busy_since.load(Ordering::Acquire) {
             0 => Duration::ZERO,
@@ -86,7 +86,7 @@ impl Shared {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
     }
 
-    /// Runs `work` on the store; it is away while the log recovers from an error.
+    /// Runs `work` on the store. The store is unavailable while the log recovers from an error.
     pub(crate) fn with_store<T>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, StoreError>,
@@ -96,7 +96,7 @@ impl Shared {
         work(store.as_ref().ok_or_else(away)?)
     }
 
-    /// Returns where the log begins now.
+    /// Returns the current beginning of the log.
     pub(crate) fn header(&self) -> Header {
         *self.header.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -108,7 +108,7 @@ impl Shared {
         Pin { shared: Arc::clone(self), id }
     }
 
-    /// Lets `work` move the log's beginning to `header`, unless somebody reads what would go.
+    /// Runs `work` to move the log's beginning to `header`, unless a reader needs records that would be removed.
     pub(crate) fn move_beginning<T, X>(
         &self,
         header: Header,
@@ -125,15 +125,15 @@ impl Shared {
         Some(done)
     }
 
-    /// Takes the store out, dropping it, and puts `store` in.
+    /// Drops the current store and replaces it with `store`.
     pub(crate) fn set_store(&self, store: Option<Store>) {
         let mut place = self.store.write().unwrap_or_else(PoisonError::into_inner);
-        // The old one goes first: it holds sled's lock.
+        // Drop the old store first, because it holds sled's lock.
         *place = None;
         *place = store;
     }
 
-    /// Keeps the store from everybody, as a disk does that hangs.
+    /// Blocks all access to the store, like a hung disk.
     #[cfg(test)]
     pub(crate) fn hold_store(&self) -> impl Sized + '_ {
         self.store.write().unwrap_or_else(PoisonError::into_inner)
@@ -157,7 +157,7 @@ impl Shared {
     }
 }
 
-/// Keeps records from being removed while they are read.
+/// Prevents records from being removed while they are read.
 pub(crate) struct Pin {
     shared: Arc<Shared>,
     id: u64,

@@ -1,5 +1,5 @@
-//! Owns where entries come from, and the stream of verified frames over any such source. It must
-//! never yield a frame that does not follow from the one before.
+//! The sources of entries, and the stream of verified frames over any such source. The stream must never yield a frame that
+//! does not follow from the previous one.
 
 use super::chain::{Hash, Verifier};
 use super::codec::Frame;
@@ -16,17 +16,17 @@ use std::sync::Arc;
 pub(crate) struct Stored {
     pub(crate) first: Seq,
     pub(crate) value: Vec<u8>,
-    /// The hash before it, where the entry may begin before the record that is due.
+    /// The hash before the entry. It is set if the entry may begin before the expected record.
     pub(crate) before: Option<Hash>,
 }
 
-/// A supply of entries.
+/// A source of entries.
 pub(crate) trait EntrySource: Send {
-    /// Returns the entry with the record that is due; `None` at the end.
+    /// Returns the entry that contains the expected record, or `None` at the end.
     fn next_entry(&mut self, due: Verifier) -> Option<Result<Stored, Damage>>;
 }
 
-/// The entries of a store that nobody writes to.
+/// The entries of a store that is not being written.
 pub(crate) struct CopiedStore {
     entries: Entries,
     /// Held open for `entries`.
@@ -49,19 +49,19 @@ impl EntrySource for CopiedStore {
     }
 }
 
-/// The entries of a live log up to a fixed record. Each is looked up by number, because packing may
-/// move records between two look-ups.
+/// The entries of a live log up to a fixed record. Each entry is looked up by number, because packing may move records between
+/// two lookups.
 pub(crate) struct LiveStore {
     shared: Arc<Shared>,
     end: Seq,
-    /// Held while it is read.
+    /// Held while the log is read.
     _pin: Pin,
 }
 
 impl LiveStore {
-    /// Reads from `from` up to the last record that is in the store now, which is returned, too.
+    /// Returns a source from `from` up to the last record that is currently in the store, and the number of that record.
     pub(crate) fn new(shared: Arc<Shared>, from: Seq) -> Result<(Self, Seq), StoreError> {
-        // The record before the first is looked up, too.
+        // The record before `from` is also looked up, so pin it too.
         let pin = shared.pin(Seq(from.0.saturating_sub(1)).max(shared.header().first));
         let last = shared.with_store(Store::last_entry)?;
         let end = match last {
@@ -101,21 +101,21 @@ impl EntrySource for LiveStore {
     }
 }
 
-/// Verified frames, one after the other.
+/// A sequence of verified frames.
 pub(crate) struct FrameStream {
     source: Box<dyn EntrySource>,
     walk: Walk,
-    /// The last record that is yielded: packing may put later ones into the same entry.
+    /// The last record to yield. Packing may put later records into the same entry.
     end: Seq,
 }
 
 impl FrameStream {
-    /// Begins before the record `at.next`.
+    /// Starts a stream whose first record is `at.next`.
     pub(crate) fn new(source: Box<dyn EntrySource>, at: Verifier) -> io::Result<Self> {
         Ok(Self { source, walk: Walk::new(at)?, end: Seq(u64::MAX) })
     }
 
-    /// Begins a stream over a live log before record `from`, and returns its last record.
+    /// Starts a stream over a live log at record `from`, and also returns the stream's last record.
     pub(crate) fn live(shared: &Arc<Shared>, from: Seq) -> Result<(Self, Seq), StoreError> {
         let (live, end) = LiveStore::new(Arc::clone(shared), from)?;
         let header = shared.header();
@@ -124,7 +124,7 @@ impl FrameStream {
         if from <= first || end < first {
             return Ok((Self { end, ..Self::new(Box::new(live), begin)? }, end));
         }
-        // The record before `from` is verified on the way, so that its hash is known.
+        // Verify the record before `from` as well, so that its hash is known.
         let stored = live.find(Seq(from.0.min(end.0 + 1) - 1))?;
         let at = match stored {
             Some(Stored { first, before: Some(before), .. }) => Verifier { next: first, previous: before },
@@ -149,7 +149,7 @@ impl FrameStream {
         self.walk.verifier()
     }
 
-    /// Verifies the next frame and lets `read` see it; `None` at the end.
+    /// Verifies the next frame and passes it to `read`. Returns `None` at the end.
     pub(crate) fn next_with<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> Option<Result<T, Damage>> {
         if self.walk.verifier().next > self.end {
             return None;
@@ -166,8 +166,8 @@ impl FrameStream {
 
     fn load(&mut self, due: Verifier, stored: &Stored) -> Result<(), Damage> {
         let Some(before) = stored.before else { return self.walk.load(stored.first, &stored.value) };
-        // The entry begins before what is due: it was packed meanwhile. Walk to the place again, and
-        // meet the same hash there.
+        // The entry begins before the expected record, because it was packed meanwhile. Walk to the same position again, and
+        // check that the hash there is the same.
         self.walk.reposition(Verifier { next: stored.first, previous: before });
         let found = self.walk.load(stored.first, &stored.value).and_then(|()| self.walk.skip_to(due.next));
         let reached = self.walk.verifier();

@@ -1,8 +1,8 @@
-//! Owns sled: one tree of entries, durable flushes, and errors instead of panics. It must never be
-//! opened on evidence (opening writes), nor answer a flush before the disk has it.
+//! Wraps sled: one tree of entries, durable flushes, and errors instead of panics. A store must never be opened directly on
+//! evidence, because opening writes to it. A flush must never return before the data is on disk.
 //!
-//! sled 0.34's `flush` hands the bytes to the disk without committing the file's size or the drive's
-//! cache, so each is followed by an `fdatasync` through a descriptor of our own.
+//! The `flush` of sled 0.34 writes the bytes without committing the file's size or the drive's cache. Each flush is therefore
+//! followed by an `fdatasync` on a separate descriptor.
 
 use super::catch_panics::catch_panics;
 use super::chain::Hash;
@@ -19,24 +19,24 @@ use std::time::{Duration, Instant};
 const TREE: &str = "events";
 /// The header's key; records begin at 1.
 const HEADER_KEY: u64 = 0;
-/// Checkpoints lie behind the header and before the first record: their keys are one byte longer.
+/// The keys of checkpoints are one byte longer, so they sort after the header and before the first record.
 const SIDE_KEY_BYTES: usize = 9;
-/// sled's file, its directory of oversized items, in its directory.
+/// The names of sled's file and of its directory of oversized items, within sled's directory.
 pub(crate) const FILE_NAME: &str = "db";
 const OVERSIZED_DIR: &str = "blobs";
-/// Default of sled's cache, bytes: writes touch the newest leaf only, reads stream.
+/// The default size of sled's cache, in bytes. Writes touch only the newest leaf, and reads are sequential.
 pub(crate) const CACHE_BYTES_DEFAULT: u64 = 1024 * 1024;
 
-/// Why the store could not do it.
+/// The reason why a store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StoreError {
     /// Another process holds sled's lock.
-    #[error("another process has it open")]
+    #[error("the store is in use by another process")]
     Locked,
-    /// The machine's fault (full disk, permissions, I/O error): the files may be sound.
+    /// A problem of the machine (full disk, permissions, I/O error). The files may be intact.
     #[error("{0}")]
     Environment(String),
-    /// The files' fault: an error or a panic that reading again will repeat.
+    /// A problem of the files: an error or a panic that will recur on the next read.
     #[error("{0}")]
     Damaged(String),
 }
@@ -58,7 +58,7 @@ impl StoreError {
         }
     }
 
-    /// sled wraps some system errors in text and unwraps others: both keep the error's number.
+    /// sled wraps some system errors in text and panics on others. In both cases the text contains the error number.
     fn of_text(text: String) -> Self {
         if text.contains("os error") || text.contains("Os {") || text.contains("StorageFull") {
             Self::Environment(text)
@@ -74,8 +74,8 @@ impl From<io::Error> for StoreError {
     }
 }
 
-/// sled's pool threads may hold its file, and with it the lock, for a moment after it was closed in
-/// this process. The caller holds a lock on the directory, so that no other daemon is waited for.
+/// sled's pool threads may hold its file, and therefore its lock, for a moment after the store was closed in this process. The
+/// caller holds a lock on the directory, so this never waits for another daemon.
 const UNLOCK_TIME_MAX: Duration = Duration::from_secs(1);
 const UNLOCK_PAUSE: Duration = Duration::from_millis(5);
 
@@ -85,17 +85,17 @@ pub(crate) struct Store {
     events: Option<Tree>,
     file: File,
     path: PathBuf,
-    /// Bytes of all entries' values, once they were counted.
+    /// The total size of all entries' values, once they have been counted.
     value_bytes: AtomicU64,
 }
 
-/// Where a checkpoint is kept.
+/// The place where a checkpoint is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Slot {
-    /// What a log begins with that has lost its oldest records.
+    /// The initial checkpoint of a log whose oldest records were removed.
     Base = 1,
-    /// One of the two newest, written in turn.
+    /// One of the two newest checkpoints, which are written alternately.
     Even = 2,
     Odd = 3,
 }
@@ -112,8 +112,9 @@ pub(crate) fn key(seq: Seq) -> [u8; 8] {
 }
 
 fn seq_of(key: &[u8]) -> Result<Seq, StoreError> {
-    let bytes: [u8; 8] =
-        key.try_into().map_err(|_| StoreError::Damaged(format!("a key of {} bytes", key.len())))?;
+    let bytes: [u8; 8] = key
+        .try_into()
+        .map_err(|_| StoreError::Damaged(format!("a key has an invalid length of {} bytes", key.len())))?;
     Ok(Seq(u64::from_be_bytes(bytes)))
 }
 
@@ -129,8 +130,8 @@ fn call<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     }
 }
 
-/// sled takes a snapshot of its own that it could not finish, for want of room or power, for a damaged one, and opens nothing
-/// any more. Without it, it goes by the one before, or by its whole file.
+/// Removes snapshots that sled could not finish because of a full disk or a power failure. sled treats such a snapshot as
+/// damaged and refuses to open the store. Without it, sled uses the previous snapshot or reads its whole file.
 fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
     if !path.try_exists()? {
         return Ok(());
@@ -172,7 +173,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Opens a store that need not outlive the process: a copy made to be read.
+    /// Opens a store that does not need to outlive the process, such as a copy that was made for reading.
     pub(crate) fn open_copy(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
         remove_unfinished_snapshots(path)?;
         let (db, events) = call(|| {
@@ -194,7 +195,7 @@ impl Store {
         self.events.as_ref().ok_or_else(|| StoreError::Environment("the store is closed".to_string()))
     }
 
-    /// Puts the value of the entry that begins at `first`.
+    /// Stores the value of the entry that begins at `first`.
     pub(crate) fn insert(&self, first: Seq, value: &[u8]) -> Result<(), StoreError> {
         let tree = self.tree()?;
         let old = call(|| tree.insert(key(first), value))?;
@@ -209,12 +210,12 @@ impl Store {
         self.value_bytes.fetch_sub(less as u64, Ordering::Relaxed);
     }
 
-    /// Takes over how many bytes the entries' values have, counted by who read them all.
+    /// Sets the total size of the entries' values, as counted by a caller that has read them all.
     pub(crate) fn set_value_bytes(&self, bytes: u64) {
         self.value_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns the bytes of all entries' values.
+    /// Returns the total size of all entries' values.
     pub(crate) fn value_bytes(&self) -> u64 {
         self.value_bytes.load(Ordering::Relaxed)
     }
@@ -230,15 +231,15 @@ impl Store {
         call(|| tree.insert(slot.key(), sealed)).map(|_| ())
     }
 
-    /// Returns a checkpoint, opened; `None` if the slot is empty.
+    /// Returns the decoded checkpoint in `slot`, or `None` if the slot is empty.
     pub(crate) fn checkpoint(&self, slot: Slot) -> Result<Option<Result<Checkpoint, String>>, StoreError> {
         let tree = self.tree()?;
         let sealed = call(|| tree.get(slot.key()))?;
         Ok(sealed.map(|sealed| Checkpoint::open(&sealed)))
     }
 
-    /// Returns the checkpoint that a log which begins at `header` begins with; `None` if it has all its
-    /// records. An inner error says what is wrong with it.
+    /// Returns the initial checkpoint of a log that begins at `header`, or `None` if the log has all of its records. An inner
+    /// error describes why the checkpoint is invalid.
     pub(crate) fn base(&self, header: &Header) -> Result<Option<Result<Checkpoint, String>>, StoreError> {
         if header.first == Seq(1) {
             return Ok(None);
@@ -247,11 +248,15 @@ impl Store {
         Ok(Some(found.and_then(|base| {
             let fits =
                 base.seq.next() == header.first && base.hash == header.before && base.origin == header.origin;
-            if fits { Ok(base) } else { Err("it is of another record than the one before the first".into()) }
+            if fits {
+                Ok(base)
+            } else {
+                Err("it does not belong to the record before the log's first record".into())
+            }
         })))
     }
 
-    /// Removes the entries before `header.first` and puts the header and its checkpoint, atomically.
+    /// Atomically removes the entries before `header.first` and stores the header and its checkpoint.
     pub(crate) fn cut(&self, header: &Header, sealed: &[u8]) -> Result<(), StoreError> {
         let tree = self.tree()?;
         let mut batch = Batch::default();
@@ -281,7 +286,7 @@ impl Store {
         call(|| tree.get(key(Seq(HEADER_KEY))))
     }
 
-    /// Replaces the entries `old` by one that begins at the first of them, atomically.
+    /// Atomically replaces the entries `old` with one entry that begins at the first of them.
     pub(crate) fn replace(&self, old: &[Seq], value: Vec<u8>) -> Result<(), StoreError> {
         let tree = self.tree()?;
         let Some((&first, rest)) = old.split_first() else { return Ok(()) };
@@ -298,7 +303,7 @@ impl Store {
         Ok(())
     }
 
-    /// Returns when all that was put is on the disk.
+    /// Returns when everything that was stored is on disk.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         if let Some(db) = &self.db {
             call(|| db.flush())?;
@@ -308,8 +313,8 @@ impl Store {
         Ok(())
     }
 
-    /// Syncs sled's oversized items, which it never does. Batches and blocks are kept small enough
-    /// for there to be none, but a run of unusually large ones may make some.
+    /// Syncs sled's oversized items, which sled itself never does. Batches and blocks are kept small enough to avoid such
+    /// items, but a series of unusually large ones may create some.
     fn sync_oversized(&self) -> io::Result<()> {
         let dir = self.path.join(OVERSIZED_DIR);
         let mut found = false;
@@ -324,7 +329,7 @@ impl Store {
         if found { File::open(&dir)?.sync_all() } else { Ok(()) }
     }
 
-    /// Returns the entry that holds `seq` if any does: the last that begins at or before it.
+    /// Returns the last entry that begins at or before `seq`. If any entry holds `seq`, it is this one.
     pub(crate) fn entry_before(&self, seq: Seq) -> Result<Option<(Seq, IVec)>, StoreError> {
         let tree = self.tree()?;
         let range = key(Seq(HEADER_KEY + 1))..=key(Seq(seq.0.max(HEADER_KEY + 1)));
@@ -339,14 +344,15 @@ impl Store {
     pub(crate) fn hash_before(&self, first: Seq) -> Result<Hash, StoreError> {
         if let Some((_, value)) = self.entry_before(Seq(first.0 - 1))?.filter(|_| first.0 > 1) {
             let hash = Entry::parse(&value).map_err(StoreError::Damaged)?.last_hash();
-            return hash.ok_or_else(|| StoreError::Damaged(format!("an empty batch before {first}")));
+            return hash
+                .ok_or_else(|| StoreError::Damaged(format!("the batch before record {first} is empty")));
         }
-        let header = self.header()?.ok_or_else(|| StoreError::Damaged("no header".to_string()))?;
+        let header =
+            self.header()?.ok_or_else(|| StoreError::Damaged("the header is missing".to_string()))?;
         Header::parse(&header).map(|header| header.before).map_err(StoreError::Damaged)
     }
 
-    /// Returns the entries from the one that begins at or after `from`, in order. Correct only while
-    /// nothing else writes.
+    /// Returns the entries that begin at or after `from`, in order. The result is correct only while nothing else writes.
     pub(crate) fn entries(&self, from: Seq) -> Result<Entries, StoreError> {
         let tree = self.tree()?;
         let range = key(Seq(from.0.max(HEADER_KEY + 1)))..;
@@ -361,8 +367,8 @@ impl Store {
 impl Drop for Store {
     fn drop(&mut self) {
         let (db, events) = (self.db.take(), self.events.take());
-        // sled syncs in its own drop and unwraps the result. What was acknowledged is durable
-        // already, and what was not is kept by the writer, so a panic here loses nothing.
+        // sled syncs on drop and unwraps the result. A panic here loses nothing: acknowledged records are already durable, and
+        // the writer keeps the others.
         let _ = catch_panics(move || {
             drop(events);
             drop(db);

@@ -1,5 +1,5 @@
-//! Owns what the log's thread does besides appending and packing: it keeps checkpoints, and removes
-//! old records behind one. It must never remove a record without a durable state to begin from.
+//! The maintenance tasks of the log's thread: storing checkpoints, and removing the old records that a checkpoint covers. A
+//! record must never be removed without a durable checkpoint to start from.
 
 use super::checkpoint::Checkpoint;
 use super::entry::Header;
@@ -9,45 +9,45 @@ use pgfo_replay::Seq;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// Why upkeep was not done. Nothing was changed, unless the store failed.
+/// The reason why a maintenance task was not done. Nothing was changed, unless the store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpkeepError {
-    /// Somebody reads what would be removed, or too much waits; try again later.
-    #[error("the log is busy; it is tried again")]
+    /// A reader needs the records that would be removed, or the queue is full. Try again later.
+    #[error("the event log is busy; the operation will be retried")]
     Busy,
-    #[error("the log is closed")]
+    #[error("the event log is closed")]
     Closed,
-    /// What was asked does not fit the log.
+    /// The request does not match the log.
     #[error("{0}")]
     Unfit(String),
-    /// The store failed; the log recovers by itself.
+    /// The store failed. The log recovers automatically.
     #[error("the store failed: {0}")]
     Store(String),
 }
 
-/// What is to be done.
+/// A maintenance task.
 pub(crate) enum Task {
-    /// Nothing: what was appended before can be read.
+    /// Does nothing. The reply shows that everything appended before can be read.
     Show,
     Keep(Checkpoint),
-    /// Begin the log behind this checkpoint.
+    /// Makes the log begin after this checkpoint.
     Cut(Checkpoint),
 }
 
-/// A task, and who waits for it.
+/// A task and the channel for its reply.
 pub(crate) struct Upkeep {
     pub(crate) task: Task,
     pub(crate) reply: oneshot::Sender<Result<(), UpkeepError>>,
 }
 
 impl Upkeep {
-    /// Answers that it is not done.
+    /// Replies that the task was not done.
     pub(crate) fn give_up(self, why: &str) {
-        // Who no longer waits tries again.
+        // A caller that is no longer waiting will try again.
         let _ = self.reply.send(Err(UpkeepError::Store(why.to_string())));
     }
 
-    /// Does it on the log's thread; all up to `flushed` is on the disk.
+    /// Runs the task on the log's thread. All records up to `flushed` are on disk.
     pub(crate) fn run(self, shared: &Shared, flushed: Seq) -> Result<(), StoreError> {
         let done = match &self.task {
             Task::Show => Ok(Ok(())),
@@ -58,7 +58,7 @@ impl Upkeep {
             Ok(answer) => (answer, Ok(())),
             Err(error) => (Err(UpkeepError::Store(error.to_string())), Err(error)),
         };
-        // Who no longer waits finds it done, or tries again.
+        // A caller that is no longer waiting will find the task done, or try again.
         let _ = self.reply.send(answer);
         result
     }
@@ -75,7 +75,7 @@ fn keep(
     flushed: Seq,
 ) -> Result<Result<(), UpkeepError>, StoreError> {
     if checkpoint.origin != shared.header().origin || checkpoint.seq > flushed {
-        return unfit("the checkpoint is of another log, or of a record that is not flushed");
+        return unfit("the checkpoint belongs to another log, or to a record that is not flushed");
     }
     let sealed = match checkpoint.seal() {
         Ok(sealed) => sealed,
@@ -93,10 +93,10 @@ fn cut(store: &Store, shared: &Shared, base: &Checkpoint) -> Result<Result<(), U
     let header = Header { origin: old.origin, first: base.seq.next(), before: base.hash };
     let packed = header.first <= Seq(shared.hot_first.load(Ordering::Acquire));
     if base.origin != old.origin || header.first <= old.first || !packed {
-        return unfit("the log can't begin there: only whole packed blocks are removed");
+        return unfit("cannot cut the event log at this record: only whole packed blocks can be removed");
     }
     if store.entry_at(header.first)?.is_none() || store.hash_before(header.first)? != base.hash {
-        return unfit("no block begins behind the checkpoint, or it is of another log");
+        return unfit("no block begins after the checkpoint, or the checkpoint belongs to another log");
     }
     let sealed = match base.seal() {
         Ok(sealed) => sealed,

@@ -1,5 +1,4 @@
-//! Owns the check of a store when it is opened: where it ends, and that the chain holds. It must
-//! never change the store.
+//! Checks a store when it is opened: finds its end and verifies the chain. The check must never change the store.
 
 use super::chain::{Hash, Verifier};
 use super::damage::{Damage, DamageKind};
@@ -8,31 +7,31 @@ use super::store::{Store, StoreError};
 use super::walk::Walk;
 use pgfo_replay::Seq;
 
-/// Newest records whose every hash is verified at each open, about a second's work. Of older ones
-/// only the blocks' chain is; an audit verifies all.
+/// The number of newest records whose hashes are all verified on each open, which takes about a second. For older records, only
+/// the chain of blocks is verified. An audit verifies all records.
 pub(crate) const VERIFY_RECORDS_MAX: u64 = 2_000_000;
 
-/// What the check found.
+/// The result of the check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checked {
     pub(crate) header: Header,
-    /// The last record and its hash; number 0 in an empty log.
+    /// The last record, or 0 in an empty log. `hash` is its hash.
     pub(crate) last: Seq,
     pub(crate) hash: Hash,
-    /// The first record that is not packed; past the last if all are.
+    /// The first record that is not packed. If all are packed, this is one past the last record.
     pub(crate) hot_first: Seq,
-    /// The hash of the record asked for, if it was met.
+    /// The hash of the requested record, if it was found.
     pub(crate) met: Option<Hash>,
 }
 
-/// Why a store was not checked.
+/// The reason why the check of a store failed.
 pub(crate) enum CheckError {
-    /// It could not be read for a reason outside it.
+    /// The store could not be read because of an external problem.
     Environment(String),
     Damaged(Damage),
 }
 
-/// Turns a store's error into what it means for record `seq`.
+/// Converts a store error into a check error for record `seq`.
 pub(crate) fn store_damage(seq: Seq, error: StoreError) -> CheckError {
     match error {
         StoreError::Damaged(why) => CheckError::Damaged(Damage { seq, what: DamageKind::Store(why) }),
@@ -40,7 +39,7 @@ pub(crate) fn store_damage(seq: Seq, error: StoreError) -> CheckError {
     }
 }
 
-/// Verifies `store`, and looks up the hash of record `wanted`. `None`: it has no header.
+/// Verifies `store`, and looks up the hash of record `wanted`. Returns `None` if the store has no header.
 pub(crate) fn check(store: &Store, wanted: Option<Seq>) -> Result<Option<Checked>, CheckError> {
     let Some(header) = store.header().map_err(|error| store_damage(Seq(1), error))? else {
         return Ok(None);
@@ -69,7 +68,7 @@ pub(crate) fn check(store: &Store, wanted: Option<Seq>) -> Result<Option<Checked
         match Entry::parse(&value) {
             Ok(Entry::Packed(packed)) if due < full_from && first == due => {
                 if packed.before != walk.verifier().previous {
-                    let what = DamageKind::Block("it does not follow the block before it".to_string());
+                    let what = DamageKind::Block("it does not follow the previous block".to_string());
                     return Err(CheckError::Damaged(Damage { seq: due, what }));
                 }
                 let next = Seq(due.0 + u64::from(packed.count));

@@ -1,4 +1,4 @@
-//! Owns the walk over entries, frame by frame, verifying the chain. It must never go past damage.
+//! Walks over entries frame by frame and verifies the chain. The walk must never continue past damage.
 
 use super::chain::Verifier;
 use super::codec::{Frame, split_frame};
@@ -7,12 +7,12 @@ use super::entry::{Entry, count_frames};
 use pgfo_replay::Seq;
 use std::io;
 
-/// Frames of one entry after the other, with the chain verified through all of them.
+/// Iterates over the frames of consecutive entries, and verifies the chain across all of them.
 pub(crate) struct Walk {
     verifier: Verifier,
     raw: Vec<u8>,
     at: usize,
-    /// The frames of the present entry were proven when it was unpacked.
+    /// Whether the frames of the current entry were already verified when it was unpacked.
     proven: bool,
     unpacker: zstd::bulk::Decompressor<'static>,
 }
@@ -33,13 +33,13 @@ impl Walk {
         self.verifier
     }
 
-    /// Moves to another place of the chain; an entry is loaded next.
+    /// Moves to another position in the chain. An entry must be loaded next.
     pub(crate) fn reposition(&mut self, verifier: Verifier) {
         self.verifier = verifier;
         self.at = self.raw.len();
     }
 
-    /// Takes the entry stored under `first`; the one before must be used up.
+    /// Loads the entry stored under `first`. The previous entry must have been fully read.
     pub(crate) fn load(&mut self, first: Seq, value: &[u8]) -> Result<(), Damage> {
         let due = self.verifier.next;
         let block = |why: String| Damage { seq: due, what: DamageKind::Block(why) };
@@ -58,7 +58,7 @@ impl Walk {
             }
             Entry::Packed(packed) => {
                 if packed.columns && packed.before != self.verifier.previous {
-                    return Err(block("it does not follow the record before it".to_string()));
+                    return Err(block("it does not follow the previous record".to_string()));
                 }
                 packed.unpack(&mut self.unpacker, &mut self.raw).map_err(block)?;
                 if packed.columns {
@@ -70,10 +70,10 @@ impl Walk {
                     };
                 }
                 let ends = self.raw.ends_with(&packed.last.0);
-                // Bytes that end inside a frame are left to the walk, which names the record.
+                // A truncated frame is left to the walk, which identifies the record.
                 let counted = count_frames(&self.raw).map_or(true, |count| count == u64::from(packed.count));
                 if packed.before != self.verifier.previous || !ends || !counted {
-                    return Err(block("its head does not match its records".to_string()));
+                    return Err(block("its header does not match its records".to_string()));
                 }
             }
         }
@@ -83,12 +83,12 @@ impl Walk {
         Ok(())
     }
 
-    /// Returns whether the present entry has another frame.
+    /// Returns whether the current entry has another frame.
     pub(crate) fn has_frame(&self) -> bool {
         self.at < self.raw.len()
     }
 
-    /// Verifies the next frame and lets `read` see it; `None` when the entry is used up.
+    /// Verifies the next frame and passes it to `read`. Returns `None` at the end of the entry.
     pub(crate) fn next_with<T>(&mut self, read: impl FnOnce(&Frame<'_>) -> T) -> Option<Result<T, Damage>> {
         if !self.has_frame() {
             return None;
@@ -105,7 +105,7 @@ impl Walk {
         })
     }
 
-    /// Verifies frames of the present entry until `next` is the next one.
+    /// Verifies frames of the current entry until `next` is the next record.
     pub(crate) fn skip_to(&mut self, next: Seq) -> Result<(), Damage> {
         while self.verifier.next < next {
             match self.next_with(|_| ()) {

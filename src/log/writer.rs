@@ -1,6 +1,6 @@
-//! Owns the log's thread: takes batches, inserts them in order, flushes groups, packs while idle,
-//! and outlives a full or failing disk. It must never acknowledge before the disk and the head have
-//! it, never lose order, and never panic.
+//! The log's thread. It receives batches, inserts them in order, flushes them in groups, packs while idle, and survives a full
+//! or failing disk. It must never acknowledge a flush before the disk and the head have the batch, never reorder batches, and
+//! never panic.
 
 use super::backlog::{Backlog, Reply};
 use super::ballast::Ballast;
@@ -20,27 +20,27 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Batches that may wait for the log's thread; one more is refused. A disk that hangs is like a full one: the
-/// member keeps its lease and waits, so this holds what a member observes within some twenty minutes.
+/// The maximum number of batches that can wait for the log's thread. Further batches are refused. A hung disk is treated like a
+/// full one: the member keeps its lease and waits. The queue therefore holds about twenty minutes of a member's observations.
 pub const QUEUE_BATCHES_MAX: usize = 16 * 1024;
-/// Batches taken before a flush: bounds how long the first of a group waits for the last.
+/// The maximum number of batches received before a flush. This limits how long the first batch of a group waits for the last.
 const GROUP_BATCHES_MAX: usize = 256;
-/// Buffered batches reach the disk after this long at the latest: what a crash may take from the evidence, never
-/// a decision that binds. Each flush of an idle member wakes all of sled's threads and syncs twice.
+/// The maximum time until a buffered batch reaches the disk. A crash can lose this much evidence, but never a binding decision.
+/// Each flush of an idle member wakes all of sled's threads and syncs twice.
 const BUFFERED_AGE_MAX: Duration = Duration::from_secs(2);
-/// Buffered batches are flushed earlier past this many bytes, to keep the backlog small.
+/// Buffered batches are flushed earlier if they exceed this size, to keep the backlog small.
 const BUFFERED_BYTES_MAX: usize = 1024 * 1024;
-/// Pause between two packing steps: half of one core at most, and never a batch waiting.
+/// The pause between two packing steps. Packing uses at most half of one core, and yields to any waiting batch.
 const PACK_PAUSE: Duration = Duration::from_millis(4);
-/// Pause between two attempts to write again after an error.
+/// The pause between two write attempts after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// How long a full backlog waits before it looks whether the log is being closed.
+/// How long the thread waits with a full backlog before it checks whether the log is being closed.
 const FULL_PAUSE: Duration = Duration::from_millis(50);
-/// A flush slower than this is reported: it eats into the deadlines of votes and grants.
+/// A flush slower than this is reported, because it uses up the time allowed for votes and grants.
 const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// Why nothing but appending is done meanwhile.
-const STALLED: &str = "the disk does not take the log's records";
-/// Written and removed before the store is reopened: two of sled's segments.
+/// The reason why maintenance tasks are refused while the log is stalled.
+const STALLED: &str = "the event log cannot be written to disk";
+/// The size of a test file that is written and removed before the store is reopened. It equals two of sled's segments.
 const PROBE_BYTES: usize = 1024 * 1024;
 
 /// One batch on its way to the log's thread.
@@ -50,7 +50,7 @@ pub(crate) struct Job<E> {
     pub(crate) reply: Reply,
 }
 
-/// What the log's thread is told.
+/// A request to the log's thread.
 pub(crate) enum Order<E> {
     Append(Job<E>),
     Upkeep(Upkeep),
@@ -60,7 +60,7 @@ pub(crate) enum Order<E> {
 pub(crate) struct Writer<E> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) jobs: Receiver<Order<E>>,
-    /// Asked for, and done once what was appended before is flushed.
+    /// Requested maintenance tasks. They run once the batches appended before them are flushed.
     pub(crate) upkeep: Vec<Upkeep>,
     pub(crate) dir: PathBuf,
     pub(crate) store_path: PathBuf,
@@ -72,12 +72,12 @@ pub(crate) struct Writer<E> {
     pub(crate) notices: Notices,
     /// When to try again, while stalled.
     pub(crate) retry_at: Option<Instant>,
-    /// When the oldest batch that is not flushed was taken.
+    /// When the oldest unflushed batch was received.
     pub(crate) oldest: Option<Instant>,
     pub(crate) lock: File,
 }
 
-/// What came from the channel.
+/// The result of waiting on the channel.
 enum Received {
     Something,
     Idle,
@@ -85,7 +85,7 @@ enum Received {
 }
 
 impl<E: Serialize> Writer<E> {
-    /// Runs until the log is closed; returns what could not be flushed, and why.
+    /// Runs until the log is closed. The error names the records that could not be flushed, and the reason.
     pub(crate) fn run(mut self) -> Result<(), String> {
         loop {
             let received = self.receive();
@@ -102,10 +102,10 @@ impl<E: Serialize> Writer<E> {
         }
     }
 
-    /// Waits for a batch as long as there is nothing else to do, then takes those that wait.
+    /// Waits for a batch as long as there is nothing else to do, then takes all waiting batches.
     fn receive(&mut self) -> Received {
         if !self.backlog.has_room() {
-            // Full, because the disk does not take it: what comes waits in the channel.
+            // The backlog is full because the disk does not accept writes. New batches wait in the channel.
             if self.retry_at.is_some() {
                 std::thread::sleep(FULL_PAUSE);
             }
@@ -142,7 +142,7 @@ impl<E: Serialize> Writer<E> {
         self.shared.backlog_bytes.store(self.backlog.bytes() as u64, Ordering::Release);
     }
 
-    /// Returns how long to wait for a batch before something else is due; `None` for ever.
+    /// Returns how long to wait for a batch before other work is due, or `None` to wait indefinitely.
     fn patience(&mut self) -> Option<Duration> {
         let now = Instant::now();
         if let Some(retry_at) = self.retry_at {
@@ -174,7 +174,7 @@ impl<E: Serialize> Writer<E> {
             (Err(error), stalled) => {
                 self.retry_at = Some(Instant::now() + RETRY_PAUSE);
                 self.shared.stalled.store(true, Ordering::Release);
-                // Who asked for it may be the daemon that ends: it must not wait for the disk.
+                // The requester may be a daemon that is shutting down, and it must not wait for the disk.
                 for upkeep in self.upkeep.drain(..) {
                     upkeep.give_up(STALLED);
                 }
@@ -185,7 +185,7 @@ impl<E: Serialize> Writer<E> {
         }
     }
 
-    /// Inserts what was taken, and flushes if somebody waits for it or it is time.
+    /// Inserts the received batches, and flushes if a caller is waiting or a flush is due.
     fn write(&mut self, flush: bool) -> Result<(), StoreError> {
         let backlog = &mut self.backlog;
         self.shared.with_store(|store| backlog.insert(|first, value| store.insert(first, value)))?;
@@ -217,7 +217,7 @@ impl<E: Serialize> Writer<E> {
         Ok(())
     }
 
-    /// Does what was asked besides appending; it speaks of records that are flushed first.
+    /// Runs the requested maintenance tasks. The records that they refer to are flushed first.
     fn keep_up(&mut self) -> Result<(), StoreError> {
         for upkeep in std::mem::take(&mut self.upkeep) {
             if !matches!(upkeep.task, Task::Show) {
@@ -228,7 +228,7 @@ impl<E: Serialize> Writer<E> {
         Ok(())
     }
 
-    /// Takes one packing step if there is something to pack and nothing to do, or far too much.
+    /// Takes one packing step if the log is idle and there is something to pack, or if far too many records are unpacked.
     fn pack(&mut self, idle: bool) -> Result<(), StoreError> {
         let last = self.head.last;
         if !(self.packer.must(last) || (idle && self.packer.wants(last))) {
@@ -245,19 +245,18 @@ impl<E: Serialize> Writer<E> {
         Ok(())
     }
 
-    /// Opens the store again after an error: sled refuses everything after the first one. Then
-    /// writes what it lacks.
+    /// Reopens the store after an error, because sled refuses every operation after the first error. Then writes the batches
+    /// that the store lacks.
     fn recover(&mut self) -> Result<(), StoreError> {
         self.probe()?;
         self.shared.set_store(None);
         let store = Store::open(&self.store_path, self.cache_bytes)?;
         let (last, hash) = self.end(&store)?;
         if !self.backlog.reconcile(last, hash, (self.head.last, self.head.hash)) {
-            // Flushed records are gone. Going on would hide it: the next start of the log finds the
-            // head ahead of the store, and says so.
+            // Flushed records are gone, and continuing would hide that. When the log is next opened, it finds the head ahead
+            // of the store and reports the loss.
             return Err(StoreError::Damaged(format!(
-                "the store ends at {last} after it was reopened, though {} was flushed; \
-                 restart the daemon",
+                "after reopening, the store ends at record {last}, although record {} was flushed; restart the daemon",
                 self.head.last
             )));
         }
@@ -272,11 +271,12 @@ impl<E: Serialize> Writer<E> {
             return Ok((Seq(header.first.0 - 1), header.before));
         };
         let entry = super::entry::Entry::parse(&value).map_err(StoreError::Damaged)?;
-        let hash = entry.last_hash().ok_or_else(|| StoreError::Damaged("an empty batch".to_string()))?;
+        let hash =
+            entry.last_hash().ok_or_else(|| StoreError::Damaged("the last batch is empty".to_string()))?;
         Ok((Seq(first.0 + entry.count() - 1), hash))
     }
 
-    /// Fails while the disk has no room: a reopening store needs some, and would only fail later.
+    /// Fails while the disk is full. Reopening the store needs space, and would only fail later.
     fn probe(&self) -> io::Result<()> {
         let path = self.dir.join("probe");
         let written = File::create(&path).and_then(|mut file| {
@@ -287,22 +287,22 @@ impl<E: Serialize> Writer<E> {
         written.and(removed)
     }
 
-    /// Flushes what there is, once: a disk that does not work keeps nobody from stopping.
+    /// Flushes the remaining batches without repeated retries, so that a failed disk does not prevent a shutdown.
     fn close(mut self) -> Result<(), String> {
         while let Ok(job) = self.jobs.try_recv() {
             self.take(job);
         }
         let written = if self.retry_at.is_some() { self.recover() } else { self.write(true) };
         let result = match written {
-            // The last chance to write it.
+            // This is the last chance to write the records, so release the ballast.
             Err(_) if Ballast::of(&self.dir).release() => self.recover(),
             written => written,
         };
         let last = self.backlog.last();
         let result = result.map_err(|error| {
-            format!("records after {} up to {last} are not on the disk: {error}", self.head.last)
+            format!("the records after {} up to {last} could not be written to disk: {error}", self.head.last)
         });
-        // sled's own lock goes with the store, and ours last.
+        // Dropping the store releases sled's lock. Release the directory lock last.
         self.shared.set_store(None);
         drop(self.lock);
         debug_assert!(result.is_err() || self.backlog.is_empty());

@@ -1,5 +1,5 @@
-//! Accepts connections, shakes hands with a deadline, and lets no crowd of strangers keep members
-//! out: the oldest unfinished handshake makes room for the newest.
+//! Accepts connections and performs the handshake with a timeout. A flood of unauthenticated connections cannot lock members
+//! out, because the oldest unfinished handshake is dropped for the newest.
 
 use crate::peer::config::is_loopback;
 use crate::peer::dial::Context;
@@ -22,15 +22,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-/// Handshakes under way at once. A member's takes a few milliseconds, so a stranger has to open
-/// this many connections within that time to push it out.
+/// The maximum number of concurrent handshakes. A member's handshake takes a few milliseconds, so an unauthenticated client
+/// would have to open this many connections within that time to displace it.
 pub(crate) const HANDSHAKES_MAX: usize = 32;
 
-/// Pause after the system refused to accept, for lack of descriptors for example.
+/// The delay after `accept` failed, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long, and how much, is read from a side whose TLS failed before the connection is closed:
-/// closing with bytes unread resets the connection, and the alert that says why would be lost.
+/// How long, and how much, to read from a peer whose TLS handshake failed before closing the connection. Closing with unread
+/// data resets the connection, and the alert with the reason would be lost.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 const DRAIN_BYTES_MAX: u64 = 16 * 1024;
 
@@ -54,7 +54,7 @@ pub(crate) async fn listen<M: DeserializeOwned + Send + 'static>(
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             },
             Some(joined) = handshakes.join_next() => {
-                // Those that were pushed out are told of in `make_room`.
+                // Displaced handshakes are reported in `make_room`.
                 if let Ok(Some(session)) = joined {
                     let context = Arc::clone(&context);
                     sessions.spawn(async move { context.run(session, Direction::Accepted).await });
@@ -71,7 +71,7 @@ fn make_room<M>(context: &Context<M>, strangers: &mut VecDeque<(AbortHandle, Soc
         && let Some((oldest, remote)) = strangers.pop_front()
     {
         oldest.abort();
-        // Under a flood this event may be lost: the ones before it say the same.
+        // During a flood this event may be lost, but the earlier events say the same.
         let reason = RefusedReason::Overload;
         let _flooded = context.hub.try_send(HubMessage::Refused { remote, reason });
     }
@@ -87,7 +87,7 @@ async fn welcome<M>(context: Arc<Context<M>>, stream: TcpStream, remote: SocketA
         Ok(session) => Some(session),
         Err(RefusedReason::ByPeer(Refusal::AddressCheck)) => None,
         Err(reason) => {
-            // The hub is gone only when the link stops, and then nobody listens.
+            // The hub is gone only when the link stops, and then there is no receiver for the event.
             let _stopped = context.hub.send(HubMessage::Refused { remote, reason }).await;
             None
         }
@@ -129,6 +129,6 @@ async fn drain(mut stream: TcpStream) {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(DRAIN_BYTES_MAX), &mut tokio::io::sink()).await
     };
-    // The connection failed already; whether its farewell works changes nothing.
+    // The connection has already failed, so it does not matter whether the shutdown succeeds.
     let _courtesy = timeout(DRAIN_TIMEOUT, farewell).await;
 }

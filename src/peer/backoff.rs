@@ -1,14 +1,15 @@
-//! Pauses between attempts to connect: short at first, bounded, never in step with others.
+//! The delays between connection attempts. They are short at first, bounded, and randomized so that members do not retry in
+//! step.
 
 use std::time::Duration;
 
-/// Longest first pause: a restarted peer is found again within it.
+/// The longest first delay. A restarted peer is found again within this time.
 pub(crate) const PAUSE_FIRST_MAX: Duration = Duration::from_millis(100);
 
-/// Longest pause: a healed network is noticed within it.
+/// The longest delay. A recovered network is detected within this time.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The next pause's upper bound; each pause is drawn from its upper half.
+/// The upper bound of the next delay. Each delay is drawn from the upper half of that range.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     ceiling: Duration,
@@ -23,7 +24,7 @@ impl Backoff {
         self.ceiling = PAUSE_FIRST_MAX;
     }
 
-    /// Returns a pause and lengthens the next one.
+    /// Returns a delay and increases the next one.
     pub(crate) fn pause(&mut self) -> Duration {
         let ceiling_us = u64::try_from(self.ceiling.as_micros()).unwrap_or(u64::MAX);
         self.ceiling = (self.ceiling * 2).min(PAUSE_MAX);

@@ -1,4 +1,4 @@
-//! What a link needs to know, and the check that plain TCP never leaves the host.
+//! The configuration of a link, and the check that plain TCP never leaves the host.
 
 use crate::events::MemberId;
 use crate::peer::handshake::{Hello, NAME_BYTES_MAX};
@@ -7,34 +7,34 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// One registered member, this one included.
+/// One registered member. The list of members includes this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerMember {
     pub name: String,
-    /// Where its link listens, `HOST:PORT`.
+    /// The address on which its link listens, as `HOST:PORT`.
     pub address: String,
-    /// It left: it is told so if it comes, and not looked for.
+    /// The member was removed. It is not dialled, and is notified of its removal if it connects.
     pub removed: bool,
 }
 
 /// How connections are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// Not at all: all members are on this host, and whoever can open a socket here is trusted.
+    /// No protection. All members are on this host, and any process that can open a socket here is trusted.
     PlainLoopback,
     /// Mutual TLS 1.3.
     Tls(TlsPaths),
 }
 
-/// Deadlines of a link; every wait has one.
+/// The timeouts of a link. Every wait has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkTiming {
-    /// For name lookup, and again for TCP's connect to each address.
+    /// The timeout for the name lookup, and separately for the TCP connection to each address.
     pub connect_timeout: Duration,
-    /// For TLS and hello together.
+    /// The timeout for the TLS handshake and the hello together.
     pub handshake_timeout: Duration,
-    /// A session that hears nothing, or can send nothing, for so long is closed. Each side sends a
-    /// sign of life after a third of it.
+    /// A session that receives nothing, or cannot send anything, for this long is closed. Each side sends a keepalive after
+    /// half of this time without a message.
     pub idle_timeout: Duration,
 }
 
@@ -51,7 +51,7 @@ impl Default for LinkTiming {
 /// Configuration of a link. A changed membership needs a new link.
 #[derive(Clone, Debug)]
 pub struct LinkConfig {
-    /// What this member says of itself; `hello.member` must be the name of `me`.
+    /// The hello that this member sends. `hello.member` must be the name of `me`.
     pub hello: Hello,
     pub me: MemberId,
     /// All members, indexed by [`MemberId`].
@@ -63,28 +63,29 @@ pub struct LinkConfig {
     pub origins: Option<PathBuf>,
 }
 
-/// The configuration of a link makes no sense.
+/// The configuration of a link is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// An address leaves this host, and there is no TLS.
+    /// An address is not on this host, and TLS is not configured.
     #[error(
-        "{what} {address} is not on this host, and no TLS is configured: make certificates with \"pgfo cert\" and configure them, or use 127.0.0.1"
+        "{what} {address} is not on this host, and no TLS is configured: create certificates with \"pgfo cert\" and \
+         configure them, or use 127.0.0.1"
     )]
     NotLoopback { what: String, address: String },
     /// An address has no port.
     #[error("address \"{address}\" of \"{member}\" is not of the form HOST:PORT")]
     Address { member: String, address: String },
-    /// The member's number and name do not agree with the list of members.
+    /// The member's number and name do not match the list of members.
     #[error("\"{name}\" is not member number {number} of the list of members")]
     NotAMember {
         /// The name in the hello.
         name: String,
         number: u8,
     },
-    /// Two members have one name, or too many members are listed, or a name is too long.
+    /// Two members have the same name, too many members are listed, or a name is too long.
     #[error("{what} in the list of members")]
     Members { what: String },
-    #[error("deadlines of the link must be longer than zero")]
+    #[error("the timeouts for peer connections must be greater than zero")]
     Timing,
 }
 
@@ -97,7 +98,7 @@ impl LinkConfig {
         }
         if self.members.len() > usize::from(u8::MAX) {
             return Err(ConfigError::Members {
-                what: format!("{} members, at most 255", self.members.len()),
+                what: format!("too many members ({}, at most 255)", self.members.len()),
             });
         }
         for (place, member) in self.members.iter().enumerate() {
@@ -129,7 +130,7 @@ impl LinkConfig {
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(bad());
         }
-        // A name other than localhost may resolve to anything tomorrow.
+        // A name other than localhost may later resolve to any address.
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(is_loopback);
         if self.security == Security::PlainLoopback && !local {
@@ -140,7 +141,7 @@ impl LinkConfig {
     }
 }
 
-/// Returns whether `ip` is of this host: 127.0.0.0/8, also mapped into IPv6, or `::1`.
+/// Returns whether `ip` is a loopback address: 127.0.0.0/8, also when mapped into IPv6, or `::1`.
 pub(crate) fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }

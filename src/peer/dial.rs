@@ -1,4 +1,5 @@
-//! Keeps one outgoing connection to one peer: look up, connect, shake hands, run, pause, again.
+//! Maintains one outgoing connection to one peer: resolve the name, connect, perform the handshake, run the session, wait, and
+//! repeat.
 
 use crate::core::admission::AtAddress;
 use crate::events::MemberId;
@@ -21,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// What all tasks of a link know.
+/// The state shared by all tasks of a link.
 pub(crate) struct Context<M> {
     pub(crate) local: Local,
     pub(crate) members: Vec<PeerMember>,
@@ -32,7 +33,7 @@ pub(crate) struct Context<M> {
 }
 
 impl<M: DeserializeOwned + Send + 'static> Context<M> {
-    /// Runs `session` to its end.
+    /// Runs `session` until it ends.
     pub(crate) async fn run(&self, session: Session, direction: Direction) {
         let number = self.sessions.fetch_add(1, Ordering::Relaxed);
         let key = SessionKey { member: session.member, direction, number };
@@ -41,7 +42,7 @@ impl<M: DeserializeOwned + Send + 'static> Context<M> {
 }
 
 enum DialError {
-    /// Nobody was reached; a normal state of a failing cluster.
+    /// The peer could not be reached. This is normal while a cluster has a failure.
     Unreachable(String),
     Refused(SocketAddr, RefusedReason),
 }
@@ -57,7 +58,7 @@ pub(crate) async fn keep_connected<M: DeserializeOwned + Send + 'static>(
             Ok(session) => {
                 let began = Instant::now();
                 context.run(session, Direction::Dialled).await;
-                // A connection that is closed at once, again and again, must not be retried faster.
+                // A connection that is repeatedly closed at once must not reset the backoff.
                 if began.elapsed() >= PAUSE_MAX {
                     backoff.reset();
                 }
@@ -77,7 +78,7 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
         state.last_error = Some(text);
     }
     if let DialError::Refused(remote, reason) = error {
-        // The hub is gone only when the link stops, and then nobody listens.
+        // The hub is gone only when the link stops, and then there is no receiver for the event.
         let _stopped = context.hub.send(HubMessage::Refused { remote, reason }).await;
     }
 }
@@ -85,14 +86,14 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
 async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialError> {
     let timing = context.timing;
     let address = &context.members[usize::from(peer.0)].address;
-    let mut failure = format!("{address} has no address");
+    let mut failure = format!("{address} does not resolve to any IP address");
     let material = context.shared.tls();
     for remote in addresses(address, timing).await.map_err(DialError::Unreachable)? {
         if material.is_none() && !is_loopback(remote.ip()) {
             return Err(DialError::Refused(remote, RefusedReason::NotLoopback));
         }
         match timeout(timing.connect_timeout, crate::tcp::connect(remote)).await {
-            Err(_) => failure = format!("{remote}: no answer within {:?}", timing.connect_timeout),
+            Err(_) => failure = format!("{remote}: no response within {:?}", timing.connect_timeout),
             Ok(Err(e)) => failure = format!("{remote}: {e}"),
             Ok(Ok(stream)) => {
                 let session = shake(context, peer, stream, remote, material.as_ref());
@@ -109,8 +110,8 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
     Err(DialError::Unreachable(failure))
 }
 
-/// Connects to the address of `peer` to see which process answers there (I5). With a process, returns its hello and IP address.
-/// The check ends in time for the handshake that waits for it.
+/// Connects to the address of `peer` to see which process answers there (I5). If a process answers, also returns its hello and
+/// IP address. The check finishes in time for the handshake that is waiting for it.
 pub(crate) async fn check_address<M>(
     context: &Context<M>,
     peer: MemberId,
@@ -118,7 +119,7 @@ pub(crate) async fn check_address<M>(
     let timing = context.timing;
     let deadline = Instant::now() + timing.handshake_timeout * 3 / 4;
     let material = context.shared.tls();
-    // The dialler reports a name that can't be resolved.
+    // The dialler reports a name that cannot be resolved.
     let remotes = addresses(&context.members[usize::from(peer.0)].address, timing).await.unwrap_or_default();
     let mut found = AtAddress::Unreachable;
     for remote in remotes.into_iter().filter(|remote| material.is_some() || is_loopback(remote.ip())) {
@@ -180,13 +181,13 @@ async fn secure<M>(
     Ok(secured)
 }
 
-/// Returns the addresses of a peer; those known before, if the name server is silent or unwell.
+/// Returns the addresses of a peer. If the name server fails or does not respond, returns the previously known addresses.
 async fn addresses(peer: &str, timing: LinkTiming) -> Result<Vec<SocketAddr>, String> {
     if let Ok(literal) = peer.parse() {
         return Ok(vec![literal]);
     }
     let parts = peer.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse::<u16>().ok()?)));
-    let (name, port) = parts.ok_or_else(|| format!("{peer} is no address with a port"))?;
+    let (name, port) = parts.ok_or_else(|| format!("{peer} is not of the form HOST:PORT"))?;
     let found = names::addresses(name, Instant::now() + timing.connect_timeout).await;
     let found = found.map_err(|why| format!("cannot resolve {peer}: {why}"))?;
     Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())

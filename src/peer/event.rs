@@ -1,4 +1,4 @@
-//! What the link tells its owner. Facts only; none of them is a verdict about a member.
+//! The events that the link reports to its owner. They are facts only; none is a verdict about a member.
 
 use crate::events::MemberId;
 use crate::peer::frame::FrameError;
@@ -7,33 +7,32 @@ use crate::peer::tls_fault::TlsFault;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A fact about a peer. Of one member, `Connected` and `Disconnected` alternate, and `Received`
-/// stands between them.
+/// A fact about a peer. For each member, `Connected` and `Disconnected` alternate, and `Received` occurs only between them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerEvent<M> {
     /// Messages can be exchanged with this run of this member.
     Connected {
         member: MemberId,
-        /// What it said of itself.
+        /// The hello that the member sent.
         hello: Hello,
     },
     /// No connection to the member is left.
     Disconnected {
         member: MemberId,
-        /// Why the last one ended.
+        /// Why the last connection ended.
         why: DisconnectReason,
     },
     Received {
-        /// The member that sent it, proven by its connection.
+        /// The sender, as proven by its connection.
         member: MemberId,
         message: M,
     },
-    /// Someone was refused, or refused this member. Rate limited.
+    /// This member refused a connection, or was refused by the other side. Rate limited.
     Refused {
-        /// Where the other side is.
+        /// The address of the other side.
         remote: SocketAddr,
         reason: RefusedReason,
-        /// Refusals since the last event that were not told.
+        /// The number of refusals since the last event that were not reported.
         suppressed: u64,
     },
 }
@@ -41,21 +40,21 @@ pub enum PeerEvent<M> {
 /// Why a session ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DisconnectReason {
-    /// The other side closed it, or its process ended.
+    /// The other side closed the connection, or its process exited.
     #[error("closed by the other side")]
     ClosedByPeer,
-    /// Nothing was heard, not even a sign of life, for the idle timeout.
-    #[error("nothing heard for {0:?}")]
+    /// Nothing was received for the idle timeout, not even a keepalive.
+    #[error("nothing received for {0:?}")]
     Idle(Duration),
-    /// The other side took nothing for the idle timeout.
+    /// The other side accepted no data for the idle timeout.
     #[error("nothing could be sent for {0:?}")]
     WriteTimeout(Duration),
-    /// A frame was hostile, broken, or of another type.
+    /// A frame was malicious, corrupt, or of an unexpected type.
     #[error("bad frame: {0}")]
     Frame(FrameError),
     #[error("transport failed: {0}")]
     Io(String),
-    /// A newer connection of the same direction took its place.
+    /// A newer connection in the same direction replaced this one.
     #[error("replaced by a newer connection")]
     Replaced,
     /// Another process now answers at the member's address.
@@ -85,17 +84,17 @@ pub enum RefusedReason {
     ByPeer(Refusal),
     #[error("{0}")]
     Tls(TlsFault),
-    /// The handshake did not end in time.
+    /// The handshake did not finish in time.
     #[error("handshake not finished within {0:?}")]
     HandshakeTimeout(Duration),
-    /// The handshake was garbage, or ended too early.
+    /// The handshake was invalid, or ended too early.
     #[error("handshake failed: {0}")]
     Handshake(FrameError),
     /// Without TLS, only this host may connect.
     #[error("no TLS is configured, so only this host may connect: configure TLS on all members")]
     NotLoopback,
-    /// Too many strangers were shaking hands; the oldest made room.
-    #[error("too many connections are in their handshake: the oldest was dropped")]
+    /// Too many unauthenticated connections were in their handshake, so the oldest was dropped.
+    #[error("too many handshakes are in progress: the oldest was dropped")]
     Overload,
 }
 

@@ -1,9 +1,9 @@
-//! Frames: a length of four bytes, big-endian, then that many bytes of bincode.
+//! Frames: a four-byte big-endian length, followed by that many bytes of bincode.
 //!
-//! The length is checked before anything is allocated, decoding is limited to the frame, and
-//! trailing bytes are an error. It must never trust a length, and never decode from a stream:
-//! bincode allocates what a hostile length says when it reads from a reader. Message types must
-//! hold no sequences of zero-sized elements (`Vec<()>`): no limit bounds the time they take.
+//! The length is checked before anything is allocated, decoding is limited to the frame, and trailing bytes are an error. This
+//! module must never trust a length, and must never decode from a stream: when bincode reads from a reader, it allocates
+//! whatever a hostile length specifies. Message types must not contain sequences of zero-sized elements (`Vec<()>`), because no
+//! limit bounds the time needed to decode them.
 
 use crate::log::RECORD_BYTES_MAX;
 use crate::peer::tls_fault::TlsFault;
@@ -13,15 +13,15 @@ use serde::de::DeserializeOwned;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Bytes of the length before each frame.
+/// The size of the length prefix of each frame, in bytes.
 pub const HEADER_BYTES: usize = 4;
 
-/// The largest body of a frame once the peer is known: the largest message, what 250 members heard of each other, stays
-/// far below, and a peer gone mad costs no more than this. What is heard is recorded, and a decision may repeat it: half a
-/// record's bound leaves room for both.
+/// The maximum size of a frame body once the peer is known. The largest message, in which 250 members report on each other, is
+/// far smaller, and a misbehaving peer can cost no more than this. A received message is recorded, and a decision may repeat
+/// it, so half of the record size limit leaves room for both.
 pub const FRAME_BYTES_MAX: usize = RECORD_BYTES_MAX / 2;
 
-/// The largest body before the peer is known: a hello with all its names fits several times.
+/// The maximum size of a frame body before the peer is known. A hello with all its names fits several times.
 pub const HANDSHAKE_FRAME_BYTES_MAX: usize = 4 * 1024;
 
 /// A frame could not be read, written, encoded or decoded.
@@ -45,9 +45,9 @@ pub enum FrameError {
     #[error("empty frame")]
     Empty,
     /// The body is not a message of the expected type.
-    #[error("frame does not decode: {detail}")]
+    #[error("could not decode frame: {detail}")]
     Malformed { detail: String },
-    /// TLS failed below the frame: a refused certificate shows only here, at the first read.
+    /// The TLS layer failed. A refused certificate becomes visible only here, at the first read.
     #[error("{0}")]
     Tls(TlsFault),
     #[error("transport failed: {detail}")]
@@ -68,11 +68,11 @@ fn options(bytes_max: usize) -> impl Options {
     bincode::DefaultOptions::new().with_limit(bytes_max as u64)
 }
 
-/// Encodes `value` as the body of a frame, without its length.
+/// Encodes `value` as the body of a frame, without the length prefix.
 ///
 /// # Errors
-/// [`FrameError::Oversized`] when it needs more than `bytes_max`, [`FrameError::Malformed`] when
-/// its type cannot be encoded.
+/// Returns [`FrameError::Oversized`] if the value needs more than `bytes_max`, and [`FrameError::Malformed`] if its type cannot
+/// be encoded.
 pub fn encode_body<T: Serialize>(value: &T, bytes_max: usize) -> Result<Vec<u8>, FrameError> {
     options(bytes_max).serialize(value).map_err(|e| match *e {
         bincode::ErrorKind::SizeLimit => {
@@ -83,10 +83,10 @@ pub fn encode_body<T: Serialize>(value: &T, bytes_max: usize) -> Result<Vec<u8>,
     })
 }
 
-/// Returns `body` with its length in front.
+/// Returns `body` with a length prefix.
 ///
 /// # Errors
-/// [`FrameError::Oversized`] above `bytes_max`, [`FrameError::Empty`] without a byte.
+/// Returns [`FrameError::Oversized`] if the body is longer than `bytes_max`, and [`FrameError::Empty`] if it is empty.
 pub fn wrap(body: &[u8], bytes_max: usize) -> Result<Vec<u8>, FrameError> {
     let header = check_length(body.len() as u64, bytes_max)?;
     let mut frame = Vec::with_capacity(HEADER_BYTES + body.len());
@@ -95,7 +95,7 @@ pub fn wrap(body: &[u8], bytes_max: usize) -> Result<Vec<u8>, FrameError> {
     Ok(frame)
 }
 
-/// Encodes `value` as a whole frame, its length in front.
+/// Encodes `value` as a whole frame, including the length prefix.
 pub fn encode<T: Serialize>(value: &T, bytes_max: usize) -> Result<Vec<u8>, FrameError> {
     wrap(&encode_body(value, bytes_max)?, bytes_max)
 }
@@ -105,11 +105,11 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     options(body.len()).deserialize(body).map_err(|e| FrameError::Malformed { detail: e.to_string() })
 }
 
-/// Reads one frame's body into `body`, which is replaced. Not cancel safe: after a cancelled read
-/// the stream must be closed.
+/// Reads one frame's body into `body`, replacing its content. Not cancel safe: after a cancelled read, the stream must be
+/// closed.
 ///
 /// # Errors
-/// [`FrameError::Closed`] when the stream ends before the frame; the others as they say.
+/// Returns [`FrameError::Closed`] if the stream ends before the frame begins. The other variants are returned as documented.
 pub async fn read_body<R: AsyncRead + Unpin>(
     reader: &mut R,
     bytes_max: usize,
@@ -128,8 +128,8 @@ pub async fn read_body<R: AsyncRead + Unpin>(
     Ok(())
 }
 
-/// A TLS stream that ends without a farewell is an end, like any other: frames have lengths, so a
-/// truncated one is seen.
+/// A TLS stream that ends without `close_notify` is treated as an ordinary end of stream. Frames have lengths, so truncation is
+/// still detected.
 fn ended(error: &io::Error, as_what: FrameError) -> FrameError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => as_what,

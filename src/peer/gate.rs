@@ -22,7 +22,7 @@ pub struct Duplicate {
     pub address: String,
     /// The address that the refused process connects from.
     pub source: IpAddr,
-    /// Whether the original is known to run. If not, the member may have moved to `source`.
+    /// Whether the original is known to be running. If not, the member may have moved to `source`.
     pub original_runs: bool,
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn admit<M>(
             let (name, address) = (hello.member.clone(), context.members[index].address.clone());
             return Err(match objection {
                 Objection::OtherProcess => Refusal::Duplicate { name, address },
-                // A connection that was dead would have timed out by now.
+                // A dead connection would have timed out by now.
                 Objection::ConnectedFromAddress if lasted > idle => Refusal::Duplicate { name, address },
                 Objection::ConnectedFromAddress | Objection::Connected | Objection::NewSource => {
                     Refusal::AlreadyConnected { name, address }

@@ -1,8 +1,8 @@
-//! The handshake: both sides say who they are, and each tells the other whether it is accepted.
+//! The handshake: both sides identify themselves, and each sends the other its verdict.
 //!
-//! The accepting side speaks first. A TLS 1.3 client learns only at its first read that its
-//! certificate was refused; with nothing of its own in flight, that alert can't be lost to a reset.
-//! It must never let a message through before both sides have said yes.
+//! The accepting side sends first. A TLS 1.3 client learns only at its first read that its certificate was refused. Because the
+//! client has no data in flight at that point, the alert cannot be lost to a connection reset. No message may pass before both
+//! sides have accepted.
 
 pub use crate::core::admission::ProcessNonce;
 use crate::events::{BootId, Incarnation, MemberId};
@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-/// Version of the handshake and of the messages after it. Members of different versions refuse
-/// each other by name, instead of misreading each other.
+/// The version of the handshake and of the messages after it. Members with different versions refuse each other explicitly
+/// instead of misreading each other.
 pub const PROTOCOL_VERSION: u16 = 3;
 
-/// First bytes of each hello, before its protocol version: what does not start so is no pgfo.
+/// The first bytes of each hello, before the protocol version. A peer that starts with anything else is not pgfo.
 pub const MAGIC: [u8; 4] = *b"pgfo";
 
-/// Longest name in a hello, in bytes: a label of a DNS name, which certificates carry.
+/// The maximum length of a name in a hello, in bytes. This is the limit of a DNS label, because certificates carry the names.
 pub const NAME_BYTES_MAX: usize = 63;
 
-/// What a member says of itself when a connection begins.
+/// The identity that a member sends when a connection begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     pub cluster: String,
@@ -33,23 +33,23 @@ pub struct Hello {
     pub incarnation: Incarnation,
     pub boot: BootId,
     pub process: ProcessNonce,
-    /// Version of its software, for people; what is behind `MEMBERS` is for members.
+    /// The software version, for display. The part after `MEMBERS` is parsed by other members.
     pub software: String,
 }
 
-/// What `software` goes on with since 0.2.0, before [`KnownMembers`]. Older members see a version in it.
+/// Since 0.2.0, `software` continues with this separator and [`KnownMembers`]. Older members treat it as part of the version.
 const MEMBERS: &str = ", members ";
 
-/// What stands before that, where a shadow says it.
+/// Precedes `MEMBERS` in the hello of a daemon in shadow mode.
 const SHADOW: &str = ", shadow";
 
-/// Returns what a member says of its software, of whether it only watches, and of the members that it knows.
+/// Returns the `software` field of a hello: the version, whether the daemon is in shadow mode, and the members that it knows.
 pub fn software(version: &str, shadow: bool, members: KnownMembers) -> String {
     format!("pgfo {version}{}{MEMBERS}{members}", if shadow { SHADOW } else { "" })
 }
 
 impl Hello {
-    /// Returns what it says of the members that it knows; a member of the release before says nothing.
+    /// Returns the digests of the members that the sender knows. A member of the previous release does not send them.
     pub fn members(&self) -> Option<KnownMembers> {
         self.software.split_once(MEMBERS).and_then(|(_, said)| KnownMembers::read(said))
     }
@@ -63,38 +63,43 @@ impl Hello {
     }
 }
 
-/// Why a member refused another; told to the other side. Grows at the end only.
+/// Why a member refused another. The refusal is sent to the other side. New variants may only be appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    #[error("protocol version {theirs} is not {ours}: run the same release of pgfo on all members")]
+    #[error("protocol version {theirs} does not match {ours}: run the same release of pgfo on all members")]
     ProtocolVersion {
         /// Version of the side that refuses.
         ours: u16,
         /// Version of the side that is refused.
         theirs: u16,
     },
-    #[error("cluster \"{theirs}\" is not \"{ours}\": check the cluster's name in both configurations")]
+    #[error(
+        "cluster name \"{theirs}\" does not match \"{ours}\": check the cluster's name in both configurations"
+    )]
     Cluster {
-        /// Name known to the side that refuses.
+        /// The cluster name of the side that refuses.
         ours: String,
-        /// Name said by the side that is refused.
+        /// The cluster name sent by the side that is refused.
         theirs: String,
     },
-    /// One would count votes that the other does not, or reach others under these names.
+    /// One member would count votes that the other does not, or would reach different hosts under the same names.
     #[error(
-        "the memberships differ: write the same name, address, role and votes to the [[member]] sections of both, as they were \
-         before `pgfo member` changed any, and restart pgfo where they were wrong"
+        "the memberships differ: in both configurations, give each [[member]] section the same name, address, role \
+         and votes as before any change by `pgfo member`, and restart pgfo where they were wrong"
     )]
     Membership,
     /// No member has this name.
-    #[error("\"{name}\" is no member of this cluster")]
+    #[error("\"{name}\" is not a member of this cluster")]
     UnknownMember { name: String },
-    /// The certificate names another member than the hello.
-    #[error("\"{claimed}\" came with the certificate of \"{certified}\": check which certificate is where")]
+    /// The certificate and the hello name different members.
+    #[error(
+        "\"{claimed}\" presented the certificate of \"{certified}\": check which certificate is installed on which host"
+    )]
     NameMismatch { claimed: String, certified: String },
     /// The certificate names no member of this cluster, or several.
     #[error(
-        "the certificate names {members} members of this cluster, not one: make one with \"pgfo cert member\""
+        "the certificate names {members} members of this cluster instead of exactly one: create a new one with \
+         \"pgfo cert member\""
     )]
     CertificateNames {
         /// How many members it names.
@@ -103,11 +108,11 @@ pub enum Refusal {
     /// The member that answered is not the one that was dialled.
     #[error("\"{found}\" answered at the address of \"{expected}\": check the addresses of both")]
     NotAddressee { expected: String, found: String },
-    /// The other side claims to be this very member.
-    #[error("\"{name}\" is this member itself: each member needs a name of its own")]
+    /// The other side claims to be this member.
+    #[error("\"{name}\" is this member's own name: each member needs a unique name")]
     Myself { name: String },
-    /// One of both changes nothing, and must not be counted on.
-    #[error("only one of both is a shadow: start all daemons with --shadow, or none")]
+    /// One of the two members is in shadow mode. It makes no changes, so the other must not rely on it.
+    #[error("only one of the two members runs in shadow mode: start all daemons with --shadow, or none")]
     Shadow,
     /// The refused process is a copy of the member (I5).
     #[error("another process runs as \"{name}\" at {address}: stop pgfo on the clone")]
@@ -132,14 +137,14 @@ enum Verdict {
     Refused(Refusal),
 }
 
-/// What the transport knows of the other side, before it speaks.
+/// What the transport knows about the other side before its hello arrives.
 #[derive(Clone, Debug)]
 pub(crate) enum Identity {
     /// Its certificate names this member, and no other.
     Certified(MemberId),
     /// Its certificate does not name exactly one member.
     Unusable(Refusal),
-    /// There is no certificate; it comes from this host, and its word is taken.
+    /// There is no certificate. The connection comes from this host, and the name in its hello is trusted.
     Claimed,
 }
 
@@ -156,7 +161,7 @@ impl fmt::Debug for Local {
     }
 }
 
-/// The handshake did not end in a yes from both.
+/// The handshake did not end with both sides accepting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error("refused: {0}")]
@@ -216,7 +221,8 @@ impl Local {
     }
 }
 
-/// Runs the accepting side: hello out; hello and verdict in. After a success the caller sends the verdict with [`conclude`].
+/// Runs the accepting side: sends the hello, then receives the other side's hello and verdict. On success, the caller sends the
+/// verdict with [`conclude`].
 pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     local: &Local,
@@ -226,7 +232,7 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     let theirs = read_hello(stream).await;
     let ours = judge(theirs, local, identity, None)?;
     let verdict_in = match &ours {
-        // Someone of another version may not know this verdict's form.
+        // A peer with another protocol version may not use the same verdict format.
         Err(Refusal::ProtocolVersion { .. }) => None,
         _ => Some(read_verdict(stream).await?),
     };
@@ -263,7 +269,7 @@ pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
 }
 
-/// Runs the dialling side: hello in; hello and verdict out; verdict in.
+/// Runs the dialling side: receives the hello, sends its own hello and verdict, then receives the other side's verdict.
 pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     local: &Local,
@@ -274,7 +280,7 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let ours = judge(theirs, local, identity, Some(dialled))?;
     write_hello(stream, &local.hello).await?;
     write_verdict(stream, &ours).await?;
-    // A refusal is waited for as well, so that ours is read before the connection goes.
+    // Wait for the verdict even after a refusal, so that the other side reads ours before the connection closes.
     let verdict_in = read_verdict(stream).await;
     match (ours, verdict_in) {
         (Err(refusal), _) => Err(HandshakeError::RefusedByUs(refusal)),
@@ -324,7 +330,7 @@ async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, Hello
     let mut body = Vec::new();
     frame::read_body(stream, HANDSHAKE_FRAME_BYTES_MAX, &mut body).await.map_err(HelloError::Frame)?;
     let Some((version, rest)) = body.strip_prefix(&MAGIC).and_then(|r| r.split_first_chunk::<2>()) else {
-        return Err(malformed("not a hello of pgfo"));
+        return Err(malformed("not a pgfo hello message"));
     };
     let theirs = u16::from_be_bytes(*version);
     if theirs != PROTOCOL_VERSION {
@@ -417,11 +423,12 @@ mod tests {
         assert!(left.is_ok() && right.is_ok(), "{left:?} {right:?}");
         let (left, _) = shake(with(0, 1, files(7)), with(1, 2, files(8)), Identity::Claimed).await;
         assert_eq!(left.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Membership));
-        // A member of the release before says nothing more.
+        // A member of the previous release sends no further digests.
         let (left, _) = shake(with(0, 1, files(7)), local(1), Identity::Claimed).await;
         assert!(left.is_ok(), "{left:?}");
 
-        // Once a command has changed the members, who was away learns them, unless it began with other voters.
+        // Once a command has changed the members, a member that was away learns the new list, unless it started with different
+        // voters.
         let changed = |first: u8| KnownMembers::new([9; 32], [first; 32], true);
         let (left, right) = shake(with(0, 1, files(7)), with(1, 2, changed(5)), Identity::Claimed).await;
         assert!(left.is_ok() && right.is_ok(), "{left:?} {right:?}");

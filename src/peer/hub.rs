@@ -1,7 +1,6 @@
-//! The hub: one task that knows which sessions count, and tells the link's owner in one order.
+//! The hub: a single task that knows which sessions are current, and reports events to the link's owner in one order.
 //!
-//! It must never let a message of a replaced session through, and never tell of a member's second
-//! connection as if it were a second member.
+//! It must never pass on a message from a replaced session, and never report a member's second connection as a second member.
 
 use crate::core::admission::{Known, Origin};
 use crate::events::MemberId;
@@ -16,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 
-/// What sessions, dialler and listener tell the hub.
+/// The messages that the sessions, the dialler and the listener send to the hub.
 pub(crate) enum HubMessage<M> {
     Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
     Received { key: SessionKey, message: M },
@@ -30,7 +29,7 @@ pub(crate) struct Slot {
     pub(crate) sender: mpsc::Sender<Vec<u8>>,
 }
 
-/// What is known of one peer; written by hub and dialler, read by handles.
+/// The state of one peer. The hub and the dialler write it, and handles read it.
 #[derive(Default)]
 pub(crate) struct PeerState {
     /// Newest session by [`Direction`].
@@ -55,7 +54,7 @@ impl PeerState {
         }
     }
 
-    /// Returns the number of the open session that the peer made.
+    /// Returns the number of the open session that the peer initiated.
     pub(crate) fn accepted_session(&self) -> Option<u64> {
         self.slots[Direction::Accepted as usize].as_ref().map(|slot| slot.number)
     }
@@ -191,7 +190,7 @@ fn up<M>(peer: &mut PeerState, key: SessionKey, hello: Hello, slot: Slot) -> [Op
     let member = key.member;
     let same_process = peer.hello.as_ref().map(|known| known.process == hello.process);
     if same_process == Some(false) {
-        // Dropping their senders ends the sessions of the process that was.
+        // Dropping their senders ends the sessions of the previous process.
         peer.slots = [None, None];
     }
     peer.slots[key.direction as usize] = Some(slot);

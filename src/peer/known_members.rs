@@ -1,22 +1,25 @@
-//! What a member says of the members that it knows, when a connection begins: digests, short enough for a line of text.
+//! The digests of the known members that a member sends when a connection begins. They are short enough for one line of text.
 //!
-//! Who counts other voters must never be taken for one who agrees. Where somebody is binds nobody, and keeps nobody out.
+//! A member that counts different voters must never be mistaken for one that agrees. A member's location is not binding, and
+//! does not cause a refusal.
 
 use std::fmt;
 
 /// Digests of the members that a member knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownMembers {
-    /// Of those that it counts now, with their addresses as long as the files name them.
+    /// The digest of the members that it counts now. It includes their addresses for as long as those come from the
+    /// configuration files.
     pub now: u64,
-    /// Of the names, roles and votes that it began with.
+    /// The digest of the names, roles and votes that it started with.
     first: u64,
-    /// A command has changed them since: what the files say of them otherwise is not in force.
+    /// Whether a command has changed the members since. If so, the rest of what the configuration files say about them no
+    /// longer applies.
     is_changed: bool,
 }
 
 impl KnownMembers {
-    /// Takes two SHA-256 digests, of which 48 bits each are enough to notice a mistake.
+    /// Takes two SHA-256 digests and keeps 48 bits of each, which is enough to detect a mistake.
     pub fn new(now: [u8; 32], first: [u8; 32], is_changed: bool) -> Self {
         let short = |digest: [u8; 32]| digest.iter().take(6).fold(0, |all, byte| all << 8 | u64::from(*byte));
         Self { now: short(now), first: short(first), is_changed }
@@ -29,8 +32,8 @@ impl KnownMembers {
         Some(Self { now: number(now)?, first: number(first)?, is_changed: text.contains('+') })
     }
 
-    /// Returns whether two members may talk. Who was away while the members were first changed learns of that, whatever its file
-    /// says of locations and addresses, if it began with the same voters.
+    /// Returns whether two members may communicate. A member that was away during the first membership change may connect and
+    /// learn of it if it started with the same voters, whatever locations and addresses its file has.
     pub(super) fn agree_with(self, other: Self) -> bool {
         self.now == other.now || (self.is_changed || other.is_changed) && self.first == other.first
     }

@@ -1,18 +1,19 @@
-//! Limits how often refusals are told, so that a stranger cannot fill the event log.
+//! Limits how often refusals are reported, so that an unknown client cannot fill the event log.
 
 use crate::peer::event::RefusedReason;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// The same refusal of the same host is told once in this time: a misconfigured member tries
-/// every second, and stays visible.
+/// The same refusal of the same host is reported once in this interval. A misconfigured member retries every second, and so
+/// remains visible.
 const SAME_WINDOW: Duration = Duration::from_secs(60);
 
-/// Told refusals that are remembered; a host with more faces than that meets the bucket below.
+/// The number of reported refusals that are remembered. A host that causes more distinct refusals is limited by the token
+/// bucket below.
 const REMEMBERED_MAX: usize = 64;
 
-/// Different refusals told at once; then one a second.
+/// The number of different refusals that may be reported in a burst. After that, one per second is reported.
 const BURST_MAX: u32 = 10;
 
 const REFILL_EVERY: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ impl RefusalLimiter {
         Self { told: VecDeque::new(), tokens: BURST_MAX, refilled: now, suppressed: 0 }
     }
 
-    /// Returns how many were suppressed before this one if it may be told, `None` if not.
+    /// If this refusal may be reported, returns how many were suppressed before it. Otherwise returns `None`.
     pub(crate) fn admit(&mut self, now: Instant, remote: IpAddr, reason: &RefusedReason) -> Option<u64> {
         self.refill(now);
         while self.told.front().is_some_and(|(_, _, at)| now.duration_since(*at) >= SAME_WINDOW) {
@@ -74,7 +75,7 @@ mod tests {
         let garbage = |bytes: u64| {
             RefusedReason::Handshake(FrameError::Oversized { bytes: 70_000 + bytes, bytes_max: 4096 })
         };
-        // The first one that is told reports the repeat.
+        // The first refusal that is reported includes the suppressed repeat in its count.
         let told = (0..100).filter(|n| limiter.admit(begin, ip, &garbage(*n)).is_some()).count();
         assert_eq!(told, 9);
         let later = begin + SAME_WINDOW;

@@ -1,8 +1,8 @@
-//! The link of one member to all others, and the handle through which messages are sent.
+//! The link from one member to all others, and the handle through which messages are sent.
 //!
-//! A member dials every other, and accepts from every other; each connection carries messages both
-//! ways, so it is enough that one side can reach the other. A lost message is normal: nothing here
-//! repeats, orders across reconnects, or promises delivery.
+//! A member dials every other member and accepts connections from every other member. Each connection carries messages in both
+//! directions, so it is enough that one side can reach the other. Losing a message is normal: this module does not retransmit,
+//! does not preserve order across reconnections, and does not guarantee delivery.
 
 use crate::events::{MemberId, Release};
 use crate::peer::config::{ConfigError, LinkConfig, Security};
@@ -25,24 +25,26 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
 
-/// Events that wait for the owner. When it is full nothing more is read from the sockets, so a
-/// slow owner slows its peers' messages, not its memory.
+/// The capacity of the owner's event queue. When it is full, nothing more is read from the sockets, so a slow owner delays its
+/// peers' messages instead of using more memory.
 const EVENTS_MAX: usize = 1024;
 
-/// Messages between the sessions and the hub; small, because the queue above is the buffer.
+/// The capacity of the queue between the sessions and the hub. It is small, because the event queue above is the buffer.
 const HUB_MESSAGES_MAX: usize = 64;
 
-/// The link could not be started, or its certificates not be loaded again.
+/// The link could not be started, or its certificates could not be reloaded.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A certificate or key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsFileError),
     /// The address cannot be listened on.
-    #[error("cannot listen on {address} for peers: {cause}; is another pgfo running, or the port taken?")]
+    #[error(
+        "cannot listen on {address} for peers: {cause}; check whether another pgfo daemon or another program uses this port"
+    )]
     Listen { address: SocketAddr, cause: std::io::Error },
 }
 
@@ -51,8 +53,8 @@ pub enum StartError {
 pub struct PeerLink;
 
 impl PeerLink {
-    /// Listens, and starts to connect to all other members. Must be called inside a tokio runtime.
-    /// The link ends when all handles or the receiver are dropped, or at [`PeerHandle::stop`].
+    /// Listens, and starts connecting to all other members. Must be called inside a tokio runtime. The link ends when all
+    /// handles or the receiver are dropped, or when [`PeerHandle::stop`] is called.
     pub fn start<M: Serialize + DeserializeOwned + Send + 'static>(
         config: LinkConfig,
     ) -> Result<(PeerHandle<M>, mpsc::Receiver<PeerEvent<M>>), StartError> {
@@ -63,7 +65,7 @@ impl PeerLink {
         Self::start_on(listener, config)
     }
 
-    /// As [`PeerLink::start`], on a socket that listens already; `config.listen` must be its address.
+    /// Like [`PeerLink::start`], but on a socket that is already listening. `config.listen` must be its address.
     pub fn start_on<M: Serialize + DeserializeOwned + Send + 'static>(
         listener: std::net::TcpListener,
         config: LinkConfig,
@@ -106,7 +108,7 @@ impl PeerLink {
 }
 
 impl LinkConfig {
-    /// Checks all that can be known before it listens, and loads the certificates.
+    /// Runs all checks that are possible before listening, and loads the certificates.
     pub fn check(&self) -> Result<Option<TlsMaterial>, StartError> {
         self.validate()?;
         Ok(load(self)?)
@@ -142,31 +144,32 @@ impl Drop for Owner {
     }
 }
 
-/// What became of a message that was given to [`PeerHandle::send`].
+/// The result of [`PeerHandle::send`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
-    /// It waits for the socket; whether it arrives is unknown.
+    /// The message was queued for the socket. Whether it arrives is unknown.
     Queued,
     /// The member is not connected; the message was dropped and counted.
     NotConnected,
-    /// The member takes nothing; the message was dropped and counted.
+    /// The member is not accepting data; the message was dropped and counted.
     QueueFull,
-    /// The message does not fit into a frame or cannot be encoded; dropped and counted.
+    /// The message does not fit into a frame or cannot be encoded; it was dropped and counted.
     NotEncodable,
     /// There is no such member, or it is this one.
     NoSuchMember,
 }
 
-/// What is known of the link to one member.
+/// The status of the link to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// What the connected process said of itself; `None` when not connected.
+    /// The hello of the connected process; `None` when not connected.
     pub hello: Option<Hello>,
     pub sent: u64,
-    /// Messages dropped, because it was not connected or took nothing, or they were too large.
+    /// The number of messages dropped because the member was not connected or not accepting data, or because they were too
+    /// large.
     pub dropped: u64,
     pub received: u64,
-    /// Why it could not be reached, or why the last connection ended; `None` once connected.
+    /// Why the member could not be reached, or why the last connection ended; `None` once connected.
     pub last_error: Option<String>,
 }
 
@@ -200,7 +203,7 @@ impl<M: Serialize> PeerHandle<M> {
         match encoded {
             Err(_) => outcome = SendOutcome::NotEncodable,
             Ok(mut frame) => {
-                // Dialled first, so that messages keep their order while both connections stand.
+                // The dialled connection is tried first, so that messages keep their order while both connections are open.
                 for slot in peer.slots.iter().flatten() {
                     match slot.sender.try_send(frame) {
                         Ok(()) => {
@@ -222,7 +225,8 @@ impl<M: Serialize> PeerHandle<M> {
 }
 
 impl<M> PeerHandle<M> {
-    /// Returns whether the process that is connected as `member` says that of itself; none says nothing.
+    /// Returns whether the hello of the process that is connected as `member` satisfies `that`. Returns false without a
+    /// connection.
     pub fn says(&self, member: MemberId, that: impl FnOnce(&Hello) -> bool) -> bool {
         let peers = self.owner.shared.peers();
         peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref()).is_some_and(that)
@@ -235,7 +239,7 @@ impl<M> PeerHandle<M> {
         hello.map_or(Release::Current, |hello| Release::of(&hello.software))
     }
 
-    /// Returns what is known of the link to `member`, `None` if there is no such member.
+    /// Returns the status of the link to `member`, or `None` if there is no such member.
     pub fn status(&self, member: MemberId) -> Option<PeerStatus> {
         let peers = self.owner.shared.peers();
         peers.get(usize::from(member.0)).map(|peer| PeerStatus {
@@ -255,7 +259,7 @@ impl<M> PeerHandle<M> {
         claimants.filter_map(|(claimant, member)| claimant.duplicate(&member.name, &member.address)).collect()
     }
 
-    /// Returns why the file [`LinkConfig::origins`] can't be used.
+    /// Returns why the file [`LinkConfig::origins`] cannot be used.
     pub fn origins_error(&self) -> Option<String> {
         self.owner.shared.origins_error()
     }
@@ -266,8 +270,8 @@ impl<M> PeerHandle<M> {
         self.owner.shared.tls().map(|material| material.expires_unix_s())
     }
 
-    /// Loads the certificates again. New connections use them, those that stand go on; after an
-    /// error everything stays as it was. Without TLS it does nothing.
+    /// Reloads the certificates. New connections use them, and existing connections continue. After an error nothing changes.
+    /// Does nothing without TLS.
     pub fn reload_tls(&self) -> Result<(), TlsFileError> {
         if let Some(material) = load(&self.owner.config)? {
             self.owner.shared.set_tls(material);
@@ -282,7 +286,7 @@ impl<M> PeerHandle<M> {
             task.abort();
         }
         for task in tasks {
-            // Each ends as aborted; one that panicked is gone as well.
+            // Each task ends as aborted. A task that panicked has also ended.
             let _aborted = task.await;
         }
     }

@@ -1,5 +1,5 @@
-//! Peers: frames, handshake, mutual TLS and the link between members. Decides nothing about
-//! failover: it carries messages, says who is connected, and refuses strangers with a reason.
+//! Peers: frames, handshake, mutual TLS and the link between members. This module decides nothing about failover. It carries
+//! messages, reports which members are connected, and refuses other clients with a reason.
 
 mod accept;
 mod backoff;

@@ -1,4 +1,4 @@
-//! Stores where each member was last seen, so that a restarted daemon does not take a clone for the original (I5).
+//! Stores where each member was last seen, so that a restarted daemon does not mistake a clone for the original (I5).
 
 use crate::core::admission::Origin;
 use crate::os;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause before a failed write is repeated.
+/// The delay before a failed write is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The content of the file. An entry is keyed by name and address, so it no longer applies once the member's address is changed.
@@ -28,7 +28,9 @@ pub(crate) fn load(file: &Path, members: &[PeerMember], shared: &Shared) {
                 peer.origin = stored.get(&key(member)).copied();
             }
         }
-        Err(error) => shared.set_origins_error(Some(format!("{} can't be read: {error}", file.display()))),
+        Err(error) => {
+            shared.set_origins_error(Some(format!("{} could not be read: {error}", file.display())))
+        }
     }
 }
 
@@ -44,7 +46,7 @@ pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<Sh
     loop {
         shared.origins_changed.notified().await;
         while let Err(error) = write(file.clone(), snapshot(&members, &shared)).await {
-            shared.set_origins_error(Some(format!("{} can't be written: {error}", file.display())));
+            shared.set_origins_error(Some(format!("{} could not be written: {error}", file.display())));
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         shared.set_origins_error(None);

@@ -1,8 +1,8 @@
-//! One connection after its handshake: reads messages, writes messages, and notices silence.
+//! One connection after its handshake. A session reads messages, writes messages, and detects silence.
 //!
-//! Each wait has a deadline. It must never outlive the idle timeout without a frame from the other
-//! side: a peer that was stopped, or a network that swallows packets, still acknowledges or stays
-//! silent in the kernel, and only the application knows.
+//! Every wait has a timeout. A session must never last longer than the idle timeout without a frame from the other side. The
+//! kernel of a stopped peer still acknowledges data, and a network that drops packets produces no error, so only the
+//! application can detect either.
 
 use crate::events::MemberId;
 use crate::peer::event::DisconnectReason;
@@ -18,31 +18,31 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Messages that wait for a connected peer. Members exchange a few messages a second; a queue of
-/// this length means that the peer takes nothing, and old messages are of no use to it.
+/// The capacity of the send queue for a connected peer. Members exchange a few messages per second. A full queue means that the
+/// peer is not reading, and old messages are of no use to it.
 pub(crate) const QUEUE_MESSAGES_MAX: usize = 64;
 
-/// About what one packet carries.
+/// The approximate payload of one packet.
 const PACKET_BYTES: usize = 1400;
 
-/// A sign of life is sent after this share of the idle timeout without a message. Members speak at
-/// every heartbeat, a third of it: a sign of life sent as often would only run beside them.
+/// A keepalive is sent after the idle timeout divided by this number has passed without a message. Members send a message at
+/// every heartbeat, which is a third of the timeout, so keepalives at that rate would be redundant.
 const ALIVE_SHARE: u32 = 2;
 
-/// A message that arrives is answered by a sign of life if nothing was sent for this share of the idle
-/// timeout: of two connections between two members each carries one direction only, and a heart that beats
-/// anyway needs no timer of its own.
+/// A received message is answered with a keepalive if nothing was sent for the idle timeout divided by this number. Each of the
+/// two connections between two members carries messages in only one direction, and answering the heartbeats avoids a separate
+/// timer.
 const ANSWER_SHARE: u32 = 4;
 
-/// Who opened the connection. One connection of each direction counts, so that two members that
-/// dial each other at one moment never close each other's connections.
+/// Which side opened the connection. One connection in each direction is current, so that two members that dial each other
+/// simultaneously never close each other's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     Dialled = 0,
     Accepted = 1,
 }
 
-/// Names one session of this process.
+/// Identifies one session of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionKey {
     pub(crate) member: MemberId,
@@ -60,7 +60,7 @@ pub(crate) struct Session {
     pub(crate) may_replace: bool,
 }
 
-/// What is in a frame. Grows at the end only.
+/// The content of a frame. New variants may only be appended.
 #[derive(Deserialize)]
 enum Inbound<M> {
     Alive,
@@ -78,7 +78,7 @@ pub(crate) fn encode<M: Serialize>(message: &M) -> Result<Vec<u8>, FrameError> {
     frame::encode(&Outbound::Message(message), FRAME_BYTES_MAX)
 }
 
-/// Runs a session to its end.
+/// Runs a session until it ends.
 pub(crate) async fn run<M: DeserializeOwned + Send + 'static>(
     session: Session,
     key: SessionKey,
@@ -97,7 +97,7 @@ pub(crate) async fn run<M: DeserializeOwned + Send + 'static>(
         why = write_all(writer, queue, idle, &heard) => why,
         () = hub.closed() => return,
     };
-    // The hub is gone only when the link stops, and then nobody listens.
+    // The hub is gone only when the link stops, and then there is no receiver for the event.
     let _stopped = hub.send(HubMessage::Down { key, why }).await;
 }
 
@@ -150,13 +150,14 @@ async fn write_all(
         let mut frames = match timeout_at(written + idle / ALIVE_SHARE, next).await {
             Ok(Some(frame)) => frame,
             Ok(None) => {
-                // A farewell is a courtesy: the connection ends, whether it arrives or not.
+                // The shutdown is only a courtesy. The connection ends whether or not the other side receives it.
                 let _courtesy = timeout(idle, writer.shutdown()).await;
                 return DisconnectReason::Replaced;
             }
             Err(_) => alive.clone(),
         };
-        // A heartbeat and the request for the lease share a packet: TCP resends steadily only while few are under way.
+        // A heartbeat and the lease request share a packet, because TCP retransmits at a steady rate only while few packets
+        // are in flight.
         while frames.len() < PACKET_BYTES
             && let Ok(frame) = queue.try_recv()
         {
@@ -174,7 +175,7 @@ async fn write_all(
     }
 }
 
-/// Waits for a message that is heard at `from` or later.
+/// Waits for a message that is received at `from` or later.
 async fn heard_after(heard: &Notify, from: Instant) {
     loop {
         heard.notified().await;

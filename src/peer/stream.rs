@@ -1,11 +1,11 @@
-//! The byte stream below a session, plain or TLS, and the socket options both need.
+//! The byte stream under a session, either plain or TLS, and the socket options that both need.
 
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// A connected stream, whatever protects it.
+/// A connected stream, with or without TLS.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
@@ -13,8 +13,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
 /// An owned [`Duplex`].
 pub(crate) type BoxedDuplex = Box<dyn Duplex>;
 
-/// Sends small messages at once, and lets the kernel give up on unacknowledged data after `idle`,
-/// as the session does.
+/// Sends small messages without delay, and makes the kernel give up on unacknowledged data after `idle`, as the session does.
 pub(crate) fn tune(stream: &TcpStream, idle: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
     crate::tcp::resend_steadily(stream)?;

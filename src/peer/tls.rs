@@ -1,8 +1,8 @@
-//! Mutual TLS 1.3 between members, with the cluster's own authority.
+//! Mutual TLS 1.3 between members, with the cluster's own certificate authority.
 //!
-//! A certificate carries the DNS name `NAME.CLUSTER.pgfo` and so names exactly one member. This
-//! file must never accept a certificate that the authority did not sign, nor fall back to less
-//! than TLS 1.3; and it never shows what is in a key file.
+//! A certificate carries the DNS name `NAME.CLUSTER.pgfo`, and so names exactly one member. This file must never accept a
+//! certificate that the authority did not sign, and never fall back to a version below TLS 1.3. It never displays the content
+//! of a key file.
 
 use crate::config::is_name;
 use crate::events::MemberId;
@@ -20,13 +20,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// Last label of the names in certificates; no such domain exists, so no public authority signs it.
+/// The last label of the names in certificates. No such domain exists, so no public authority signs it.
 pub const NAME_SUFFIX: &str = "pgfo";
 
-/// Largest certificate or key file read, in bytes: a chain of several certificates fits.
+/// The maximum size of a certificate or key file, in bytes. A chain of several certificates fits.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Where the certificates are.
+/// The paths of the certificate files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsPaths {
     pub ca: PathBuf,
@@ -40,33 +40,34 @@ pub struct TlsPaths {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFileError {
     /// The file cannot be read.
-    #[error("cannot read {}: {cause}; make certificates with \"pgfo cert\", and check owner and mode", path.display())]
+    #[error("cannot read {}: {cause}; create certificates with \"pgfo cert\", and check the file's owner and mode", path.display())]
     Read { path: PathBuf, cause: std::io::Error },
-    /// The file holds nothing of the kind that was expected.
-    #[error("{} holds no usable {what} ({detail}); make it anew with \"pgfo cert\"", path.display())]
+    /// The file does not contain the expected kind of data.
+    #[error("{} contains no usable {what} ({detail}); recreate it with \"pgfo cert\"", path.display())]
     Content {
         path: PathBuf,
-        /// What it should hold.
+        /// What the file should contain.
         what: &'static str,
-        /// What the parser said; never the content.
+        /// The parser's error message; never the file's content.
         detail: String,
     },
-    /// Others than the owner may read the key.
-    #[error("{} has mode {mode:04o}, others can read the key: run \"chmod 600 {}\"", path.display(), path.display())]
+    /// Users other than the owner can read the key.
+    #[error("{} has mode {mode:04o}, so other users can read the key: run \"chmod 600 {}\"", path.display(), path.display())]
     KeyMode { path: PathBuf, mode: u32 },
-    /// The certificate is of another member or another cluster.
-    #[error("{} does not name {expected}: make one with \"pgfo cert member\"", path.display())]
+    /// The certificate belongs to another member or another cluster.
+    #[error("{} does not name {expected}: create this member's certificate with \"pgfo cert member\"", path.display())]
     NotOurs {
         path: PathBuf,
         /// DNS name that it should carry.
         expected: String,
     },
-    /// Key and certificate do not belong together.
-    #[error("{} and {} do not belong together ({detail}): copy both from one \"pgfo cert member\"", certificate.display(), key.display())]
+    /// The key does not match the certificate.
+    #[error("{} and {} do not belong together ({detail}): copy both from the same run of \"pgfo cert member\"", certificate.display(), key.display())]
     Pair { certificate: PathBuf, key: PathBuf, detail: String },
     /// A name that no certificate can carry.
     #[error(
-        "\"{name}\" cannot stand in a certificate: use letters, digits, '-', '_' and '.', at most 63 (of a name with a '.', each '.' and '_' counts twice), starting with a letter or digit"
+        "\"{name}\" cannot be used in a certificate: use at most 63 letters, digits, '-', '_' and '.', starting with \
+         a letter or digit (in a name that contains a '.', each '.' and '_' counts twice)"
     )]
     Name {
         /// The name of a member or a cluster.
@@ -79,8 +80,9 @@ pub fn certificate_name(member: &str, cluster: &str) -> Result<String, TlsFileEr
     Ok(format!("{}.{}.{NAME_SUFFIX}", label(member)?, label(cluster)?))
 }
 
-/// Returns the one label that stands for a name, and for no other of the cluster: case says nothing in either. What a label
-/// can't hold is spelled out behind an underscore, with which no name begins.
+/// Returns the DNS label for a name. No other name in the cluster has the same label; both names and labels are
+/// case-insensitive. Characters that a label cannot contain are escaped, and such a label begins with an underscore, which no
+/// name does.
 fn label(name: &str) -> Result<String, TlsFileError> {
     const LABEL_MAX: usize = 63;
     let lower = name.to_ascii_lowercase();
@@ -111,12 +113,12 @@ impl fmt::Debug for TlsMaterial {
 }
 
 impl TlsMaterial {
-    /// Loads the files and checks that they belong together and name `member` of `cluster`. A
-    /// certificate that has expired is loaded: peers refuse it, and say so.
+    /// Loads the files, and checks that they belong together and name `member` of `cluster`. An expired certificate is loaded;
+    /// peers then refuse it and report why.
     pub fn load(paths: &TlsPaths, member: &str, cluster: &str) -> Result<Self, TlsFileError> {
         let mut roots = RootCertStore::empty();
         for root in certificates(&paths.ca)? {
-            roots.add(root).map_err(|e| content(&paths.ca, "authority certificate", &e))?;
+            roots.add(root).map_err(|e| content(&paths.ca, "CA certificate", &e))?;
         }
         let roots = Arc::new(roots);
         let chain = certificates(&paths.certificate)?;
@@ -137,14 +139,15 @@ impl TlsMaterial {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
-            .map_err(|e| content(&paths.ca, "authority certificate", &e))?;
+            .map_err(|e| content(&paths.ca, "CA certificate", &e))?;
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(pair)?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(pair)?;
-        // No resumption: each connection proves its certificate anew, against what is loaded now.
+        // No session resumption: each connection presents its certificate again, and is verified against the currently loaded
+        // files.
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         let mut client = ClientConfig::builder_with_provider(provider)
@@ -208,10 +211,10 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     let read_error = |cause| TlsFileError::Read { path: path.to_owned(), cause };
     let metadata = fs::metadata(path).map_err(read_error)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
-        return Err(content(path, "PEM", &"not a file of ordinary size"));
+        return Err(content(path, "PEM", &"not a regular file, or too large"));
     }
     let bytes = fs::read(path).map_err(read_error)?;
-    // What stands around the PEM sections may be in any code page.
+    // The text around the PEM sections may be in any encoding.
     Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 

@@ -1,4 +1,4 @@
-//! What went wrong in a TLS handshake, in the operator's terms: which side refused, and why.
+//! Describes a failed TLS handshake in the operator's terms: which side refused, and why.
 
 use std::fmt;
 use std::io;
@@ -10,7 +10,7 @@ use rustls::{AlertDescription, CertificateError};
 pub enum FaultSide {
     /// This member refused the other side.
     Us,
-    /// The other side refused this member, and said so in an alert.
+    /// The other side refused this member, and sent an alert.
     Peer,
 }
 
@@ -21,16 +21,16 @@ pub enum TlsFaultKind {
     Expired,
     /// The certificate is not valid yet: a wall clock is wrong.
     NotYetValid,
-    /// The certificate was signed by another authority.
+    /// The certificate was signed by a different authority.
     OtherAuthority,
-    /// The certificate names somebody else.
+    /// The certificate is for a different name.
     WrongName,
-    /// The certificate was refused for another reason; an alert often says no more. A wrong name
-    /// arrives as this at the side that was refused.
+    /// The certificate was refused for another reason; an alert often gives no details. The refused side also sees a wrong name
+    /// as this variant.
     BadCertificate,
     /// Not TLS 1.3, or not TLS at all.
     NotTls13,
-    /// Anything else; the detail says what.
+    /// Any other failure; the detail describes it.
     Other,
 }
 
@@ -51,18 +51,27 @@ impl fmt::Display for TlsFault {
         match self.kind {
             TlsFaultKind::NoCertificate => write!(f, "{whose} certificate is missing"),
             TlsFaultKind::Expired => {
-                write!(f, "{whose} certificate has expired: make a new one with \"pgfo cert member\"")
+                write!(f, "{whose} certificate has expired: create a new one with \"pgfo cert member\"")
             }
             TlsFaultKind::NotYetValid => {
                 write!(f, "{whose} certificate is not valid yet: check the clocks of both hosts")
             }
             TlsFaultKind::OtherAuthority => {
-                write!(f, "{whose} certificate was signed by another authority: all members need one ca.crt")
+                write!(
+                    f,
+                    "{whose} certificate was signed by another authority: all members need the same ca.crt"
+                )
             }
-            TlsFaultKind::WrongName => write!(f, "{whose} certificate names somebody else ({})", self.detail),
+            TlsFaultKind::WrongName => {
+                write!(f, "{whose} certificate is for a different name ({})", self.detail)
+            }
             TlsFaultKind::BadCertificate => write!(f, "{whose} certificate was refused ({})", self.detail),
             TlsFaultKind::NotTls13 => {
-                write!(f, "no TLS 1.3: is TLS configured on both members? ({})", self.detail)
+                write!(
+                    f,
+                    "the other side does not use TLS 1.3: check that TLS is configured on both members ({})",
+                    self.detail
+                )
             }
             TlsFaultKind::Other => write!(f, "TLS failed ({})", self.detail),
         }

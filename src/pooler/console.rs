@@ -1,5 +1,5 @@
-//! The console's own language: one command at a time, and everything that comes from outside in quotes. Each command has a deadline,
-//! and none is sent once the lease is over.
+//! The command language of PgBouncer's admin console. Commands are sent one at a time, and every external value is quoted. Each
+//! command has a deadline, and no command is sent after the lease has expired.
 
 use super::trouble::Trouble;
 use crate::os;
@@ -11,16 +11,16 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// PgBouncer has one thread, and after a failover all of its clients may log in before pgfo.
+/// PgBouncer is single-threaded, and after a failover all of its clients may log in before pgfo does.
 const LOGIN_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Until when this member may tell poolers where to lead.
+/// The period during which this member may redirect poolers.
 #[derive(Clone, Debug)]
 pub struct Mandate {
-    /// The end of its lease.
+    /// The time at which this member's lease expires.
     pub until: BootNanos,
-    /// Set as soon as it may have given the lease up.
+    /// Set as soon as this member may have released the lease.
     pub revoked: Rc<Cell<bool>>,
 }
 
@@ -30,31 +30,31 @@ impl Mandate {
     }
 }
 
-/// An open console.
+/// An open connection to the admin console.
 #[derive(Debug)]
 pub struct Console {
     link: Link,
 }
 
 impl Console {
-    /// Logs in.
+    /// Connects to the console and logs in.
     pub async fn open(connector: &Connector) -> Result<Self, Trouble> {
         let opened = connector.open(None, Instant::now() + LOGIN_MAX).await;
         Ok(Self { link: opened.map_err(|error| Trouble::of_login(&error))? })
     }
 
-    /// Returns whether the connection is gone.
+    /// Returns whether the connection is closed.
     pub fn is_closed(&self) -> bool {
         self.link.is_closed()
     }
 
-    /// Asks for one of its tables, row by row.
+    /// Runs a `SHOW` command and returns its rows.
     pub(super) async fn show(&self, what: &'static str) -> Result<Vec<BTreeMap<String, String>>, Trouble> {
         let asked = self.link.table(&format!("SHOW {what}"), Instant::now() + ANSWER_MAX).await;
         asked.map_err(|error| Trouble::of_command(&error, false))
     }
 
-    /// Gives a command that the console answers at once.
+    /// Sends a command that the console answers immediately.
     pub(super) async fn tell(&self, command: &str, mandate: &Mandate) -> Result<(), Trouble> {
         self.tell_until(command, mandate, Instant::now() + ANSWER_MAX).await
     }
@@ -75,12 +75,12 @@ impl Console {
     }
 }
 
-/// Returns a value as the console reads it.
+/// Returns a value as a quoted string literal for the console.
 fn text(value: &str) -> String {
     format!("'{}'", value.replace('\'', "''"))
 }
 
-/// Returns a command for one database, or for all.
+/// Returns a command for one database, or for all databases.
 pub(super) fn command(verb: &str, database: Option<&str>) -> String {
     match database {
         Some(name) => format!("{verb} \"{}\"", name.replace('"', "\"\"")),

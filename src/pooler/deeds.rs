@@ -1,4 +1,5 @@
-//! What is done to a pooler, step by step. Each step can be the last one: whoever comes next sees by the mark how far it got.
+//! The actions that pgfo performs on a pooler, step by step. Any step can be the last one: the mark shows the next primary how
+//! far the action got.
 
 use super::Pooler;
 use super::console::{Console, Mandate, command};
@@ -8,29 +9,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// After a failover nobody waits longer than this for PgBouncer to try again; without any wait it would try without pause while a
-/// primary is down.
+/// After a failover, clients wait at most this many seconds for PgBouncer's next connection attempt. With no delay, PgBouncer
+/// would retry in a tight loop while a primary is down.
 const LOGIN_RETRY: &str = "0.1";
-/// Connections that are being opened are open within this, or their server hangs.
+/// A server connection that is being opened is established within this time, unless its server hangs.
 const LOGINS_MAX: Duration = Duration::from_millis(300);
-/// Neither that nor the end of all transactions is told by itself.
+/// The polling interval. PgBouncer reports neither the end of the logins nor the end of all transactions on its own.
 const LOOK_INTERVAL: Duration = Duration::from_millis(3);
 
-/// Most transactions end within it; longer ones of one database must not keep the clients of the next from waiting.
+/// Most transactions end within this time. A longer transaction in one database must not delay the pause of the next database.
 const PAUSE_ANSWER_MAX: Duration = Duration::from_millis(100);
 
-/// How clients were made to wait.
+/// The outcome of pausing a pooler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Paused {
-    /// No transaction is left.
+    /// All transactions have ended.
     All,
-    /// Some transactions did not end in time. Whoever begins one waits all the same.
+    /// Some transactions did not end in time. Clients that begin a new transaction wait nevertheless.
     ButSome,
-    /// An administrator paused it before: it is left alone.
+    /// An administrator had already paused the pooler, so pgfo leaves it alone.
     ByOthers,
 }
 
-/// Has clients wait, and transactions end until then.
+/// Pauses the pooler's clients, and waits until `until` for open transactions to end.
 pub async fn pause(
     console: &mut Console,
     pooler: &Pooler,
@@ -38,7 +39,7 @@ pub async fn pause(
     until: Instant,
 ) -> Result<Paused, Trouble> {
     let sight = Sight::of(console, pooler).await?;
-    // Whoever goes on with all at once leaves single ones paused.
+    // Resuming all databases at once leaves individually paused databases paused.
     if !pooler.databases.is_empty() && sight.mark != Mark::Paused && sight.is_paused() {
         return Ok(Paused::ByOthers);
     }
@@ -49,20 +50,21 @@ pub async fn pause(
         let answer_by = until.min(Instant::now() + PAUSE_ANSWER_MAX);
         match console.tell_until(&command("PAUSE", scope), mandate, answer_by).await {
             Ok(()) => {}
-            // All of it was paused, which no table of PgBouncer 1.18 tells.
+            // The whole pooler was already paused, which no `SHOW` command of PgBouncer 1.18 reveals.
             Err(Trouble::Declined(why)) if why.contains("already") => {
                 console.set("conffile", &sight.mark.put_on(&sight.file), mandate).await?;
                 return Ok(Paused::ByOthers);
             }
             Err(Trouble::Unknown(_)) if !console.is_closed() => {
                 late = true;
-                // This one is answered once the last transaction has ended, and no other command before.
+                // PgBouncer answers the PAUSE only after the last transaction has ended, and answers no other command on this
+                // connection before that.
                 *console = Console::open(&pooler.connector).await?;
             }
             Err(other) => return Err(other),
         }
     }
-    // Idle connections are closed by a pause: whatever is left is a transaction.
+    // A pause closes idle connections, so every remaining connection is in a transaction.
     while late && connections(console, pooler, |_| true).await? > 0 {
         if Instant::now() >= until {
             return Ok(Paused::ButSome);
@@ -72,8 +74,8 @@ pub async fn pause(
     Ok(Paused::All)
 }
 
-/// Waits until no connection is being opened: PgBouncer takes one that a PAUSE cuts off for a failed login, and turns clients away for
-/// that when they go on.
+/// Waits until no server connection is being opened. PgBouncer treats a login that a PAUSE interrupts as failed, and then
+/// rejects clients when they resume.
 async fn no_logins(console: &Console, pooler: &Pooler) -> Result<(), Trouble> {
     let until = Instant::now() + LOGINS_MAX;
     loop {
@@ -89,8 +91,9 @@ async fn no_logins(console: &Console, pooler: &Pooler) -> Result<(), Trouble> {
     }
 }
 
-/// Leads it to this member, and has clients go on that pgfo made wait. Returns whether there were any. If it does not load the file,
-/// they wait until `patience` is over: errors tell them more than silence then.
+/// Points the pooler at this member and resumes the clients that pgfo paused. Returns whether pgfo had paused any. If the
+/// pooler does not load the file, the clients stay paused until `patience`. After that, an error is more useful to them than
+/// waiting.
 pub async fn point_here(
     console: &Console,
     pooler: &Pooler,
@@ -101,13 +104,13 @@ pub async fn point_here(
     let paused = before.mark == Mark::Paused;
     let mark = if paused { Mark::Paused } else { Mark::Moving };
     console.set("conffile", &mark.put_on(&pooler.file), mandate).await?;
-    // Since 1.25, PgBouncer declines if something is wrong with the file, and may have read the databases all the same. Before, it
-    // says nothing. So its databases tell.
+    // Since version 1.25, PgBouncer returns an error if the file has a problem, although it may have loaded the databases.
+    // Earlier versions report nothing. The database list therefore decides whether the reload worked.
     let declined = match console.tell("RELOAD", mandate).await {
         Err(trouble @ Trouble::Declined(_)) => Some(trouble),
         other => other.map(|()| None)?,
     };
-    // Behind it, since the file may set the same.
+    // This comes after the reload, because the file may set the same parameter.
     console.set("server_login_retry", LOGIN_RETRY, mandate).await?;
     let now = Sight::of(console, pooler).await?;
     let wrong = declined.or_else(|| now.elsewhere(pooler));
@@ -122,22 +125,23 @@ pub async fn point_here(
         resume(console, pooler, &now, mandate).await?;
         console.set("conffile", &Mark::Moving.put_on(&pooler.file), mandate).await?;
         if old > 0 {
-            let why = format!("{old} connections to the former primary stayed open over RECONNECT");
+            let why = format!("{old} connections to the former primary stayed open after RECONNECT");
             return Err(Trouble::Declined(why));
         }
     }
     wrong.map_or(Ok(paused), Err)
 }
 
-/// Has it close what a pause left open. Whoever is not paused needs none: a changed host closes the old connections, and closing them
-/// twice would cost a login that has begun. Returns how many stay.
+/// Makes the pooler close the server connections that a pause left open, and returns how many remain. A pooler that is not
+/// paused does not need this: a changed host closes the old connections, and closing them twice would abort a login in
+/// progress.
 async fn reconnect(
     console: &Console,
     pooler: &Pooler,
     now: &Sight,
     mandate: &Mandate,
 ) -> Result<usize, Trouble> {
-    // One that the file lacks would be declined, and the others would wait for it.
+    // PgBouncer would reject the command for a database that is not in the file, and the other databases would have to wait.
     let is_there = |name: &str| now.databases.iter().any(|database| database.name == name);
     for scope in pooler.scopes().into_iter().filter(|scope| scope.is_none_or(is_there)) {
         console.tell(&command("RECONNECT", scope), mandate).await?;
@@ -145,10 +149,10 @@ async fn reconnect(
     connections(console, pooler, |closing| closing == "0").await
 }
 
-/// Has clients go on, whether the member that made them wait did so for all at once or for each database.
+/// Resumes the clients, whether the member that paused them paused all databases at once or each database separately.
 async fn resume(console: &Console, pooler: &Pooler, now: &Sight, mandate: &Mandate) -> Result<(), Trouble> {
     let mut single = now.databases.iter().filter(|database| database.paused).peekable();
-    // Where single ones were paused, a pause of all is an administrator's.
+    // If pgfo paused individual databases, a pause of the whole pooler is an administrator's.
     if pooler.databases.is_empty() || single.peek().is_none() {
         match console.tell(&command("RESUME", None), mandate).await {
             Err(Trouble::Declined(why)) if why.contains("not paused") => {}
@@ -161,7 +165,7 @@ async fn resume(console: &Console, pooler: &Pooler, now: &Sight, mandate: &Manda
     Ok(())
 }
 
-/// Takes back what only helps while everybody moves.
+/// Reverts the settings that are only useful while the clients move to the new primary.
 pub async fn settle(
     console: &Console,
     pooler: &Pooler,
@@ -169,17 +173,17 @@ pub async fn settle(
     mandate: &Mandate,
 ) -> Result<(), Trouble> {
     console.set("server_login_retry", &sight.login_retry.1, mandate).await?;
-    // What the file says of it counts more.
+    // A value in the file takes precedence.
     console.tell("RELOAD", mandate).await?;
     console.set("conffile", &pooler.file, mandate).await
 }
 
-/// Returns how many clients are in the midst of something on a connection that leads where the pooler no longer does.
+/// Returns how many clients are still active on a connection to a server that the pooler no longer points at.
 pub async fn left_behind(console: &Console, pooler: &Pooler) -> Result<usize, Trouble> {
     connections(console, pooler, |closing| closing == "1").await
 }
 
-/// Returns how many connections to PostgreSQL it has, of those whose `close_needed` counts.
+/// Returns how many server connections the pooler has whose `close_needed` value satisfies `closing`.
 async fn connections(
     console: &Console,
     pooler: &Pooler,

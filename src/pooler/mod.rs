@@ -1,8 +1,8 @@
-//! PgBouncer, driven over its console: asked where it leads, paused, led to another member, resumed. It decides nothing, and no
-//! decision waits for it.
+//! Controls PgBouncer through its admin console: queries which server it points at, pauses it, points it at another member and
+//! resumes it. This module makes no decisions, and no decision waits for it.
 //!
-//! The console can't change a database's host, but it reads whichever file it is told to. So there is one file for each member on
-//! the pooler's host, and its name says there, for whoever comes next, what pgfo has not finished.
+//! The console cannot change a database's host, but it can load any configuration file. The pooler's host therefore has one
+//! file for each member. The spelling of the file's path records, for the next primary, which action pgfo has not finished.
 
 mod console;
 mod deeds;
@@ -16,25 +16,25 @@ pub use trouble::Trouble;
 
 use crate::postgres::{ConnInfo, Connector};
 
-/// The database by whose name the console is reached.
+/// The name of the database that provides the admin console.
 pub const CONSOLE: &str = "pgbouncer";
 
-/// One pooler, as this member drives it.
+/// One pooler, as this member controls it.
 #[derive(Clone, Debug)]
 pub struct Pooler {
-    /// `host:port`, as configured: its name for people.
+    /// The configured `host:port`, which names the pooler in messages.
     pub address: String,
     pub connector: Connector,
-    /// Its databases that belong to the cluster; empty: all.
+    /// The pooler's databases that belong to the cluster. An empty list means all databases.
     pub databases: Vec<String>,
-    /// The file on its host that leads to this member.
+    /// The configuration file on the pooler's host that points at this member.
     pub file: String,
-    /// How this member's PostgreSQL is reached.
+    /// The connection string of this member's PostgreSQL.
     pub here: ConnInfo,
 }
 
 impl Pooler {
-    /// Returns whether a database is of the cluster.
+    /// Returns whether a database belongs to the cluster.
     fn has(&self, database: &str) -> bool {
         if self.databases.is_empty() {
             database != CONSOLE
@@ -43,7 +43,7 @@ impl Pooler {
         }
     }
 
-    /// Returns what a command is given for: each database, or all at once.
+    /// Returns the targets of a command: each database, or `None` for all databases at once.
     fn scopes(&self) -> Vec<Option<&str>> {
         if self.databases.is_empty() {
             return vec![None];

@@ -1,4 +1,5 @@
-//! What a pooler says of itself: the file that it reads, how far pgfo got with it, and where its databases lead.
+//! The state that a pooler reports: the file that it reads, how far pgfo's last action got, and which servers its databases
+//! point at.
 
 use super::Pooler;
 use super::console::Console;
@@ -6,20 +7,22 @@ use super::trouble::Trouble;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What pgfo has not finished at a pooler. It stands in the spelling of the file's name there, which means the same file to
-/// PgBouncer: so whoever leads next knows it, though the member that began is gone.
+/// The action that pgfo has not finished at a pooler. The mark is encoded in the spelling of the configuration file's path, and
+/// all spellings name the same file. The next primary can therefore read the mark even if the member that began the action is
+/// gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// `/etc/node1.ini`: nothing.
+    /// `/etc/node1.ini`: no action is unfinished.
     Settled,
-    /// `/etc//node1.ini`: it was led elsewhere lately, and opens connections sooner than configured.
+    /// `/etc//node1.ini`: the pooler was redirected recently, and retries connections sooner than configured.
     Moving,
-    /// `/etc/./node1.ini`: its clients wait because of pgfo. Without it, an administrator paused them.
+    /// `/etc/./node1.ini`: pgfo has paused the clients. Clients that are paused without this mark were paused by an
+    /// administrator.
     Paused,
 }
 
 impl Mark {
-    /// Returns `file` spelled so that it bears this mark.
+    /// Returns `file` spelled so that it carries this mark.
     pub fn put_on(self, file: &str) -> String {
         match (self, file.rsplit_once('/')) {
             (Self::Moving, Some((dir, name))) => format!("{dir}//{name}"),
@@ -28,7 +31,7 @@ impl Mark {
         }
     }
 
-    /// Returns the mark of a name, and the file's plain name.
+    /// Returns the mark that a path carries, and the plain path.
     pub fn read(spelled: &str) -> (Self, String) {
         let Some((dir, name)) = spelled.rsplit_once('/') else { return (Self::Settled, spelled.to_owned()) };
         match (dir.strip_suffix("/."), dir.strip_suffix('/')) {
@@ -39,7 +42,7 @@ impl Mark {
     }
 }
 
-/// One of its databases.
+/// One of the pooler's databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     pub name: String,
@@ -48,20 +51,20 @@ pub struct Database {
     pub paused: bool,
 }
 
-/// What a pooler says of itself.
+/// The state that a pooler reports.
 #[derive(Clone, Debug)]
 pub struct Sight {
     pub mark: Mark,
-    /// The file that it reads.
+    /// The configuration file that the pooler reads.
     pub file: String,
-    /// Those of the cluster.
+    /// The databases that belong to the cluster.
     pub databases: Vec<Database>,
-    /// For how long it remembers a failed login, as configured; the default as it writes it.
+    /// How long the pooler remembers a failed login, as configured, and the default value as PgBouncer prints it.
     pub login_retry: (Duration, String),
 }
 
 impl Sight {
-    /// Asks `pooler`.
+    /// Queries the state of `pooler`.
     pub async fn of(console: &Console, pooler: &Pooler) -> Result<Self, Trouble> {
         let settings = console.show("CONFIG").await?;
         let setting = |key: &str| settings.iter().find(|row| row.get("key").is_some_and(|k| k == key));
@@ -71,41 +74,42 @@ impl Sight {
         let default = value("server_login_retry", "default");
         let seconds = [value("server_login_retry", "value"), default.clone()].into_iter();
         let seconds = seconds.filter_map(|text| text.parse::<f64>().ok()).fold(0.0, f64::max);
-        // Nobody waits for a day.
+        // Limits the wait to one day.
         let login_retry = (Duration::from_secs_f64(seconds.clamp(0.0, 86_400.0)), default);
         let databases = console.show("DATABASES").await?;
         let databases = databases.iter().filter_map(database).filter(|d| pooler.has(&d.name)).collect();
         Ok(Self { mark, file, databases, login_retry })
     }
 
-    /// Returns whether somebody keeps clients of the cluster waiting.
+    /// Returns whether any database of the cluster is paused.
     pub fn is_paused(&self) -> bool {
         self.databases.iter().any(|database| database.paused)
     }
 
-    /// Returns whether it has loaded this member's file, as far as its databases show. Where all of them count, some may lead elsewhere
-    /// on purpose.
+    /// Returns whether the pooler has loaded this member's file, as far as its databases show. If all databases count as the
+    /// cluster's, some may point at another server on purpose.
     pub fn has_loaded(&self, pooler: &Pooler) -> bool {
         let here = |d: &Database| pooler.here.has_server(&d.host, d.port);
         let some_here = pooler.databases.is_empty() && self.databases.iter().any(here);
         self.elsewhere(pooler).is_none() || self.file == pooler.file && some_here
     }
 
-    /// Says where the pooler leads, if that is not this member, or not for every database.
+    /// Returns a description of where the pooler points, unless every database points at this member.
     pub fn elsewhere(&self, pooler: &Pooler) -> Option<Trouble> {
         let missing = pooler.databases.iter().find(|name| !self.databases.iter().any(|d| d.name == **name));
         if let Some(name) = missing {
-            return Some(Trouble::Elsewhere(format!("{} has no database {name}", self.file)));
+            return Some(Trouble::Elsewhere(format!("{} does not define database {name}", self.file)));
         }
         let other = self.databases.iter().find(|d| !pooler.here.has_server(&d.host, d.port));
         let other =
             other.map(|d| (&d.name, if d.host.is_empty() { "a local socket" } else { &d.host }, d.port));
         if let Some((name, host, port)) = other {
-            let what = format!("its database {name} leads to {host} port {port}, by {}", self.file);
+            let what = format!("database {name} points to {host} port {port}, according to {}", self.file);
             return Some(Trouble::Elsewhere(what));
         }
-        (self.file != pooler.file)
-            .then(|| Trouble::Elsewhere(format!("it reads {}, and not {}", self.file, pooler.file)))
+        (self.file != pooler.file).then(|| {
+            Trouble::Elsewhere(format!("its configuration file is {} instead of {}", self.file, pooler.file))
+        })
     }
 }
 

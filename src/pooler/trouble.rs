@@ -1,46 +1,48 @@
-//! What went wrong with a pooler, each kind apart, since each has another remedy. It must never take what nobody saw for a refusal.
+//! The errors of a pooler. Each kind is separate, because each has a different remedy. An unknown outcome must never be treated
+//! as a refusal.
 
 use crate::postgres::{LinkError, ProbeOutcome};
 
-/// Why a pooler did not do as it was told.
+/// Why a pooler did not carry out a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
-    /// There is no way to its host, or its name is not known.
-    #[error("it can't be reached: {0}")]
+    /// The pooler's host is unreachable, or its name cannot be resolved.
+    #[error("could not connect: {0}")]
     Unreachable(String),
-    /// Its host answers that nobody listens.
-    #[error("nobody listens there: {0}")]
+    /// The pooler's host refused the connection.
+    #[error("not accepting connections: {0}")]
     Refused(String),
-    #[error("it does not let pgfo in: {0}")]
+    #[error("could not log in: {0}")]
     Login(String),
-    #[error("it did not answer in time: {0}")]
+    #[error("no response in time: {0}")]
     TimedOut(String),
-    /// The connection was lost, or the time was over, before it said whether it did as it was told.
-    #[error("nobody knows whether it did as it was told: {0}")]
+    /// The connection was lost, or the command timed out, before the pooler reported the result.
+    #[error("the outcome of the command is unknown: {0}")]
     Unknown(String),
-    /// It answered that it won't.
-    #[error("it answered: {0}")]
+    /// The pooler rejected the command.
+    #[error("request failed: {0}")]
     Declined(String),
-    /// It leads to another server than this member's, though it was told its file.
+    /// The pooler points at another server, although pgfo told it to load this member's file.
     #[error("{0}")]
     Elsewhere(String),
-    /// So many clients are in the midst of something on connections to the former primary, which doesn't end them.
-    #[error("{0} of its connections still wait for the former primary")]
+    /// This many clients are still active on connections to the former primary, which does not close them.
+    #[error("{0} connections are still waiting for the former primary")]
     LeftBehind(usize),
-    /// This member's lease is over: whoever leads next goes on.
-    #[error("this member's lease is over")]
+    /// This member's lease has expired. The next primary continues the action.
+    #[error("this member's lease has expired")]
     NotLeading,
 }
 
 impl Trouble {
-    /// Returns what a login that failed means.
+    /// Classifies a failed login.
     pub(super) fn of_login(error: &LinkError) -> Self {
         let why = error.detail.clone();
         match error.outcome {
             ProbeOutcome::Refused => Self::Refused(why),
             ProbeOutcome::TimedOut { .. } => Self::TimedOut(why),
             ProbeOutcome::AuthenticationFailed | ProbeOutcome::TlsFailed => Self::Login(why),
-            // PgBouncer has one SQLSTATE for nearly everything. A user that is not among `admin_users` is "not allowed".
+            // PgBouncer uses one SQLSTATE for nearly every error. It reports a user that is not in `admin_users` as "not
+            // allowed".
             ProbeOutcome::OtherServerError(_) | ProbeOutcome::TooManyClients => {
                 let login = ["authentication failed", "not allowed", "no such user"];
                 if login.iter().any(|words| why.contains(words)) {
@@ -53,7 +55,7 @@ impl Trouble {
         }
     }
 
-    /// Returns what it means that a command has no good answer; `changes`: it asks for more than words.
+    /// Classifies a failed command. `changes` is true if the command changes the pooler's state.
     pub(super) fn of_command(error: &LinkError, changes: bool) -> Self {
         let why = error.detail.clone();
         match error.outcome {
@@ -64,12 +66,13 @@ impl Trouble {
         }
     }
 
-    /// Returns whether its console can't be asked, or owes an answer: it would give that to the next question.
+    /// Returns whether the console connection is unusable, or still owes a response that would be mistaken for the response to
+    /// the next command.
     pub const fn is_deaf(&self) -> bool {
         !matches!(self, Self::Declined(_) | Self::Elsewhere(_) | Self::LeftBehind(_) | Self::NotLeading)
     }
 
-    /// Returns a word for machines.
+    /// Returns the machine-readable kind.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Unreachable(_) => "unreachable",
@@ -84,26 +87,27 @@ impl Trouble {
         }
     }
 
-    /// Returns what to do about it.
+    /// Returns the remedy for the operator.
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::Unreachable(_) | Self::TimedOut(_) | Self::Unknown(_) => {
-                "look at its host and the network; pgfo goes on trying"
+                "check PgBouncer's host and the network; pgfo keeps trying"
             }
-            Self::Refused(_) => "start PgBouncer there, or correct address in [[pooler]]",
+            Self::Refused(_) => "start PgBouncer on that host, or correct address in [[pooler]]",
             Self::Login(_) => {
-                "PgBouncer's admin_users and auth_file must know pgfo's user, and .pgpass here its password, for the database \
-                 pgbouncer"
+                "add pgfo's user to PgBouncer's admin_users and auth_file, and add its password for database \
+                 pgbouncer to .pgpass on this host"
             }
-            Self::Declined(_) => "PgBouncer's log there says more",
+            Self::Declined(_) => "see PgBouncer's log for details",
             Self::Elsewhere(_) => {
-                "the file must be readable by PgBouncer, and name host and port as conninfo in [[member]] does: mend it, and RELOAD; \
-                 databases in [[pooler]] says which count"
+                "make sure that PgBouncer can read the file and that the file has the same host and port as conninfo \
+                 in [[member]], then run RELOAD; databases in [[pooler]] selects which databases are checked"
             }
             Self::LeftBehind(_) => {
-                "restart it if they can't wait; with tcp_keepidle, tcp_keepintvl and tcp_user_timeout, PgBouncer ends them itself"
+                "restart PgBouncer if these clients cannot wait; set tcp_keepidle, tcp_keepintvl and \
+                 tcp_user_timeout so that PgBouncer closes such connections itself"
             }
-            Self::NotLeading => "the member that leads now goes on",
+            Self::NotLeading => "the current primary takes over this task",
         }
     }
 }

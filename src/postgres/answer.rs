@@ -1,40 +1,41 @@
-//! What a probe learned, as data: small, serialisable, without text that could hold a secret. Variants
-//! and fields are appended at the end only. It must never interpret what it holds (D1, D2).
+//! The result of a probe as data: small, serializable, and without text that could contain a secret. New variants and fields
+//! are appended at the end only. This module must never interpret the data (D1, D2).
 
 use crate::events::{Lsn, SystemId, Timeline};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a PostgreSQL answered to one probe, or how it failed to.
+/// A PostgreSQL instance's response to one probe, or the way in which the probe failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProbeOutcome {
-    /// It answered the full probe query.
+    /// The server answered the full probe query.
     Answered(Box<Answer>),
-    /// Nobody listens: the connection was refused, or the socket file is not there.
+    /// The connection was refused, or the socket file does not exist.
     Refused,
     Reset,
-    /// The deadline passed in this step.
+    /// The probe timed out.
     TimedOut {
-        /// The step that was under way.
+        /// The step that was in progress.
         step: Step,
     },
-    /// No route, no such name, or no such network.
+    /// There is no route to the host, the name is unknown, or the network is unreachable.
     Unreachable,
-    /// The connection was closed without a word.
+    /// The connection was closed without an error message.
     Closed,
-    /// SQLSTATE 53300: alive, but all connections are taken.
+    /// SQLSTATE 53300: the server is alive, but all connection slots are in use.
     TooManyClients,
-    /// Alive, but it does not let this user in, or asks for a password that is not known here.
+    /// The server is alive, but rejects this user or requires a password that this member does not have.
     AuthenticationFailed,
-    /// SQLSTATE 57P03: alive, and starting up or in crash recovery.
+    /// SQLSTATE 57P03: the server is alive, and is starting up or in crash recovery.
     StartingUp,
-    /// Alive, and shutting down; also said to a session that an administrator ended.
+    /// The server is alive and is shutting down. A session that an administrator terminated gets the same result.
     ShuttingDown,
-    /// Something answered, but TLS could not be agreed on.
+    /// The peer responded, but TLS negotiation failed.
     TlsFailed,
-    /// Alive, and answered with another error.
+    /// The server is alive and returned another error.
     OtherServerError(SqlState),
-    /// This side could not ask, as for want of a file descriptor or of the other's address: nothing was seen of the other (I3).
+    /// This member could not send the probe, for example because it had no free file descriptor or no address for the server.
+    /// The result says nothing about the server (I3).
     NotAsked,
 }
 
@@ -54,7 +55,7 @@ impl fmt::Display for ProbeOutcome {
             Self::ShuttingDown => "shutting down",
             Self::TlsFailed => "TLS failed",
             Self::OtherServerError(state) => return write!(f, "server error {state}"),
-            Self::NotAsked => "not asked",
+            Self::NotAsked => "probe could not be sent",
         };
         f.write_str(text)
     }
@@ -101,8 +102,8 @@ impl fmt::Display for SqlState {
     }
 }
 
-/// When a postmaster started, in microseconds since 1970-01-01 UTC on its own wall clock. Names one run
-/// of a postmaster; it is compared for equality only.
+/// The start time of a postmaster, in microseconds since 1970-01-01 UTC on its own wall clock. The value identifies one run of
+/// a postmaster and is compared only for equality.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PostmasterStart(pub i64);
 
@@ -110,62 +111,64 @@ pub struct PostmasterStart(pub i64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     pub system_id: SystemId,
-    /// Whether it is in recovery, so no primary (D1).
+    /// Whether the server is in recovery, and therefore not a primary (D1).
     pub in_recovery: bool,
-    /// On a primary the timeline that it writes (from the WAL file's name, because the control file
-    /// lags a promotion); in recovery that of the WAL receiver, if there is one. The daemon reads that of its own standby from
-    /// `pg_wal` otherwise.
+    /// On a primary, the timeline that it writes. The value comes from the WAL file name, because the control file lags behind
+    /// a promotion. In recovery, the WAL receiver's timeline, if there is a receiver. Without one, the daemon reads its own
+    /// standby's timeline from `pg_wal`.
     pub timeline: Option<Timeline>,
-    /// The timeline of the last checkpoint: a lower bound that lags.
+    /// The timeline of the last checkpoint: a lower bound that may lag behind.
     pub checkpoint_timeline: Timeline,
-    /// In recovery, the timeline of the minimum recovery end point: a closer lower bound.
+    /// In recovery, the timeline of the minimum recovery point: a tighter lower bound.
     pub recovery_end_timeline: Option<Timeline>,
-    /// On a primary, the end of what was written.
+    /// On a primary, the end of the written WAL.
     pub write_lsn: Option<Lsn>,
-    /// In recovery, the end of what was received and flushed. After a restart it is empty or the
-    /// segment's start until the receiver has run (E4).
+    /// In recovery, the end of the WAL that was received and flushed. After a restart the value is empty, or the start of the
+    /// segment, until the WAL receiver has run (E4).
     pub receive_lsn: Option<Lsn>,
-    /// In recovery, the end of what was replayed.
+    /// In recovery, the end of the replayed WAL.
     pub replay_lsn: Option<Lsn>,
-    /// Whether replay is paused, or asked to pause.
+    /// Whether replay is paused, or a pause has been requested.
     pub replay_paused: bool,
-    /// The WAL receiver, if one is displayed.
+    /// The WAL receiver, if PostgreSQL shows one.
     pub receiver: Option<WalReceiver>,
-    /// What the startup process waits for.
+    /// The wait event of the startup process.
     pub startup_wait: StartupWait,
     pub postmaster_start: PostmasterStart,
-    /// Whether `primary_conninfo` is empty; `None`: this role may not see it.
+    /// Whether `primary_conninfo` is empty, or `None` if this role may not read the setting.
     pub primary_conninfo_empty: Option<bool>,
-    /// Whether `restore_command` is empty; `None`: this role may not see it.
+    /// Whether `restore_command` is empty, or `None` if this role may not read the setting.
     pub restore_command_empty: Option<bool>,
     /// `synchronous_standby_names` as this session sees it.
     pub synchronous_standby_names: String,
     /// The number of connected WAL senders.
     pub standbys: u32,
-    /// The number of the process that answered, as it knows itself: in another PID namespace it is another's.
+    /// The PID of the backend that answered, in the backend's own PID namespace. In another namespace the number belongs to a
+    /// different process.
     pub backend_pid: i32,
 }
 
 /// The WAL receiver of a standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalReceiver {
-    /// Its state. `Streaming` alone proves nothing: a standby ahead of the fork says so, too.
+    /// The receiver's state. `Streaming` alone proves nothing, because a standby that is past the fork reports it too.
     pub status: ReceiverStatus,
     pub received_tli: Option<Timeline>,
-    /// The host that it is connected to, as PostgreSQL displays it.
+    /// The host that the receiver is connected to, as PostgreSQL shows it.
     pub sender_host: Option<String>,
-    /// The port that it is connected to.
+    /// The port that the receiver is connected to.
     pub sender_port: Option<u16>,
     /// The sender's end of WAL as of its last message.
     pub sender_lsn: Option<Lsn>,
     pub pid: i32,
-    /// Whether its sender streams to it: either a message came, or it waits for one, which it does once the sender has agreed.
+    /// Whether the sender streams to this receiver: either a message has arrived, or the receiver is waiting for one, which it
+    /// does only after the sender has accepted the request.
     pub heard: bool,
 }
 
 impl WalReceiver {
-    /// Returns whether it gets WAL. PostgreSQL says "streaming" as soon as it has connected, also where the sender is about
-    /// to refuse, as for want of a replication slot.
+    /// Returns whether the receiver gets WAL. PostgreSQL reports "streaming" as soon as the receiver has connected, even if the
+    /// sender is about to refuse, for example because a replication slot is missing.
     pub fn streams(&self) -> bool {
         self.status == ReceiverStatus::Streaming && self.heard
     }
@@ -176,22 +179,22 @@ impl WalReceiver {
 pub enum ReceiverStatus {
     /// `streaming`.
     Streaming,
-    /// `waiting`: at the end of a timeline, for instructions.
+    /// `waiting`: the receiver is at the end of a timeline and waits for instructions.
     Waiting,
     /// Starting, restarting, stopping, or not visible to this role.
     Other,
 }
 
-/// What the startup process of a standby waits for.
+/// The wait event of a standby's startup process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartupWait {
     /// There is no startup process, or this role may not see it.
     NotVisible,
-    /// It waits for nothing: it replays.
+    /// The process is not waiting: it is replaying WAL.
     Busy,
-    /// `RecoveryWalStream`: all local WAL is replayed, more is expected from the receiver.
+    /// `RecoveryWalStream`: all local WAL is replayed, and more is expected from the receiver.
     WalStream,
-    /// `RecoveryRetrieveRetryInterval`: all local WAL is replayed, and no receiver runs or starts.
+    /// `RecoveryRetrieveRetryInterval`: all local WAL is replayed, and no receiver is running or starting.
     RetrieveRetryInterval,
     /// `RecoveryPause`.
     Paused,
@@ -200,7 +203,7 @@ pub enum StartupWait {
 }
 
 impl StartupWait {
-    /// Returns the wait of a startup process that displays `event`; `None` is a process that waits for nothing.
+    /// Converts the wait event of a startup process. `None` means that the process is not waiting.
     pub fn from_event(event: Option<&str>) -> Self {
         match event {
             None => Self::Busy,

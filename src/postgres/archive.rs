@@ -1,4 +1,4 @@
-//! Bounds how long a promotion may wait for the WAL archive. It never ends what PostgreSQL itself runs.
+//! Limits how long a promotion may wait for the WAL archive. This module never kills a process that PostgreSQL itself started.
 
 use super::process;
 use crate::restore_command::MARK_RUNNING;
@@ -10,11 +10,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// So long the archive may take to say whether one timeline exists, while nobody can write.
+/// The time that the archive gets to report whether one timeline exists, while the cluster accepts no writes.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Ends what a question to the archive runs that has taken too long, and with it the wait for an answer: that timeline counts as not there. The shell
-/// around it goes on, since PostgreSQL takes a command that a signal ended for a reason to stop. Returns how many were ended.
+/// Kills the child processes of an archive lookup that has taken too long, so that the timeline counts as absent. The enclosing
+/// shell keeps running, because PostgreSQL shuts down if a signal terminates its command. Returns how many processes were
+/// killed.
 pub(super) fn end_question(data_dir: &Path) -> io::Result<usize> {
     let mut ended = 0;
     for shell in process::scan(data_dir).map_err(io::Error::other)? {

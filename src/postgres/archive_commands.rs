@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time that the archive gets for one file.
+/// The timeout for one file.
 const SEGMENT_MAX: Duration = Duration::from_secs(60);
 const HISTORY_MAX: Duration = Duration::from_secs(10);
 
@@ -20,10 +20,10 @@ pub(super) async fn archive_has(data_dir: &Path, restore_command: &str, file: &s
     Ok(fetch(data_dir, restore_command, file, SEGMENT_MAX).await?.is_some())
 }
 
-/// Returns the entries of a timeline's history file in the WAL archive; `None` if the archive has none.
+/// Returns the entries of a timeline's history file in the WAL archive, or `None` if the archive does not have the file.
 ///
 /// # Errors
-/// When the command timed out or could not be run: the answer is unknown.
+/// Returns an error if the command timed out or could not be run. The result is then unknown.
 pub async fn archived_history(
     data_dir: &Path,
     restore_command: &str,

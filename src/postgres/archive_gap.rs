@@ -1,8 +1,9 @@
-//! The WAL segments that a failover may leave out of the archive (A1). A standby marks each segment that it streams as archived, so
-//! after its promotion PostgreSQL never archives what the former primary had not archived yet.
+//! The WAL segments that a failover may leave out of the archive (A1). A standby marks each segment that it streams as
+//! archived. After its promotion, PostgreSQL therefore never archives the segments that the former primary had not archived
+//! yet.
 //!
-//! pgfo runs `archive_command` for these segments itself. Marking them `.ready` instead would block PostgreSQL's archiver for good
-//! if the command refuses one that the archive has after all.
+//! pgfo runs `archive_command` for these segments itself. Marking them `.ready` instead would block PostgreSQL's archiver
+//! permanently if the command refuses a segment that the archive already has.
 
 use super::archive_commands::{archive_file, archive_has};
 use super::promote::{parse_history, read_history};
@@ -16,13 +17,13 @@ use std::path::{Path, PathBuf};
 
 /// Holds copies of the segments until they are archived: the checkpoint after the promotion may recycle the originals.
 const COPIES: &str = "pg_wal/pgfo_unarchived";
-/// At most this many segments are copied, or attempted in vain, in one round.
+/// At most this many segments are copied, or attempted without success, in one round.
 const ROUND_MAX: usize = 64;
-/// A working archive that refuses a segment this often has it already.
+/// If a working archive refuses a segment this many times, the archive already has the segment.
 const REFUSALS_OF_A_DUPLICATE: usize = 3;
 /// A copy is made only while the file system keeps room for this many more segments.
 const ROOM_SEGMENTS: u64 = 16;
-/// Bounds the list of segments.
+/// The maximum length of the list of segments.
 const MISSING_MAX: usize = 100_000;
 
 /// What this member knows about the archive. It is stored in the data directory, where other members read it through SQL.
@@ -39,7 +40,7 @@ pub struct ArchiveGap {
     pub failure: Option<String>,
 }
 
-/// The commands of the local PostgreSQL; an empty one is not set.
+/// The archive commands of the local PostgreSQL. An empty string means that the command is not set.
 pub struct ArchiveCommands {
     pub archive: String,
     pub restore: String,
@@ -49,7 +50,7 @@ impl ArchiveGap {
     /// The file's name in the data directory.
     pub const FILE: &str = "pgfo.archive.json";
 
-    /// Reads the stored state; without a file nothing is known.
+    /// Reads the stored state. Returns the empty state if the file does not exist.
     pub fn load(data_dir: &Path) -> io::Result<Self> {
         let Some(text) = if_there(fs::read(data_dir.join(Self::FILE)))? else { return Ok(Self::default()) };
         Ok(serde_json::from_slice(&text)?)
@@ -76,7 +77,7 @@ impl ArchiveGap {
         Ok(())
     }
 
-    /// Notes how far the primary has archived, given its position and the oldest segment that waits there.
+    /// Records how far the primary has archived, given its WAL position and its oldest segment that is waiting to be archived.
     pub fn note_primary(&mut self, written: Lsn, oldest_ready: Option<&str>, segment_bytes: u64) {
         let ready = oldest_ready.and_then(|name| segment_start(name, segment_bytes));
         self.archived_before = Some(ready.unwrap_or(Lsn(written.0 - written.0 % segment_bytes)));
@@ -93,15 +94,15 @@ impl ArchiveGap {
             Some(segment_name(*line, Lsn(number * segment_bytes), segment_bytes))
         };
         let names = (from.0 / segment_bytes..fork.0 / segment_bytes).take(MISSING_MAX).filter_map(name);
-        // PostgreSQL archives those that it has marked itself.
+        // PostgreSQL itself archives the segments that it has marked `.ready`.
         self.missing.extend(names.filter(|name| !status_file(data_dir, name, "ready").exists()));
         self.missing.sort_unstable();
         self.missing.dedup();
         self.archived.clear();
     }
 
-    /// Notes that the archive has `last` and every segment of its timeline before it: PostgreSQL archives in order.
-    /// A later timeline was archived by another primary, which never had the gap.
+    /// Records that the archive has `last` and every earlier segment of the same timeline, because PostgreSQL archives segments
+    /// in sequence. A later timeline was archived by another primary, which never had the gap.
     pub fn note_archived_through(&mut self, last: &str) {
         let covered = |name: &mut String| {
             is_segment_name(last) && name.get(..8) == last.get(..8) && name.as_str() <= last
@@ -109,7 +110,7 @@ impl ArchiveGap {
         self.archived.extend(self.missing.extract_if(.., covered));
     }
 
-    /// Copies the oldest missing segments out of the reach of checkpoints.
+    /// Copies the oldest missing segments to a directory where checkpoints cannot recycle them.
     pub fn keep_copies(&self, data_dir: &Path) -> io::Result<()> {
         let mut kept = 0;
         for name in &self.missing {
@@ -130,7 +131,7 @@ impl ArchiveGap {
                 Ok(()) => {
                     self.note_archived(&name);
                     if !std::mem::replace(&mut accepted, true) && commands.restore.is_empty() {
-                        // The archive works. A segment before this one that it keeps refusing is one that it has.
+                        // The archive works. If it keeps refusing an earlier segment, it already has that segment.
                         for older in refused.drain(..) {
                             for _ in 0..REFUSALS_OF_A_DUPLICATE {
                                 if attempt(data_dir, commands, &older).await.is_ok() {
@@ -161,8 +162,9 @@ impl ArchiveGap {
         self.archived.push(name.to_owned());
     }
 
-    /// On a former primary, marks the segments as done that its successor has archived, and returns whether others still wait.
-    /// After another promotion its archiver would offer them again, and a command that refuses existing files would block it.
+    /// On a former primary, marks the segments that its successor has archived as done, and returns whether other segments are
+    /// still waiting. Otherwise, after another promotion, its archiver would archive them again, and a command that refuses
+    /// existing files would block the archiver.
     pub fn mark_archived(&self, data_dir: &Path) -> io::Result<bool> {
         for name in self.archived.iter().filter(|name| is_segment_name(name)) {
             if_there(fs::rename(status_file(data_dir, name, "ready"), status_file(data_dir, name, "done")))?;
@@ -170,7 +172,7 @@ impl ArchiveGap {
         Ok(super::foresight::unarchived(data_dir).is_some())
     }
 
-    /// Returns the line for `pgfo status`, if segments are still missing after an attempt.
+    /// Returns the finding for `pgfo status`, if segments are still missing after an attempt.
     pub fn finding(data_dir: &Path) -> Option<Foreseen> {
         let gap = Self::load(data_dir).ok()?;
         let (first, last, why) = (gap.missing.first()?, gap.missing.last()?, gap.failure.as_ref()?);
@@ -178,8 +180,8 @@ impl ArchiveGap {
             hint: true,
             check: "archive-gap".to_owned(),
             what: format!(
-                "the WAL archive may lack {} segments from before the failover, {first} to {last}, so that point-in-time \
-                 recovery would end there ({why})",
+                "the WAL archive may lack {} segments from before the failover, {first} to {last}, so point-in-time \
+                 recovery would stop there ({why})",
                 gap.missing.len()
             ),
             remedy: format!(
@@ -208,10 +210,10 @@ async fn attempt(data_dir: &Path, commands: &ArchiveCommands, name: &str) -> Res
     match kept.and_then(|kept| kept) {
         Ok(true) => {}
         Ok(false) => return Err(failed(format!("{name} is no longer in pg_wal"))),
-        Err(why) => return Err(failed(format!("{name} could not be copied: {why}"))),
+        Err(why) => return Err(failed(format!("could not copy {name}: {why}"))),
     }
     if commands.archive.is_empty() {
-        return Err(failed(format!("there is no archive_command; the segments are in {COPIES}")));
+        return Err(failed(format!("archive_command is not set; the segments are in {COPIES}")));
     }
     let archived = archive_file(data_dir, &commands.archive, name, &format!("{COPIES}/{name}")).await;
     archived.map_err(|why| Failed { why, by_command: true })

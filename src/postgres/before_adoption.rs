@@ -1,4 +1,4 @@
-//! What the operator must know of a PostgreSQL before a forced adoption. It changes nothing.
+//! The facts about a PostgreSQL instance that the operator must know before a forced adoption. This module changes nothing.
 
 use super::link::Connector;
 use super::outcome::Outcome;
@@ -10,7 +10,7 @@ const FACTS: &str = "\
 SELECT pg_is_in_recovery(), date_trunc('second', pg_last_xact_replay_timestamp())::text, \
  current_setting('synchronous_standby_names')";
 
-/// The state of a PostgreSQL that may become the primary, or may still be one.
+/// The state of a PostgreSQL instance that may become the primary, or may still be a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BeforeAdoption {
     pub in_recovery: bool,
@@ -19,7 +19,7 @@ pub struct BeforeAdoption {
     pub synchronous_standby_names: String,
 }
 
-/// Queries the PostgreSQL at the end of `connector` over a new connection.
+/// Queries the server that `connector` points at, over a new connection.
 pub async fn before_adoption(connector: Connector, deadline: Instant) -> Outcome<BeforeAdoption> {
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;

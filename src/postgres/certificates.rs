@@ -1,5 +1,6 @@
-//! Judges a server's certificate as libpq does where webpki gives up: X.509 version 1, a common name alone, an authority's own
-//! certificate as the server's. PostgreSQL's manual makes them so. It must never trust what `sslrootcert` does not vouch for.
+//! Verifies a server certificate the way libpq does in the cases that webpki rejects: X.509 version 1, a common name without
+//! alternative names, and a CA's own certificate used as the server certificate. PostgreSQL's manual creates certificates like
+//! these. This module must never trust a certificate that `sslrootcert` does not cover.
 
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use std::net::IpAddr;
@@ -7,24 +8,27 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::time::ASN1Time;
 
-/// Why a server's certificate can't be taken, with what to do about it.
+/// Why a server certificate is rejected, with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unfit {
-    /// Nobody whom `sslrootcert` names made it.
+    /// No CA in `sslrootcert` issued the certificate.
     #[error(
-        "no authority in sslrootcert issued the server's certificate: name the one that did ({issuer}), or the certificate itself if it signed itself"
+        "the server's certificate was not issued by a CA in sslrootcert: set sslrootcert to the certificate of its \
+         issuer ({issuer}), or to the server's certificate if it is self-signed"
     )]
     Issuer { issuer: String },
-    /// It names another host.
+    /// The certificate is for another host.
     #[error(
-        "the server's certificate is for {names}, not for {host}: connect by that name, or make one with -addext \"subjectAltName={kind}:{host}\""
+        "the server's certificate is for {names}, not for {host}: connect with that name, or create a certificate \
+         with -addext \"subjectAltName={kind}:{host}\""
     )]
     Name { names: String, host: String, kind: &'static str },
     #[error(
-        "the server's certificate is not valid before {from}, nor after {until}: make a new one, or set the clocks right"
+        "the server's certificate is valid only from {from} until {until}: create a new certificate, or correct the \
+         system clocks"
     )]
     Time { from: String, until: String },
-    #[error("the server's certificate can't be read: {0}")]
+    #[error("could not parse the server's certificate: {0}")]
     Broken(String),
 }
 
@@ -33,13 +37,14 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
     parsed.map(|(_, parsed)| parsed).map_err(|error| Unfit::Broken(error.to_string()))
 }
 
-/// Returns the key that a certificate is about, whatever its version.
+/// Returns the public key of a certificate of any X.509 version.
 pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     let parsed = parse(certificate).ok()?;
     Some(SubjectPublicKeyInfoDer::from(parsed.public_key().raw.to_vec()))
 }
 
-/// Checks that one of `anchors` signed the certificate directly, or is the certificate, which signed itself.
+/// Checks that one of `anchors` signed the certificate directly, or that the certificate is self-signed and is itself in
+/// `anchors`.
 pub(super) fn issued_by(
     certificate: &CertificateDer<'_>,
     anchors: &[CertificateDer<'_>],
@@ -69,7 +74,8 @@ pub(super) fn issued_by(
     }
 }
 
-/// Version 1 says nothing of it; what limits an authority is webpki's to judge.
+/// Returns whether `anchor` may issue certificates. A version 1 certificate has no extensions that forbid it. Name constraints
+/// are left to webpki.
 fn may_issue(anchor: &X509Certificate<'_>) -> bool {
     let constrained = anchor
         .extensions()
@@ -95,7 +101,8 @@ fn may_serve(leaf: &X509Certificate<'_>) -> bool {
     understood && usage.is_ok_and(|u| u.is_none_or(|u| u.value.server_auth || u.value.any))
 }
 
-/// Checks the name by libpq's rules: the alternative names, and the common name where none of them is of the host's kind.
+/// Checks the host name by libpq's rules: first the alternative names, then the common name if no alternative name is of the
+/// host's kind (DNS name or IP address).
 pub(super) fn names_host(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Unfit> {
     let leaf = parse(certificate)?;
     let host = host.to_str().into_owned();
@@ -124,7 +131,7 @@ pub(super) fn names_host(certificate: &CertificateDer<'_>, host: &ServerName<'_>
     if names.iter().any(|name| fits(name, &host, address)) {
         return Ok(());
     }
-    let names = if names.is_empty() { "nobody".to_owned() } else { names.join(", ") };
+    let names = if names.is_empty() { "no host name".to_owned() } else { names.join(", ") };
     Err(Unfit::Name { names, host, kind: if address.is_some() { "IP" } else { "DNS" } })
 }
 
@@ -133,7 +140,7 @@ fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|| <[u8; 16]>::try_from(bytes).map(IpAddr::from).ok())
 }
 
-/// A leading `*.` stands for one label, and never for a part of an address.
+/// Returns whether `name` matches the host. A leading `*.` matches one label, and never a part of an IP address.
 fn fits(name: &str, host: &str, address: Option<IpAddr>) -> bool {
     if let Some(address) = address {
         return name.parse() == Ok(address);

@@ -1,5 +1,5 @@
-//! Commands that the operator configured, run with a bound on time and output. It must never wait for what a
-//! command left running in the background, and never leave what it killed.
+//! Runs the commands that the operator configured, with limits on time and output. This module must never wait for a process
+//! that a command left in the background. When it kills a command, it must kill all of the command's processes.
 
 use crate::core::Nanos;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// So much of a command's output is kept, its end: an error is told last.
+/// This many bytes from the end of a command's output are kept, because errors are printed last.
 pub const OUTPUT_TAIL_BYTES: usize = 4096;
-/// What a command that has ended still had in the pipe arrives at once; a background child may hold the pipe for ever.
+/// Output that a finished command left in the pipe arrives immediately, but a background child may keep the pipe open forever.
 const DRAIN: Duration = Duration::from_millis(50);
-/// A killed process group ends at once, unless it is in uninterruptible sleep.
+/// A killed process group ends immediately, unless it is in uninterruptible sleep.
 const REAP: Duration = Duration::from_millis(200);
 
 /// How a command ended.
@@ -22,30 +22,30 @@ const REAP: Duration = Duration::from_millis(200);
 pub enum CommandEnd {
     Exited(i32),
     Signalled(i32),
-    /// It was killed at the deadline: what it did by then is unknown.
+    /// The command was killed at the deadline. Its effects are unknown.
     TimedOut,
-    /// It could not be started, so it did nothing: the operating system's error number.
+    /// The command could not be started, so it had no effect. Holds the operating system's error number.
     NotStarted(i32),
 }
 
-/// A command that was run.
+/// The result of running a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandReport {
     pub end: CommandEnd,
-    /// The end of its standard output and error, mixed as they came, at most [`OUTPUT_TAIL_BYTES`].
+    /// The end of the command's standard output and standard error, interleaved as they arrived, at most [`OUTPUT_TAIL_BYTES`].
     pub output_tail: String,
-    /// From its start to its end.
+    /// The command's run time.
     pub took: Nanos,
 }
 
-/// Runs `line` by `sh -c` in a process group of its own, in the root directory (a process in the data directory
-/// would count as PostgreSQL's), with `env` added to this process's environment, until `deadline`.
+/// Runs `line` with `sh -c` until `deadline`, in its own process group and with `env` added to this process's environment. The
+/// working directory is `/`, because a process in the data directory would count as a PostgreSQL process.
 pub async fn run_command(line: &str, env: &[(&str, &str)], deadline: Instant) -> CommandReport {
     run(line, env, deadline, &mut Reader::None).await
 }
 
-/// As [`run_command`], for a program whose output is read: `output` is given all of its standard output, and `said` its standard
-/// error, piece by piece. Both are read to their end, so it must leave nothing running in the background.
+/// Like [`run_command`], for a program whose output the caller reads. `output` receives all standard output and `said` all
+/// standard error, in chunks. Both streams are read to their end, so the program must leave nothing running in the background.
 pub async fn run_watched(
     line: &str,
     env: &[(&str, &str)],
@@ -56,7 +56,7 @@ pub async fn run_watched(
     run(line, env, deadline, &mut Reader::Both { output, said }).await
 }
 
-/// Who reads what a command writes, beside the report.
+/// The consumer of a command's output, in addition to the report.
 enum Reader<'r> {
     None,
     Both { output: &'r mut dyn FnMut(&[u8]), said: &'r mut dyn FnMut(&[u8]) },
@@ -73,7 +73,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Until when the rest of the output is waited for.
+    /// Returns the deadline for the remaining output.
     fn patience(&self, deadline: Instant) -> Instant {
         match self {
             Self::None => Instant::now() + DRAIN,
@@ -97,8 +97,8 @@ async fn run(line: &str, env: &[(&str, &str)], deadline: Instant, reader: &mut R
     CommandReport { end, output_tail, took }
 }
 
-/// A command's process group, which is killed when nobody waits for the command any more: also when its caller is
-/// given up in between, as a fence does. What the shell has started would go on otherwise.
+/// A command's process group, which is killed when nothing waits for the command any more. That includes a caller that is
+/// cancelled, for example by a fence. Otherwise the processes that the shell started would keep running.
 struct Group(Option<Pid>);
 
 impl Group {
@@ -106,13 +106,14 @@ impl Group {
         Self(child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw))
     }
 
-    /// The command ended by itself: what it left in the background is its own affair.
+    /// Called when the command has ended by itself. Processes that it left in the background are not killed.
     const fn let_go(&mut self) {
         self.0 = None;
     }
 
     fn kill(&mut self) {
-        // An error means that the group is gone already. Its number is not another's: the shell is not reaped yet.
+        // An error means that the group is already gone. The group ID cannot have been reused, because the shell has not been
+        // reaped yet.
         let _gone = self.0.take().map(|g| kill_process_group(g, Signal::KILL));
     }
 }
@@ -142,7 +143,7 @@ async fn wait(mut child: Child, deadline: Instant, reader: &mut Reader<'_>) -> (
             group.let_go();
             ended(status)
         }
-        // Its end can't be seen, so what it did is unknown, as at the deadline.
+        // The exit status is unavailable, so the command's effects are unknown, as after a timeout.
         Ok(Err(_)) | Err(_) => {
             group.kill();
             let _reaped = timeout(REAP, child.wait()).await;
@@ -178,7 +179,7 @@ impl Tail {
     }
 }
 
-/// What came from standard output, or from standard error.
+/// A chunk of standard output or standard error.
 enum Read {
     Output(Vec<u8>),
     Said(Vec<u8>),
@@ -192,7 +193,7 @@ async fn read_either(out: &mut Option<ChildStdout>, err: &mut Option<ChildStderr
     }
 }
 
-/// Reads once from `pipe`, and forgets it at its end; without one it waits for ever.
+/// Reads once from `pipe`, and drops the pipe at end of file. Without a pipe, this function waits forever.
 async fn read_from<R: AsyncRead + Unpin>(pipe: &mut Option<R>) -> Vec<u8> {
     let Some(open) = pipe else { return std::future::pending().await };
     let mut buffer = vec![0; OUTPUT_TAIL_BYTES];
@@ -260,7 +261,7 @@ mod tests {
             }
         };
         let pid = tokio::select! {
-            report = run_command(&line, &[], soon(60_000)) => panic!("it ended by itself: {report:?}"),
+            report = run_command(&line, &[], soon(60_000)) => panic!("the command ended by itself: {report:?}"),
             pid = told_pid => pid,
         };
         await_end_of(pid);

@@ -1,5 +1,5 @@
-//! Sessions of a standby that hold up replay, and with it a promotion: `max_standby_streaming_delay` lets a report do so for
-//! as long as it likes, while nobody can write. It must never end one that nothing waits for.
+//! Sessions on a standby that block replay, and therefore a promotion. `max_standby_streaming_delay` can let a long query block
+//! replay indefinitely while the cluster accepts no writes. This module must never terminate a session that blocks nothing.
 
 use super::outcome::Outcome;
 use super::process;
@@ -8,10 +8,12 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a replay of the last moments takes. Whom it waits for after that is ended: nobody can write meanwhile.
+/// The time allowed for replaying the last WAL. Sessions that still block replay after this time are terminated, because the
+/// cluster accepts no writes meanwhile.
 pub const CONFLICT_GRACE: Duration = Duration::from_secs(1);
-/// Whom the startup process waits for: who holds a lock on the very relation, or a snapshot, a pinned page or a temporary file
-/// by its open transaction. PostgreSQL tells the holder of a lock, and of the others only that there is one.
+/// Finds the sessions that the startup process waits for: those that hold a lock on the same relation, or whose open
+/// transaction holds a snapshot, a pinned page or a temporary file. PostgreSQL identifies the holder of a lock. For the other
+/// conflicts it reports only that one exists.
 pub(super) const IN_THE_WAY: &str = "\
 SELECT b.pid FROM pg_stat_activity s JOIN pg_stat_activity b \
  ON b.backend_type = 'client backend' AND b.pid <> pg_backend_pid() \
@@ -23,7 +25,7 @@ WHERE s.backend_type = 'startup' AND CASE \
  ELSE s.wait_event = 'RecoveryConflictTablespace' AND b.xact_start IS NOT NULL END";
 
 impl Session {
-    /// Ends the sessions that replay waits for now, on a standby that is to be promoted; returns their process numbers.
+    /// Terminates the sessions that currently block replay on a standby that is to be promoted, and returns their PIDs.
     pub async fn end_conflicts(&mut self, deadline: Instant) -> Outcome<Vec<i32>> {
         self.open(deadline).await?;
         let rows = self.rows(IN_THE_WAY, deadline).await?;
@@ -34,9 +36,10 @@ impl Session {
         Ok(pids)
     }
 
-    /// Ends a process of the local PostgreSQL as `pg_terminate_backend` does, which takes backends only, and needs rights.
+    /// Terminates a process of the local PostgreSQL in the same way as `pg_terminate_backend`, which works only for backends
+    /// and needs privileges.
     pub(super) async fn terminate(&mut self, pid: i32, deadline: Instant) -> Outcome<()> {
-        // The server is ours, on this host.
+        // The server runs on this host, so try a signal first.
         if process::signal_member(self.data_dir(), pid, Signal::TERM).is_ok() {
             return Ok(());
         }

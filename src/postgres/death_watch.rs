@@ -1,4 +1,5 @@
-//! The death of a postmaster or a WAL receiver as an event. It must never poll: the kernel tells, within a fraction of a millisecond.
+//! Reports the exit of a postmaster or a WAL receiver as an event. This module must never poll: the kernel notifies it within a
+//! fraction of a millisecond.
 
 use super::process::{Postmaster, open_receiver};
 use std::io;
@@ -7,7 +8,7 @@ use std::path::Path;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// A WAL receiver that is held: its descriptor stays its own, whatever becomes of its number.
+/// A handle to a WAL receiver. The descriptor keeps referring to that process even if its PID is reused.
 #[derive(Debug)]
 pub struct Receiver {
     pid: i32,
@@ -15,17 +16,17 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Opens the process `pid` if it is the WAL receiver of the PostgreSQL in `data_dir`; `None` if it is gone, or has
-    /// left its number to another process.
+    /// Opens the process `pid` if it is the WAL receiver of the PostgreSQL instance in `data_dir`. Returns `None` if the
+    /// receiver has exited, or if another process now has its PID.
     ///
     /// # Errors
-    /// When it can't be looked at: that says nothing about it.
+    /// Returns an error if the process cannot be examined. The error says nothing about the process.
     pub fn open(data_dir: &Path, pid: i32) -> io::Result<Option<Self>> {
         Ok(open_receiver(data_dir, pid)?.map(|pidfd| Self { pid, pidfd }))
     }
 }
 
-/// Waits for the death of one process.
+/// Waits for the exit of one process.
 #[derive(Debug)]
 pub struct DeathWatch {
     pidfd: AsyncFd<OwnedFd>,
@@ -33,18 +34,19 @@ pub struct DeathWatch {
 }
 
 impl DeathWatch {
-    /// Starts to watch `postmaster`, in the runtime of the caller.
+    /// Starts to watch `postmaster`, in the caller's runtime.
     pub fn new(postmaster: Postmaster) -> io::Result<Self> {
         let pid = postmaster.pid();
         Self::of(postmaster.into_pidfd(), pid)
     }
 
-    /// Starts to watch a WAL receiver, in the runtime of the caller.
+    /// Starts to watch a WAL receiver, in the caller's runtime.
     pub fn of_receiver(receiver: Receiver) -> io::Result<Self> {
         Self::of(receiver.pidfd, receiver.pid)
     }
 
-    // Deprecated for types that may lie about their descriptor; `OwnedFd` can't, and the successor is unsafe.
+    // The call is deprecated because some types may misreport their descriptor. `OwnedFd` cannot do that, and the replacement
+    // is unsafe.
     #[allow(deprecated)]
     fn of(pidfd: OwnedFd, pid: i32) -> io::Result<Self> {
         Ok(Self { pidfd: AsyncFd::with_interest(pidfd, Interest::READABLE)?, pid })
@@ -54,14 +56,14 @@ impl DeathWatch {
         self.pid
     }
 
-    /// Returns another descriptor of the same process.
+    /// Returns another descriptor for the same process.
     pub fn descriptor(&self) -> io::Result<OwnedFd> {
         self.pidfd.get_ref().try_clone()
     }
 
-    /// Waits until the process is dead. A postmaster's backends may live on: see [`super::confirm_gone`].
+    /// Waits until the process has exited. A postmaster's backends may outlive it: see [`super::confirm_gone`].
     pub async fn died(&self) -> io::Result<()> {
-        // The readiness is kept, so that whoever asks later hears of it, too.
+        // The readiness is not cleared, so that later callers also see the exit.
         self.pidfd.readable().await.map(drop)
     }
 }

@@ -1,29 +1,29 @@
-//! Placeholders in command templates. Pure; it must never run anything.
+//! Expands placeholders in command templates. This module is pure and must never run anything.
 
 /// Why a template could not be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpandError {
-    /// The placeholder is not one of those that this command knows.
+    /// This command does not support the placeholder.
     #[error("unknown placeholder %{placeholder} at byte {at}; write %% for a percent sign")]
     Unknown {
         /// The character after the percent sign.
         placeholder: char,
-        /// Where in the template, in bytes.
+        /// The byte offset in the template.
         at: usize,
     },
     /// The template ends in a single percent sign.
-    #[error("a single % at the end; write %% for a percent sign")]
+    #[error("the command ends with a single %; write %% for a percent sign")]
     Unfinished,
-    /// A value holds a NUL byte, which no command line can carry.
-    #[error("the value of %{placeholder} holds a NUL byte")]
+    /// A value contains a NUL byte, which a command line cannot carry.
+    #[error("the value of %{placeholder} contains a NUL byte")]
     Nul { placeholder: char },
 }
 
-/// Returns `template` with each `%x` replaced by the value given for `x`, quoted for the shell, and `%%` by a
-/// percent sign. Placeholders must stand outside quotes in the template.
+/// Returns `template` with each `%x` replaced by the value for `x`, quoted for the shell, and each `%%` replaced by a percent
+/// sign. Placeholders must be outside quotes in the template.
 ///
 /// # Errors
-/// When a placeholder is unknown or unfinished, or a value holds a NUL byte.
+/// Returns an error if a placeholder is unknown or incomplete, or if a value contains a NUL byte.
 pub fn expand(template: &str, values: &[(char, &str)]) -> Result<String, ExpandError> {
     let mut out = String::with_capacity(template.len());
     let mut chars = template.char_indices();
@@ -47,7 +47,7 @@ pub fn expand(template: &str, values: &[(char, &str)]) -> Result<String, ExpandE
     Ok(out)
 }
 
-/// Returns `value` as one word of a POSIX shell. A word of harmless characters stays as it is.
+/// Quotes `value` as one word for a POSIX shell. A word that has only safe characters is returned unchanged.
 pub fn shell_quote(value: &str) -> String {
     let harmless = |c: char| c.is_ascii_alphanumeric() || "_-./:=@,+".contains(c);
     if !value.is_empty() && value.chars().all(harmless) {

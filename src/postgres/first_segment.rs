@@ -1,7 +1,8 @@
-//! Flushes the first WAL segment of a new timeline while PostgreSQL writes it. A promotion copies a whole segment, and only then
-//! waits for the disk, which is most of its time; so the disk works during the copy, too.
+//! Flushes the first WAL segment of a new timeline while PostgreSQL writes it. A promotion copies a whole segment and only then
+//! waits for the disk, which takes most of its time. Flushing early lets the disk work during the copy.
 //!
-//! Nothing depends on it: PostgreSQL flushes the file itself, and Linux tells a failed write to every descriptor that was open.
+//! Correctness does not depend on this: PostgreSQL flushes the file itself, and Linux reports a failed write to every
+//! descriptor that was open.
 
 use crate::os::if_there;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
@@ -14,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-/// PostgreSQL writes the segment under this name and its process's number, and renames it when it is flushed.
+/// PostgreSQL writes the segment under this name plus its PID, and renames the file after flushing it.
 const TEMPORARY: &str = "xlogtemp.";
-/// A copy takes ten times as long, or more.
+/// The polling interval. Copying a segment takes at least ten times as long.
 const LOOK_INTERVAL: Duration = Duration::from_micros(500);
-/// Less is not worth a flush: a timeline's history is written under the same name.
+/// A smaller amount is not worth a flush. PostgreSQL writes a timeline history file under the same name.
 const FLUSHED_BYTES_MIN: u64 = 256 * 1024;
 
 /// Watches for the segment.
@@ -29,7 +30,7 @@ pub struct FirstSegment {
 }
 
 impl FirstSegment {
-    /// Begins to watch the WAL of the PostgreSQL in `data_dir`.
+    /// Starts to watch the WAL directory of the PostgreSQL instance in `data_dir`.
     pub fn watch(data_dir: &Path) -> io::Result<Self> {
         let wal_dir = data_dir.join("pg_wal");
         let created = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
@@ -37,7 +38,8 @@ impl FirstSegment {
         Ok(Self { wal_dir, created })
     }
 
-    /// Flushes the segment as it grows, until the sender of `promoting` is dropped; returns how many bytes. Blocks the thread.
+    /// Flushes the segment as it grows, until the sender of `promoting` is dropped, and returns the number of bytes flushed.
+    /// Blocks the thread.
     pub fn flush_while(self, promoting: &Receiver<()>) -> io::Result<u64> {
         let (mut segment, mut flushed_bytes) = (None, 0);
         loop {
@@ -91,7 +93,7 @@ mod tests {
             segment.flush_while(&over).unwrap()
         };
         assert_eq!(flushed_of(&[("RECOVERYXLOG", 2 << 20), ("xlogtemp.17", 1 << 20)]), 1 << 20);
-        assert_eq!(flushed_of(&[]), 0, "a crash left that one");
-        assert_eq!(flushed_of(&[("xlogtemp.18", 42)]), 0, "a history");
+        assert_eq!(flushed_of(&[]), 0, "a file that a crash left behind is ignored");
+        assert_eq!(flushed_of(&[("xlogtemp.18", 42)]), 0, "a history file is not flushed");
     }
 }

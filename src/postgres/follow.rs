@@ -1,5 +1,5 @@
-//! The local standby follows another primary. "Streaming" alone is no success: a standby ahead of the fork says
-//! so for ever. It must never judge what to do about a divergence, only tell its signs.
+//! Makes the local standby follow another primary. The state "streaming" alone is not success, because a standby that is past
+//! the fork reports it forever. This module only reports signs of divergence and must never decide what to do about them.
 
 use super::answer::WalReceiver;
 use super::archive;
@@ -13,62 +13,63 @@ use crate::events::{Lsn, Timeline};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So many receivers that streamed, one after the other, without a byte replayed: it does not get on.
+/// If this many successive WAL receivers stream and no byte is replayed, the standby is not making progress.
 const RECEIVERS_MAX: u32 = 5;
 
-/// A primary that has the WAL streams it within this; else the archive may have it.
+/// A primary that has the WAL streams it within this time. After that, the archive may have the WAL.
 const ARCHIVE_AFTER: Duration = Duration::from_secs(3);
 
-const FIXED_UPSTREAM: &str = "primary_conninfo is given on PostgreSQL's command line, and leads to nobody on the new timeline: start \
-    PostgreSQL without it";
+const FIXED_UPSTREAM: &str = "primary_conninfo is set on PostgreSQL's command line and does not point to a server on the new timeline: start \
+     PostgreSQL without that option";
 
-/// How often to look: a follower that has far to go is watched for long.
+/// The polling interval. A standby that is far behind is polled for a long time.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Whom to follow. It can't be printed, for its password.
+/// The server to follow. The type cannot be printed, because it may contain a password.
 pub struct FollowTarget {
-    /// The value for `primary_conninfo`, from [`super::ConnInfo::to_libpq_string`]; can hold a password.
+    /// The value for `primary_conninfo`, from [`super::ConnInfo::to_libpq_string`]. It can contain a password.
     pub primary_conninfo: String,
     /// The timeline that the new primary writes, if it is known.
     pub timeline: Option<Timeline>,
-    /// Whether it has no replication slot for this standby, so that `primary_slot_name` has to be emptied.
+    /// Whether the target has no replication slot for this standby, so that `primary_slot_name` must be cleared.
     pub without_slot: bool,
-    /// Whether it only streams what it lacks, and is frozen again (E7): the archive stays out of it.
+    /// Whether the standby only streams the WAL that it lacks and is then frozen again (E7). The archive is not used in that
+    /// case.
     pub in_passing: bool,
 }
 
-/// Signs of a standby that is ahead of the fork, or of another lineage.
+/// Signs that a standby is past the fork, or has a different timeline history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DivergenceHint {
-    /// It goes on streaming on this older timeline.
+    /// The standby keeps streaming on this older timeline.
     OldTimeline(Timeline),
-    /// Receivers come and go, and nothing is replayed.
+    /// WAL receivers start and exit repeatedly, and nothing is replayed.
     ReceiverFlaps,
 }
 
-/// Where a follow ended.
+/// The result of following a new primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// The receiver streams on the expected timeline, and replay moved or has caught up.
+    /// The WAL receiver streams on the expected timeline, and replay has advanced or caught up.
     Streaming {
-        /// The timeline that is received.
+        /// The timeline that is being received.
         timeline: Timeline,
-        /// The end of what was received.
+        /// The end of the received WAL.
         receive: Option<Lsn>,
-        /// The end of what was replayed.
+        /// The end of the replayed WAL.
         replay: Option<Lsn>,
-        /// From the call to the observation.
+        /// The time from the call to this observation.
         took: Nanos,
     },
-    /// It does not get on, and these are the signs: it probably needs a rewind.
+    /// The standby makes no progress and shows these signs. It probably needs a rewind.
     Diverged(DivergenceHint),
 }
 
 impl Session {
-    /// Points the standby at `target`, watches until it follows, and puts the settings that a freeze changed back to `old`.
-    /// Following twice is the same as once. Without `old`, `wal_retrieve_retry_interval` goes back to the configuration
-    /// file's value, and `restore_command` to what a freeze made another of. Until it follows, the archive brings it no WAL of
-    /// other lines than the target's: a winner that died may have left some there.
+    /// Points the standby at `target`, waits until it follows, and restores the settings that a freeze changed to `old`. The
+    /// operation is idempotent. Without `old`, `wal_retrieve_retry_interval` returns to the configuration file's value, and
+    /// `restore_command` returns to the command that the freeze wrapped. Until the standby follows, the archive supplies only
+    /// WAL of the target's timeline history, because a winner that died may have archived other WAL.
     pub async fn follow(
         &mut self,
         target: &FollowTarget,
@@ -79,12 +80,14 @@ impl Session {
         self.open(deadline).await?;
         let before = self.look(deadline).await?;
         if !before.in_recovery {
-            return Err(OperationError::Failed("not in recovery: a primary follows nobody".to_owned()));
+            return Err(OperationError::Failed(
+                "PostgreSQL is not in recovery: a primary cannot follow another server".to_owned(),
+            ));
         }
         let mut settled = self.read_upstream_settings(deadline).await?;
         settled.keep_where_untied(old.unwrap_or(&UpstreamSettings::default()));
         let [restore_command, retry_interval] = restoring(&settled);
-        // Until it follows, retries come as fast as in a freeze: the new primary may not be ready yet.
+        // Until the standby follows, it retries as fast as during a freeze, because the new primary may not be ready yet.
         let fast_retries = alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL);
         let primary_conninfo = alter_set("primary_conninfo", &target.primary_conninfo);
         let mut changes = vec![fast_retries, primary_conninfo];
@@ -97,7 +100,7 @@ impl Session {
             changes.insert(0, settled.slot_restoring());
         }
         self.alter(&changes, deadline).await?;
-        // It may name several hosts, or one that follows the target by now.
+        // A fixed `primary_conninfo` may name several hosts, or a host that follows the target by now.
         let fixed = !target.in_passing && self.upstream_is_fixed(deadline).await?;
         let followed = match self.watch(target, fixed, &before, started, deadline).await {
             Ok(followed @ Followed::Streaming { .. }) => followed,
@@ -130,10 +133,11 @@ impl Session {
             };
             let look = match look.await {
                 Ok(look) => look,
-                // One that was ended meanwhile says nothing of its data.
+                // A server that was stopped meanwhile is no evidence about its data.
                 Err(stop) if Instant::now() < deadline => return Err(stop),
                 Err(stop) => {
-                    // An old timeline is normal for a standby that has to catch up first; one that stands still is not.
+                    // An old timeline is normal for a standby that has to catch up first, but not for a standby whose replay
+                    // has stalled.
                     let hint = old_timeline.filter(|_| !moved).map(DivergenceHint::OldTimeline);
                     return hint.map(Followed::Diverged).ok_or(stop);
                 }
@@ -144,11 +148,11 @@ impl Session {
                 self.ask_archive(target, &look, deadline).await?;
             }
             let in_effect = fixed || look.primary_conninfo == target.primary_conninfo;
-            // The receiver that served the old upstream proves nothing, unless the target is that very upstream.
+            // The WAL receiver that was connected to the old upstream proves nothing, unless the target is that same upstream.
             let new_receiver = fixed
                 || look.receiver_pid != before.receiver_pid
                 || before.primary_conninfo == target.primary_conninfo;
-            // A receiver that never gets so far says only that the upstream is not ready.
+            // A WAL receiver that never gets this far shows only that the upstream is not ready.
             let Some(timeline) = look.wanted_tli().filter(|_| in_effect && new_receiver) else { continue };
             if target.timeline.is_some_and(|expected| expected != timeline) {
                 old_timeline = Some(timeline);
@@ -162,7 +166,7 @@ impl Session {
                 receivers += 1;
             }
             if receivers >= RECEIVERS_MAX && !moved {
-                // What it lacks may be gone there, and be in the archive.
+                // The missing WAL may have been removed on the primary, and may be in the archive.
                 let may_ask = !asked_archive && !target.in_passing;
                 if !may_ask || !self.ask_archive(target, &look, deadline).await? {
                     return Ok(Followed::Diverged(DivergenceHint::ReceiverFlaps));
@@ -174,8 +178,9 @@ impl Session {
 }
 
 impl Session {
-    /// Has the archive bring what the new primary no longer has, of the lines that lead to its timeline; returns whether
-    /// there is one to ask. The receiver has fetched the history that names them.
+    /// Lets the standby restore WAL that the new primary no longer has from the archive, limited to the timelines in the new
+    /// primary's history. Returns whether there is an archive to use. The WAL receiver has already fetched the history file
+    /// that lists these timelines.
     async fn ask_archive(&mut self, target: &FollowTarget, look: &Look, deadline: Instant) -> Outcome<bool> {
         let lines = target.timeline.and_then(|timeline| lines_to(self.data_dir(), timeline));
         let own = match archive::hides_other(&look.restore_command) {
@@ -188,7 +193,7 @@ impl Session {
     }
 }
 
-/// Returns whether all is replayed that was received, and all received that the sender has told of.
+/// Returns whether all received WAL is replayed, and all WAL that the sender has announced is received.
 fn caught_up(look: &Look) -> bool {
     let sent = look.receiver.as_ref().and_then(|r| r.sender_lsn);
     look.replay.is_some() && look.replay >= look.receive && look.replay >= sent

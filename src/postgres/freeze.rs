@@ -1,5 +1,5 @@
-//! The freeze of the local standby (E2): the WAL receiver is gone and stays gone, and that is *observed*. It
-//! must never report a position that could still grow by reception.
+//! The freeze of the local standby (E2): the WAL receiver has stopped and stays stopped, and that is *observed*. This module
+//! must never report a position that could still advance because more WAL is received.
 
 use super::answer::StartupWait;
 use super::outcome::{OperationError, Outcome};
@@ -14,61 +14,64 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long the startup process gets to stop the receiver by itself, before it is terminated from here. With
-/// replay paused it never does.
+/// How long the startup process gets to stop the WAL receiver before pgfo terminates the receiver. While replay is paused, the
+/// startup process never stops it.
 const RECEIVER_GRACE: Duration = Duration::from_millis(10);
-/// The distance of two looks without a receiver, when the startup process proves nothing.
+/// The interval between two checks that find no WAL receiver, used when the state of the startup process proves nothing.
 const LOOKS_APART: Duration = Duration::from_millis(100);
-/// Retries of a frozen standby come this often: a promotion waits for the end of one.
+/// The retry interval of a frozen standby. A promotion waits for the current interval to end.
 pub(super) const RETRY_INTERVAL: &str = "100ms";
 
-/// Where `primary_conninfo` can't be emptied, since PostgreSQL's command line has it, a standby is frozen by a replication slot
-/// that no upstream has: each refuses to send it anything.
+/// If `primary_conninfo` cannot be cleared because it is on PostgreSQL's command line, the standby is frozen with a replication
+/// slot name that no upstream has. Every upstream then refuses to send WAL.
 pub const NO_SLOT: &str = "pgfo_frozen";
 
-/// What proves that the receiver stays gone.
+/// The evidence that the WAL receiver stays stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FreezeProof {
-    /// The startup process waits to retry, so it has no receiver, and reads the empty setting before it could start one.
+    /// The startup process is waiting to retry, so it has no WAL receiver. It reads the empty setting before it could start
+    /// one.
     StartupWaits,
-    /// Looks over 100 ms found no receiver and no `restore_command`: the startup process is busy, paused or not visible.
+    /// Checks over 100 ms found no WAL receiver and no running `restore_command`. The startup process is busy, paused or not
+    /// visible.
     TwoLooks,
 }
 
 /// A frozen standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frozen {
-    /// The end of what was received and flushed; empty or a segment's start where no receiver has run (E4).
+    /// The end of the WAL that was received and flushed. The value is empty, or the start of a segment, if no WAL receiver has
+    /// run (E4).
     pub receive: Option<Lsn>,
-    /// The end of what is replayed by now; it may go on up to what was received.
+    /// The end of the WAL replayed so far. Replay may continue up to the received position.
     pub replay: Option<Lsn>,
     /// The timeline of the last restart point.
     pub checkpoint_timeline: Timeline,
-    /// The timeline of the minimum recovery end point.
+    /// The timeline of the minimum recovery point.
     pub recovery_end_timeline: Option<Timeline>,
-    /// The highest timeline that was seen here: of a receiver before it ended, or in the control file. A receiver may
-    /// have switched before the control file tells (E3).
+    /// The highest timeline that was seen on this standby: in a WAL receiver before it stopped, or in the control file. A
+    /// receiver may switch timelines before the control file shows it (E3).
     pub timeline: Timeline,
-    /// What the startup process waited for at the last look.
+    /// The wait event of the startup process at the last check.
     pub startup_wait: StartupWait,
-    /// What proves that it stays frozen.
+    /// The evidence that the standby stays frozen.
     pub proof: FreezeProof,
-    /// Whether the receiver had to be terminated.
+    /// Whether the WAL receiver had to be terminated.
     pub receiver_terminated: bool,
-    /// From the call to the proof.
+    /// The time from the call to the proof.
     pub took: Nanos,
 }
 
 impl Session {
-    /// Stops the WAL receiver for good and observes it. Freezing twice is the same as once. Read the old settings
-    /// first, with [`Session::read_upstream_settings`]: this overwrites what may be their only copy.
+    /// Stops the WAL receiver so that it stays stopped, and observes the result. The operation is idempotent. Read the old
+    /// settings first with [`Session::read_upstream_settings`], because the freeze overwrites what may be their only copy.
     pub async fn freeze(&mut self, deadline: Instant) -> Outcome<Frozen> {
         let started = Instant::now();
         self.open(deadline).await?;
         let before = self.look(deadline).await?;
         if !before.in_recovery {
             return Err(OperationError::Failed(
-                "not in recovery: there is no WAL receiver to freeze".to_owned(),
+                "PostgreSQL is not in recovery: there is no WAL receiver to stop".to_owned(),
             ));
         }
         let mut changes = Vec::new();
@@ -94,21 +97,21 @@ impl Session {
         self.await_no_receiver(look, received, started, deadline).await
     }
 
-    /// Returns a look that was taken after the startup process was signalled to read the configuration: the postmaster signals this
-    /// session before it.
+    /// Returns a state that was read after the startup process was signalled to reload the configuration. The postmaster
+    /// signals this session before it signals the startup process.
     async fn look_after_startup_heard(&mut self, loaded: &Look, deadline: Instant) -> Outcome<Look> {
         let signal = |startup| process::signal_member(self.data_dir(), startup, Signal::HUP);
         if matches!(loaded.startup_pid.map(signal), Some(Ok(true))) {
             return self.look(deadline).await;
         }
-        // Out of this process's reach, it takes a reload of all. The postmaster handles one after the other, so that when a second one
-        // is seen here, the startup process has had the first signal.
+        // This process cannot signal the startup process, so a full reload is needed. The postmaster handles reloads one at a
+        // time. When this session sees the second reload, the startup process has therefore received the first signal.
         self.alter(&[], deadline).await?;
         self.await_load(loaded.load_time, deadline).await
     }
 
-    /// Waits until this session has read the configuration again since `load_time`, and finds no upstream in it that would send
-    /// anything.
+    /// Waits until this session has reloaded the configuration since `load_time`, and that configuration names no upstream that
+    /// would send WAL.
     async fn await_load(&mut self, load_time: i64, deadline: Instant) -> Outcome<Look> {
         let mut asked = false;
         loop {
@@ -136,17 +139,20 @@ impl Session {
     ) -> Outcome<Frozen> {
         let untied_at = Instant::now();
         let patience = deadline.saturating_duration_since(untied_at) / 2;
-        // The operator's command that runs, and since when it was seen.
+        // The operator's command that is running, and when it was first seen.
         let mut restoring: Option<(i32, Instant)> = None;
         let mut receiver_terminated = false;
         let mut timeline = received;
         let mut quiet_since: Option<Instant> = None;
         loop {
             if !look.in_recovery {
-                return Err(OperationError::Failed("recovery ended during the freeze".to_owned()));
+                return Err(OperationError::Failed(
+                    "recovery ended while the WAL receiver was being stopped".to_owned(),
+                ));
             }
             timeline = timeline.max(look.seen_tli());
-            // One that began before may yet bring WAL. Who waits to retry runs none.
+            // A command that started earlier may still restore WAL. A startup process that is waiting to retry runs no
+            // command.
             let waits = look.startup_wait == StartupWait::RetrieveRetryInterval;
             let command = if waits { None } else { operators_command(&look)? };
             restoring = command.map(|pid| match restoring {
@@ -164,10 +170,10 @@ impl Session {
                 (Some(_), _) => None,
             };
             if let Some(proof) = proof {
-                // E13: a timeline from the archive shows in `pg_wal` alone.
+                // E13: a timeline that came from the archive is visible only in `pg_wal`.
                 if !look.restore_command.is_empty() {
                     let unreadable =
-                        |e: io::Error| OperationError::Unknown(format!("pg_wal can't be read: {e}"));
+                        |e: io::Error| OperationError::Unknown(format!("could not read pg_wal: {e}"));
                     let (dir, known) = (self.data_dir().to_path_buf(), timeline);
                     let read = tokio::task::spawn_blocking(move || newer_timeline_in_wal(&dir, known));
                     let read = timeout_at(deadline, read)
@@ -203,26 +209,30 @@ impl Session {
         }
     }
 
-    /// Rids the standby of a `restore_command` that hangs, whatever that is: the end of this session's backend is a crash, upon
-    /// which the postmaster ends all others, and recovery begins anew with the new settings. PostgreSQL would stop for good
-    /// if the command itself were ended by a signal.
+    /// Gets rid of a hung `restore_command` of any kind. The postmaster treats the death of this session's backend as a crash:
+    /// it terminates all other processes and restarts recovery with the new settings. If a signal terminated the command
+    /// itself, PostgreSQL would shut down and stay down.
     fn restart_in_place(&mut self, look: &Look) -> OperationError {
         let ended = process::signal_member(self.data_dir(), look.own_pid, Signal::QUIT);
         self.close();
         let hangs = "restore_command hangs: is the WAL archive reachable?";
         OperationError::Unknown(match ended {
-            Ok(true) => format!("{hangs} PostgreSQL restarts in place to be rid of it"),
-            Ok(false) => format!("{hangs} Its session's backend is not on this host"),
+            Ok(true) => format!("{hangs} PostgreSQL restarts in place to terminate the command"),
+            Ok(false) => format!(
+                "{hangs} PostgreSQL could not be restarted in place: the backend of pgfo's session is not on this host"
+            ),
             Err(e) => format!("{hangs} PostgreSQL could not be restarted in place: {e}"),
         })
     }
 }
 
-/// Returns the process in which the startup process runs the operator's `restore_command`: it starts no others but those of the
-/// command that a freeze leaves, which brings no WAL and is run again and again. A startup process that is not visible says nothing.
+/// Returns the child process in which the startup process runs the operator's `restore_command`. The startup process has no
+/// other children, except for the command that a freeze sets, which restores no WAL and runs repeatedly. Returns `None` if the
+/// startup process is not visible.
 fn operators_command(look: &Look) -> Outcome<Option<i32>> {
     let Some(startup) = look.startup_pid else { return Ok(None) };
-    let unseen = |e: io::Error| OperationError::Unknown(format!("can't look for restore_command: {e}"));
+    let unseen =
+        |e: io::Error| OperationError::Unknown(format!("could not check for a running restore_command: {e}"));
     for child in process::children(startup).map_err(unseen)? {
         if !runs_frozen(&process::title(child).map_err(unseen)?) {
             return Ok(Some(child));

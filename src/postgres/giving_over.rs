@@ -1,4 +1,4 @@
-//! What a primary has that a switchover would cut off, wait for, or leave behind. It changes nothing.
+//! Queries what a switchover would interrupt, wait for or leave behind on the primary. This module changes nothing.
 
 use super::link::Connector;
 use super::outcome::Outcome;
@@ -7,7 +7,7 @@ use super::session::Session;
 use std::path::Path;
 use tokio::time::Instant;
 
-/// `$1`: the name under which the standby streams that is to take over.
+/// `$1` is the application name of the standby that is to take over.
 const FACTS: &str = "\
 SELECT r.lag::bigint, r.replay::bigint, r.seconds, \
  (SELECT count(*) FROM pg_prepared_xacts) AS prepared, \
@@ -26,33 +26,34 @@ FROM (SELECT count(*) AS open, extract(epoch FROM max(clock_timestamp() - xact_s
 /// The standby that is to take over, as its primary sees it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Successor {
-    /// Bytes that it has not flushed.
+    /// The bytes that the standby has not flushed.
     pub behind_bytes: u64,
-    /// Bytes that it has not replayed.
+    /// The bytes that the standby has not replayed.
     pub to_replay_bytes: u64,
-    /// How long ago what it replays was written; `None`: nothing is written.
+    /// The replay lag in seconds, or `None` if no WAL is being written.
     pub replay_lag_s: Option<f64>,
 }
 
-/// A primary, before it gives over.
+/// The state of a primary before a switchover.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Primary {
-    /// `None`: no standby streams under that name.
+    /// `None` if no standby streams under that name.
     pub successor: Option<Successor>,
     pub prepared: u64,
-    /// Open transactions of clients, and for how long the oldest is.
+    /// The number of open client transactions, and the age of the oldest.
     pub open: u64,
     pub oldest_s: Option<f64>,
     /// WAL files that are not archived yet.
     pub unarchived: u64,
-    /// The names of its logical replication slots that standbys may copy (PostgreSQL 17), and of the others.
+    /// The names of the logical replication slots that standbys may synchronize (PostgreSQL 17), and the names of the other
+    /// logical slots.
     pub failover_slots: Vec<String>,
     pub other_logical_slots: Vec<String>,
-    /// Of all that receive its WAL.
+    /// The receiver of this primary's WAL that is furthest behind.
     pub most_behind: Option<Receiver>,
 }
 
-/// Asks the primary at the end of `connector`, over a connection of its own.
+/// Queries the primary that `connector` points at, over a new connection.
 pub async fn before_switchover(
     connector: Connector,
     successor_streams_as: &str,

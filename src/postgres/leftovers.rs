@@ -1,5 +1,6 @@
-//! The end of whatever a PostgreSQL left behind (D3, L7). Synchronous, for the guard. It must never report an empty
-//! directory on the word of one scan: a busy backend outlives its postmaster, and a process that is being made can be missed.
+//! Kills or waits for the processes that a PostgreSQL instance left behind (D3, L7). The code is synchronous, for the guard. It
+//! must never report that no process is left after a single scan: a busy backend outlives its postmaster, and a scan can miss a
+//! process that is being forked.
 
 use super::process::{self, LiveProcess, ScanError};
 use rustix::process::Signal;
@@ -7,36 +8,36 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// So many scans in a row have to find nothing.
+/// This many consecutive scans must find no process.
 pub const EMPTY_SCANS_MIN: u32 = 3;
-/// The pause between scans: long against a fork, short against a lease.
+/// The interval between scans: long compared with a fork, short compared with a lease.
 const SCAN_INTERVAL: Duration = Duration::from_millis(3);
 
 /// How a sweep ended.
 #[derive(Debug)]
 pub enum Sweep {
-    /// [`EMPTY_SCANS_MIN`] scans in a row found nothing.
+    /// [`EMPTY_SCANS_MIN`] consecutive scans found no process.
     Gone {
         /// How many processes were sent SIGKILL.
         killed: u32,
-        /// All scans that it took.
+        /// The total number of scans.
         scans: u32,
     },
-    /// These were there at the deadline: PostgreSQL may still acknowledge.
+    /// These processes still existed at the deadline, so PostgreSQL may still acknowledge commits.
     Remains {
-        /// How many SIGKILLs were sent, one process and scan each.
+        /// How many SIGKILLs were sent, counting one for each process in each scan.
         killed: u32,
         left: Vec<LiveProcess>,
     },
-    /// It could not be looked at, so nothing is known.
+    /// The scan failed, so the state is unknown.
     Unknown(ScanError),
 }
 
-/// Kills every process whose working directory is `data_dir`, until there is none, or until `deadline`. It looks at
-/// least once. Blocks the thread.
+/// Kills every process whose working directory is `data_dir`, until none is left or until `deadline`. Scans at least once.
+/// Blocks the thread.
 pub fn kill_leftovers(data_dir: &Path, deadline: Instant) -> Sweep {
     scan_until_empty(data_dir, deadline, |process| {
-        // One that can't be signalled shows up in the next scan.
+        // A process that cannot be signalled appears again in the next scan.
         process::signal_member(data_dir, process.pid, Signal::KILL).unwrap_or(false)
     })
 }

@@ -1,5 +1,5 @@
-//! One connection to one PostgreSQL, every step of it under a deadline. It must never wait without one, and
-//! never say more about a failure than what it saw.
+//! One connection to one PostgreSQL instance, with a deadline on every step. This module must never wait without a deadline,
+//! and must never report more about a failure than it observed.
 
 use super::answer::{ProbeOutcome, SqlState, Step};
 use super::conninfo::{ConnInfo, ConnInfoError, Host, SslMode};
@@ -21,25 +21,25 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, Connection, NoTls, SimpleQueryMessage, SimpleQueryRow};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// How long a lost connection may take to say why: the reason arrives with the loss, or never.
+/// How long to wait for the reason of a lost connection. The reason arrives together with the loss, or never.
 const REASON_WAIT: Duration = Duration::from_millis(5);
-/// Keepalives where the connection string says nothing: a silent peer is given up after about this.
+/// The keepalive settings if the connection string sets none. An unresponsive peer is dropped after roughly this time.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 const KEEPALIVE_COUNT: u32 = 3;
-/// The newest of the settings that each session is opened with.
+/// Of the settings that each session is opened with, the one that PostgreSQL introduced last.
 const NEWEST_OPTION: &str = "idle_session_timeout";
 
-/// A failure of a connection: the outcome for the protocol, the words for people.
+/// A connection failure: the outcome for the protocol, and the message for the operator.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{outcome}: {detail}")]
 pub struct LinkError {
-    /// What it means; never `Answered`.
+    /// The kind of failure. Never `Answered`.
     pub outcome: ProbeOutcome,
-    /// What the library or the server said; holds no password.
+    /// The message from the library or the server. It contains no password.
     pub detail: String,
-    /// Whether the server judged the request, so that it had no effect.
+    /// Whether the server rejected the request, so that the request had no effect.
     pub(super) by_server: bool,
-    /// Whether the other of TLS and no TLS may help.
+    /// Whether a retry may succeed with TLS switched on or off.
     pub(super) wants_other_tls: bool,
 }
 
@@ -48,16 +48,17 @@ impl LinkError {
         Self { outcome, detail: detail.into(), by_server: false, wants_other_tls: false }
     }
 
-    /// Returns the failure to ask at all, which says nothing of the other.
+    /// Returns the error for a request that could not be sent. It says nothing about the server.
     pub fn unasked(why: &str) -> Self {
         Self::new(ProbeOutcome::NotAsked, why)
     }
 
     pub(super) fn timed_out(step: Step) -> Self {
-        Self::new(ProbeOutcome::TimedOut { step }, "deadline passed")
+        Self::new(ProbeOutcome::TimedOut { step }, "no response before the deadline")
     }
 
-    /// Takes the failure of the next attempt; unless this one could not be made, which leaves it open what would have been.
+    /// Replaces this error with the error of the next attempt, unless this attempt could not be made. Its result then stays
+    /// unknown.
     fn follow(&mut self, next: Self) {
         if self.outcome != ProbeOutcome::NotAsked {
             *self = next;
@@ -74,16 +75,17 @@ impl LinkError {
     fn io(error: &io::Error) -> Self {
         let outcome = match error.kind() {
             _ if is_short(error) => ProbeOutcome::NotAsked,
-            // A missing socket file is a Unix socket's way to refuse.
+            // For a Unix socket, a missing file is the equivalent of a refused connection.
             ErrorKind::ConnectionRefused | ErrorKind::NotFound => ProbeOutcome::Refused,
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => {
                 ProbeOutcome::Reset
             }
             ErrorKind::UnexpectedEof => ProbeOutcome::Closed,
-            // WouldBlock: the backlog of a Unix socket is full, because nobody accepts.
+            // `WouldBlock` means that the backlog of a Unix socket is full, because the server accepts no connections.
             ErrorKind::TimedOut | ErrorKind::WouldBlock => ProbeOutcome::TimedOut { step: Step::Connect },
             ErrorKind::HostUnreachable => ProbeOutcome::Unreachable,
-            // I3: no route, no port or no permission on this host says nothing of the other; nonsense that was read does.
+            // I3: a missing route, port or permission on this host says nothing about the server. Invalid data from the server
+            // does.
             _ if error.raw_os_error().is_some() => ProbeOutcome::NotAsked,
             _ => ProbeOutcome::Unreachable,
         };
@@ -96,7 +98,7 @@ impl LinkError {
         }
         let source = std::error::Error::source(error);
         let detail = source.map_or_else(|| error.to_string(), |s| format!("{error}: {s}"));
-        // The library keeps the kind to itself; the text is the only way to tell.
+        // The library does not expose the error kind, so only the text distinguishes it.
         let in_tls = step == Step::Tls || error.to_string().contains("TLS handshake");
         if let Some(cause) = source.and_then(|s| s.downcast_ref::<io::Error>()) {
             let alert = cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
@@ -108,7 +110,7 @@ impl LinkError {
         match (error.is_closed(), in_tls) {
             (true, _) => Self::new(ProbeOutcome::Closed, detail),
             (_, true) => Self { wants_other_tls: true, ..Self::new(ProbeOutcome::TlsFailed, detail) },
-            // Start-up ends in the library itself only over a password or a mechanism that is not there.
+            // The library itself aborts the startup only for a missing password or an unsupported authentication mechanism.
             _ if step == Step::Authenticate => Self::new(ProbeOutcome::AuthenticationFailed, detail),
             _ => Self::new(ProbeOutcome::OtherServerError(SqlState(*b"XX000")), detail),
         }
@@ -118,18 +120,18 @@ impl LinkError {
         let outcome = match code {
             "53300" => ProbeOutcome::TooManyClients,
             "28P01" | "28000" => ProbeOutcome::AuthenticationFailed,
-            // One code for both; a translated message counts as starting up, which is a sign of life, too.
+            // Both states use this code. A translated message counts as starting up, which is also a sign of life.
             "57P03" if message.contains("shutting down") => ProbeOutcome::ShuttingDown,
             "57P03" => ProbeOutcome::StartingUp,
-            // An orphaned session's last words: the postmaster was killed. No sign of life.
+            // The last message of an orphaned session whose postmaster was killed. It is not a sign of life.
             "57P01" if message.contains("postmaster exit") => ProbeOutcome::Closed,
             "57P01" | "57P02" => ProbeOutcome::ShuttingDown,
             other => ProbeOutcome::OtherServerError(SqlState::from_code(other)),
         };
-        // What a session asks for first is of version 14.
+        // The settings that a session is opened with require version 14.
         let too_old = code == "42704" && message.contains(NEWEST_OPTION);
         let mut error = match too_old {
-            true => Self::new(outcome, "this is PostgreSQL 13 or older, and pgfo works with 14 and later"),
+            true => Self::new(outcome, "the server is PostgreSQL 13 or older, but pgfo requires 14 or later"),
             false => Self::new(outcome, format!("{message} (SQLSTATE {code})")),
         };
         error.by_server = true;
@@ -138,13 +140,13 @@ impl LinkError {
     }
 }
 
-/// Opens connections to one PostgreSQL.
+/// Opens connections to one PostgreSQL instance.
 #[derive(Clone)]
 pub struct Connector {
     conninfo: ConnInfo,
     tls: Option<MakeRustlsConnect>,
     passwords: Passwords,
-    /// Whether sessions are opened without settings of their own.
+    /// Whether sessions are opened without session-level settings.
     plain: bool,
 }
 
@@ -155,24 +157,24 @@ impl std::fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Returns a connector for `conninfo`, with its certificates read and its password file checked.
+    /// Returns a connector for `conninfo`, after reading its certificates and checking its password file.
     pub fn new(conninfo: ConnInfo) -> Result<Self, ConnInfoError> {
         let passwords = Passwords::read(&conninfo)?;
         let tls = tls::client(&conninfo)?;
         Ok(Self { conninfo, tls, passwords, plain: false })
     }
 
-    /// Returns the same for a server that is no PostgreSQL: PgBouncer refuses who brings settings along.
+    /// Returns the same connector for a server that is not PostgreSQL. PgBouncer rejects clients that pass settings.
     pub fn without_settings(self) -> Self {
         Self { plain: true, ..self }
     }
 
-    /// Returns why the password file could not be read when it was last wanted, so that what it said before was used.
+    /// Returns why the password file could not be read the last time it was needed. Its previous contents were used instead.
     pub fn password_trouble(&self) -> Option<String> {
         self.passwords.trouble()
     }
 
-    /// Sees to it that the addresses of its hosts are known, should no name server answer when they are wanted.
+    /// Caches the addresses of the connector's hosts, in case no name server responds when they are needed.
     pub fn remember_names(&self) {
         let named = |h: &&Host| !h.is_socket() && h.address.is_none() && h.name.parse::<IpAddr>().is_err();
         self.conninfo.hosts().iter().filter(named).for_each(|host| names::remember(&host.name));
@@ -182,8 +184,9 @@ impl Connector {
         &self.conninfo
     }
 
-    /// Opens a connection to the first host that lets us in. With `statement_timeout` the server itself ends a
-    /// statement that runs longer, so that abandoned ones don't pile up; without, it never does, whatever its configuration says.
+    /// Opens a connection to the first host that accepts it. With `statement_timeout`, the server itself cancels a statement
+    /// that runs longer, so that abandoned statements do not pile up. Without it, the server never cancels a statement,
+    /// whatever its configuration says.
     pub async fn open(
         &self,
         statement_timeout: Option<Duration>,
@@ -212,7 +215,7 @@ impl Connector {
         Err(last)
     }
 
-    /// Returns what to try in turn, as libpq does.
+    /// Returns the TLS modes to try in turn, as libpq does.
     fn modes(&self, host: &Host) -> &'static [WireSslMode] {
         use WireSslMode::{Disable, Prefer, Require};
         match self.conninfo.sslmode() {
@@ -238,7 +241,7 @@ impl Connector {
             let stream = stream.map_err(|_| LinkError::timed_out(Step::Connect))?;
             return self.handshake(stream.map_err(|e| LinkError::io(&e))?, host, &config, limit).await;
         }
-        let mut last = LinkError::new(ProbeOutcome::Unreachable, "the name has no address");
+        let mut last = LinkError::new(ProbeOutcome::Unreachable, "the host name has no address");
         for address in resolve(host, limit).await? {
             let stream = timeout_at(limit, crate::tcp::connect(address)).await;
             let stream = stream.map_err(|_| LinkError::timed_out(Step::Connect))?;
@@ -253,9 +256,10 @@ impl Connector {
     fn config(&self, host: &Host, mode: WireSslMode, timeout: Option<Duration>) -> Config {
         let info = &self.conninfo;
         let mut options = info.get("options").map(|o| format!("{o} ")).unwrap_or_default();
-        // Only the built-in functions are meant, whatever else the database holds.
+        // Only the built-in functions must be used, whatever else the database contains.
         options.push_str("-c search_path=pg_catalog");
-        // The server's own limits are for its clients: what is asked here has a deadline, and must not be cut short half done.
+        // The server's own timeouts are meant for its clients. pgfo's requests have their own deadlines and must not be
+        // cancelled halfway.
         let timeout = timeout.map_or(0, |t| t.as_millis().max(1));
         options.push_str(&format!(" -c statement_timeout={timeout} -c lock_timeout=0 -c {NEWEST_OPTION}=0"));
         let name = info.get("application_name").or_else(|| info.get("fallback_application_name"));
@@ -276,7 +280,7 @@ impl Connector {
         config
     }
 
-    /// Lets the kernel notice a peer that vanished, also when nothing is being asked.
+    /// Lets the kernel detect a vanished peer, even while the connection is idle.
     fn tune(&self, stream: &TcpStream) -> io::Result<()> {
         use rustix::net::sockopt;
         let number =
@@ -323,7 +327,7 @@ impl Connector {
         let inner = match MakeTlsConnect::<S>::make_tls_connect(&mut tls, &host.name) {
             Ok(inner) => inner,
             Err(_) => {
-                return Err(LinkError::new(ProbeOutcome::TlsFailed, "the host name fits no certificate"));
+                return Err(LinkError::new(ProbeOutcome::TlsFailed, "the host name is not valid for TLS"));
             }
         };
         let connect = config.connect_raw(stream, Traced { inner, step: step.clone() });
@@ -340,12 +344,15 @@ async fn resolve(host: &Host, limit: Instant) -> Result<Vec<SocketAddr>, LinkErr
     }
     match names::addresses(&host.name, limit).await {
         Ok(found) => Ok(found.into_iter().map(|ip| SocketAddr::new(ip, host.port)).collect()),
-        // I3: only its own answers and refusals say anything of the other.
-        Err(why) => Err(LinkError::new(ProbeOutcome::NotAsked, format!("resolving {}: {why}", host.name))),
+        // I3: only the server's own answers and refusals are evidence about the server.
+        Err(why) => Err(LinkError::new(
+            ProbeOutcome::NotAsked,
+            format!("could not resolve host name {}: {why}", host.name),
+        )),
     }
 }
 
-/// An open connection. Dropping it closes it at once, whatever the server does.
+/// An open connection. Dropping it closes it immediately, whatever the server does.
 #[derive(Debug)]
 pub struct Link {
     pub(super) client: Client,
@@ -356,7 +363,7 @@ pub struct Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // Else it would wait for the answer of a hung server.
+        // Otherwise the driver would wait for the response of a hung server.
         self.driver.abort();
     }
 }
@@ -378,8 +385,8 @@ impl Link {
         Self { client, driver, end, opened: Instant::now() }
     }
 
-    /// Waits until the connection is lost, and returns why. An idle client hears of a killed postmaster this way
-    /// within milliseconds.
+    /// Waits until the connection is lost, and returns the reason. An idle client detects a killed postmaster this way within
+    /// milliseconds.
     pub async fn closed(&self) -> LinkError {
         let mut end = self.end.clone();
         match end.wait_for(Option::is_some).await {
@@ -388,7 +395,7 @@ impl Link {
         }
     }
 
-    /// Returns what holds the reason of this connection's end, once there is one.
+    /// Returns a channel that holds the reason for this connection's end, once it has ended.
     pub(super) fn end(&self) -> watch::Receiver<Option<LinkError>> {
         self.end.clone()
     }
@@ -399,7 +406,7 @@ impl Link {
         self.read(sql, cells, deadline).await
     }
 
-    /// Runs a statement, and returns its rows by the names of their columns.
+    /// Runs a statement, and returns its rows as maps from column name to value.
     pub async fn table(
         &self,
         sql: &str,
@@ -444,7 +451,7 @@ impl Link {
                 if error.by_server {
                     return Err(error);
                 }
-                // The request knows that the connection is gone; the driver knows why.
+                // The request only knows that the connection is gone. The driver knows the reason.
                 let mut reason = tokio::time::timeout(REASON_WAIT, self.closed()).await.unwrap_or(error);
                 reason.by_server = false;
                 Err(reason)
@@ -460,7 +467,8 @@ mod tests {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use std::os::fd::AsRawFd;
 
-    /// D4: without a descriptor to spare nobody was asked, and that must not read as one who is not there.
+    /// D4: without a free file descriptor the server was not contacted, and the result must not look like a server that is
+    /// down.
     #[test]
     fn too_many_open_files_say_nothing_of_the_other() {
         const CHILD: &str = "PGFO_TEST_SHORT_OF_FILES";
@@ -485,7 +493,7 @@ mod tests {
             let within = Instant::now() + Duration::from_secs(10);
             runtime.block_on(connector.open(None, within)).unwrap_err().outcome
         };
-        // Nobody listens there.
+        // No server listens at these addresses.
         let (tcp, socket) = ("host=127.0.0.1 port=1 sslmode=disable", "host=/nowhere sslmode=disable");
         assert_eq!((ask(tcp), ask(socket)), (ProbeOutcome::Refused, ProbeOutcome::Refused));
         let free = std::fs::File::open("/").unwrap();

@@ -1,5 +1,5 @@
-//! PostgreSQL seen and handled from outside: conninfo, probe, control, processes. It decides nothing:
-//! it reports what it observed, and an outcome it could not observe is *unknown*, never "failed".
+//! Observes and controls PostgreSQL from outside: connection strings, probes, control operations and processes. This module
+//! makes no decisions. It reports what it observed, and an outcome that it could not observe is *unknown*, never "failed".
 
 mod answer;
 mod archive;

@@ -1,5 +1,5 @@
-//! What speaks against promoting a standby though PostgreSQL would do it: it would lose WAL that it has, or end. It must never
-//! take what could not be looked at for such a reason.
+//! Reasons not to promote a standby although PostgreSQL would allow it: the standby would lose WAL that it has, or would shut
+//! down. A failed check must never count as such a reason.
 
 use super::link::Connector;
 use super::outcome::Outcome;
@@ -8,14 +8,14 @@ use std::fmt;
 use std::path::Path;
 use tokio::time::Instant;
 
-/// Why a standby is not to be promoted; as text with the remedy.
+/// Why a standby must not be promoted. The displayed text includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// It stops replaying at this recovery target.
+    /// The standby stops replay at this recovery target.
     Target(String),
-    /// It has paused replay over this setting, which is lower than its primary's.
+    /// The standby has paused replay because this setting is lower than on its primary.
     LowSetting(String),
-    /// It can be promoted, but follows nobody who is: this setting keeps it on its timeline.
+    /// The standby can be promoted, but cannot follow a new primary, because this setting keeps it on its timeline.
     FixedTimeline(String),
 }
 
@@ -24,20 +24,20 @@ impl Obstacle {
     pub fn in_short(&self) -> String {
         match self {
             Self::Target(target) => format!("it stops replaying at {target}"),
-            Self::LowSetting(setting) => format!("it has paused replay over {setting}"),
-            Self::FixedTimeline(setting) => format!("it stays on its timeline: {setting}"),
+            Self::LowSetting(setting) => format!("it has paused replay because {setting}"),
+            Self::FixedTimeline(setting) => format!("it stays on its timeline because {setting}"),
         }
     }
 
-    /// Returns what it can't do, for want of that.
+    /// Returns what the obstacle prevents the standby from doing.
     pub const fn prevents(&self) -> &'static str {
         match self {
-            Self::Target(_) | Self::LowSetting(_) => "can't be promoted",
-            Self::FixedTimeline(_) => "can't follow who is promoted",
+            Self::Target(_) | Self::LowSetting(_) => "cannot be promoted",
+            Self::FixedTimeline(_) => "cannot follow a new primary",
         }
     }
 
-    /// Returns whether it speaks against a promotion.
+    /// Returns whether the obstacle prevents a promotion.
     pub const fn prevents_promotion(&self) -> bool {
         !matches!(self, Self::FixedTimeline(_))
     }
@@ -48,18 +48,19 @@ impl fmt::Display for Obstacle {
         f.write_str(&self.in_short())?;
         f.write_str(match self {
             Self::Target(_) => {
-                ", and would lose all that came after; take that setting out of its configuration and restart its PostgreSQL"
+                ", and would lose all later WAL; remove that setting from its configuration and restart its PostgreSQL"
             }
             Self::LowSetting(_) => {
-                "; promoted, it would end and not start again: raise that setting and restart its PostgreSQL"
+                "; if promoted, it would shut down and fail to start: raise that setting and restart its PostgreSQL"
             }
-            Self::FixedTimeline(_) => ", which a restore left and pgfo takes out of its configuration; restart its PostgreSQL",
+            Self::FixedTimeline(_) => "; a restore left that setting, and pgfo removes it from the configuration: restart its PostgreSQL",
         })
     }
 }
 
-/// As [`Session::obstacle`], and what is in the way of following, of a PostgreSQL that may run on another host, over a connection of its own. What its primary had
-/// is read from `data_dir`, on this host: every member's data tells it. A witness has none, and can't tell a setting that is too low.
+/// Like [`Session::obstacle`], but also finds obstacles to following a new primary, and uses a new connection to a PostgreSQL
+/// instance that may run on another host. The primary's settings are read from `data_dir` on this host, because every member's
+/// data records them. A witness has no data, so it cannot detect a setting that is too low.
 pub async fn obstacle_of(
     connector: Connector,
     data_dir: &Path,
@@ -74,7 +75,7 @@ pub async fn obstacle_of(
 }
 
 impl Session {
-    /// Returns why the standby is not to be promoted, if anything speaks against it. `bin_dir` holds PostgreSQL's programs.
+    /// Returns why the standby must not be promoted, if there is a reason. `bin_dir` contains PostgreSQL's programs.
     pub async fn obstacle(&mut self, bin_dir: &Path, deadline: Instant) -> Outcome<Option<Obstacle>> {
         match self.recovery_target(deadline).await {
             Ok(None) => {}
@@ -85,7 +86,7 @@ impl Session {
         }
         match self.low_setting(bin_dir, deadline).await {
             Ok(low) => Ok(low.map(Obstacle::LowSetting)),
-            // That is no reason against it.
+            // A failed check is no reason against a promotion.
             Err(_) => Ok(None),
         }
     }

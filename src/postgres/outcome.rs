@@ -1,17 +1,18 @@
-//! The three ends of an operation. It must never turn "could not see" into "did not happen".
+//! The three outcomes of an operation: done, failed and unknown. This module must never turn "could not be observed" into "did
+//! not happen".
 
 use super::link::LinkError;
 
-/// How an operation on PostgreSQL ended: it happened, and was observed to, or else.
+/// The outcome of an operation on PostgreSQL. `Ok` means that the operation happened and was observed.
 pub type Outcome<T> = Result<T, OperationError>;
 
-/// Why an operation was not seen to be done.
+/// Why an operation was not observed to succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperationError {
-    /// It did not happen, or PostgreSQL refused it.
+    /// The operation did not happen, or PostgreSQL refused it.
     #[error("{0}")]
     Failed(String),
-    /// It may have happened, now or later: the deadline passed or the connection was lost.
+    /// The operation may have happened, or may still happen: it timed out or the connection was lost.
     #[error("{0}")]
     Unknown(String),
 }
@@ -23,9 +24,9 @@ impl OperationError {
     }
 }
 
-/// PostgreSQL was asked, and answered otherwise than expected.
+/// PostgreSQL received the request and returned an unexpected response.
 impl From<tokio_postgres::Error> for OperationError {
     fn from(error: tokio_postgres::Error) -> Self {
-        Self::Unknown(format!("unexpected answer: {error}"))
+        Self::Unknown(format!("unexpected response: {error}"))
     }
 }

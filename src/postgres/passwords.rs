@@ -1,28 +1,28 @@
-//! The passwords for one connection string, as they were read last. It must never make a broken file on this host a word
-//! about the PostgreSQL that was to be asked (D2).
+//! The passwords for one connection string, as they were last read. A broken password file on this host must never become
+//! evidence about the PostgreSQL instance that was to be queried (D2).
 
 use super::conninfo::{ConnInfo, ConnInfoError, Host};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Remembers what the password file said; copies share it.
+/// Caches the contents of the password file. Clones share the cache.
 #[derive(Clone)]
 pub(super) struct Passwords(Arc<Mutex<Read>>);
 
 struct Read {
-    /// By host; `None` where the file, or its absence, says that there is none.
+    /// The password for each host. `None` if the file has no password for the host, or does not exist.
     known: Vec<(Host, Option<String>)>,
     trouble: Option<String>,
 }
 
 impl Passwords {
-    /// Reads those of all hosts.
+    /// Reads the passwords of all hosts.
     pub(super) fn read(conninfo: &ConnInfo) -> Result<Self, ConnInfoError> {
         let read = |host: &Host| Ok((host.clone(), conninfo.password_for(host)?));
         let known = conninfo.hosts().iter().map(read).collect::<Result<_, _>>()?;
         Ok(Self(Arc::new(Mutex::new(Read { known, trouble: None }))))
     }
 
-    /// Returns the password for `host`: what the file says now, else what it said when it could be read last.
+    /// Returns the password for `host` from the file, or the cached password if the file cannot be read now.
     pub(super) fn for_host(&self, conninfo: &ConnInfo, host: &Host) -> Option<String> {
         let now = conninfo.password_for(host);
         let mut read = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +34,7 @@ impl Passwords {
         known.clone()
     }
 
-    /// Returns why the file could not be read when it was wanted last.
+    /// Returns why the file could not be read the last time it was needed.
     pub(super) fn trouble(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).trouble.clone()
     }
@@ -63,7 +63,7 @@ mod tests {
         let env = Environment::of("u", Some(home.path()), &[]);
         let info = ConnInfo::parse("host=h1", &env).unwrap();
         write(&file, "first", 0o644);
-        assert!(Passwords::read(&info).is_err(), "at a start somebody is there to mend it");
+        assert!(Passwords::read(&info).is_err(), "at startup the operator is there to fix the file");
         write(&file, "first", 0o600);
         let passwords = Passwords::read(&info).unwrap();
         let get = || passwords.for_host(&info, &info.hosts()[0]);
@@ -74,10 +74,10 @@ mod tests {
         assert_eq!(get().as_deref(), Some("second"));
         assert_eq!(passwords.trouble(), None);
         std::fs::remove_file(&file).unwrap();
-        assert_eq!(get(), None, "no file is an answer, too");
+        assert_eq!(get(), None, "a missing file means no password");
     }
 
-    /// D2: nobody listens there, and a file on this host does not make it a sign of life.
+    /// D2: no server listens at the address, and a broken file on this host does not turn that into a sign of life.
     #[tokio::test]
     async fn a_broken_password_file_is_no_sign_of_life() {
         let home = tempfile::tempdir().unwrap();

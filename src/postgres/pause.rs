@@ -1,5 +1,6 @@
-//! Settings of a standby that are lower than its primary's. PostgreSQL pauses replay over them, and ends when it is promoted all
-//! the same, not to start again before they are raised. It must never take a pause that somebody asked for for such a one.
+//! Settings that are lower on a standby than on its primary. PostgreSQL pauses replay because of them. If it is promoted
+//! anyway, it shuts down and does not start again until they are raised. A pause that an operator requested must never be
+//! mistaken for such a pause.
 
 use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
@@ -8,15 +9,15 @@ use super::session::Session;
 use std::path::Path;
 use tokio::time::Instant;
 
-/// The settings that a standby must have as high as its primary; none unless replay is paused.
+/// The settings that must be at least as high on a standby as on its primary. Returns no rows unless replay is paused.
 pub(super) const WHILE_PAUSED: &str = "\
 SELECT s.name, s.setting::bigint FROM pg_settings s WHERE s.name IN ('max_connections', 'max_worker_processes', \
  'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction') \
  AND CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() = 'paused' ELSE false END";
 
 impl Session {
-    /// Returns the setting over which the local standby has paused replay, with the value that its primary had; `None` if
-    /// there is none. `bin_dir` holds PostgreSQL's programs: no SQL tells what the primary had.
+    /// Returns the setting that made the local standby pause replay, with its primary's value, or `None` if there is no such
+    /// setting. `bin_dir` contains PostgreSQL's programs, which are needed because SQL does not show the primary's values.
     pub async fn low_setting(&mut self, bin_dir: &Path, deadline: Instant) -> Outcome<Option<String>> {
         self.open(deadline).await?;
         let rows = self.rows(WHILE_PAUSED, deadline).await?;
@@ -38,14 +39,14 @@ impl Session {
     }
 }
 
-/// Returns the first setting that is lower than what the control file has of the primary.
+/// Returns the first setting that is lower than the primary's value in the control file.
 fn lower(settings: &[(String, i64)], control: &str) -> Option<String> {
     settings.iter().find_map(|(name, own)| {
-        // The control file's names are older.
+        // The control file uses older names.
         let old = name.replace("_transactions", "_xacts").replace("_transaction", "_xact");
         let line = control.lines().find_map(|line| line.strip_prefix(&old)?.strip_prefix(" setting:"));
         let there: i64 = line?.trim().parse().ok()?;
-        (*own < there).then(|| format!("{name} = {own}, and its primary had {there}"))
+        (*own < there).then(|| format!("{name} = {own} is lower than its primary's value of {there}"))
     })
 }
 
@@ -60,7 +61,7 @@ mod tests {
         let settings =
             |locks| vec![("max_connections".into(), 100), ("max_locks_per_transaction".into(), locks)];
         let low = lower(&settings(64), control);
-        assert_eq!(low.unwrap(), "max_locks_per_transaction = 64, and its primary had 128");
+        assert_eq!(low.unwrap(), "max_locks_per_transaction = 64 is lower than its primary's value of 128");
         assert_eq!(lower(&settings(128), control), None);
     }
 }

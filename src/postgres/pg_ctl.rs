@@ -1,5 +1,5 @@
-//! Start, stop and reload of the local PostgreSQL by commands: `pg_ctl`, or what the operator configured (such as
-//! systemctl). It must never conclude from an exit code what PostgreSQL does: a probe tells that.
+//! Starts, stops and reloads the local PostgreSQL with commands: `pg_ctl`, or commands that the operator configured (such as
+//! systemctl). This module must never infer PostgreSQL's state from an exit code. A probe determines the state.
 
 use super::command::{CommandReport, run_command};
 use super::expand::{ExpandError, expand};
@@ -7,26 +7,26 @@ use super::start_options::{NoConfigFile, StartOptions};
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
-/// How to stop a PostgreSQL.
+/// How to stop a PostgreSQL instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopMode {
-    /// Sessions are ended, a shutdown checkpoint is written, standbys get everything.
+    /// Sessions are terminated, a shutdown checkpoint is written, and standbys receive all WAL.
     Fast,
-    /// At once, with crash recovery at the next start.
+    /// Stops immediately, with crash recovery at the next start.
     Immediate,
 }
 
-/// The command templates. `%b` is the directory of PostgreSQL's programs, `%d` the data directory, `%m` the stop
-/// mode, `%t` the whole seconds until the deadline, at least one, `%o` the options of a start ([`StartOptions`]).
+/// The command templates. `%b` is the directory of PostgreSQL's programs, `%d` the data directory and `%m` the stop mode. `%t`
+/// is the number of whole seconds until the deadline, at least one. `%o` is the start options ([`StartOptions`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PgCtlCommands {
     pub start: String,
     pub stop: String,
-    /// Has it read its configuration again.
+    /// Reloads the configuration.
     pub reload: String,
 }
 
-/// Where PostgreSQL's first words go by the default command, in the data directory.
+/// The file in the data directory that receives PostgreSQL's startup output when the default command is used.
 pub const START_LOG: &str = "pgfo-start.log";
 
 /// Set to 1 in the environment of a start command. A postmaster that has it was started after the decision of `pgfo guard` (L11).
@@ -35,7 +35,7 @@ pub const STARTED_BY_PGFO: &str = "PGFO_STARTED";
 impl Default for PgCtlCommands {
     fn default() -> Self {
         Self {
-            // Its first words need a place of their own: the pipe to this process does not outlive the command.
+            // The startup output needs its own file, because the pipe to this process closes when the command ends.
             start: format!("%b/pg_ctl start -D %d -w -t %t -s -l %d/{START_LOG} -o %o"),
             stop: "%b/pg_ctl stop -D %d -w -t %t -s -m %m".to_owned(),
             reload: "%b/pg_ctl reload -D %d -s".to_owned(),
@@ -46,15 +46,15 @@ impl Default for PgCtlCommands {
 /// Why a command was not run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// Its template can't be filled in.
+    /// The command's template cannot be expanded.
     #[error(transparent)]
     Template(#[from] ExpandError),
-    /// PostgreSQL can't be started without its configuration.
+    /// PostgreSQL cannot be started because its configuration file was not found.
     #[error(transparent)]
     Configuration(#[from] NoConfigFile),
 }
 
-/// Starts, stops and reloads one PostgreSQL.
+/// Starts, stops and reloads one PostgreSQL instance.
 #[derive(Clone, Debug)]
 pub struct PgCtl {
     bin_dir: PathBuf,
@@ -63,7 +63,7 @@ pub struct PgCtl {
 }
 
 impl PgCtl {
-    /// Returns the control of the PostgreSQL in `data_dir` by `commands`.
+    /// Returns a controller that uses `commands` for the PostgreSQL instance in `data_dir`.
     pub fn new(bin_dir: &Path, data_dir: &Path, commands: PgCtlCommands) -> Result<Self, ExpandError> {
         let this = Self { bin_dir: bin_dir.to_path_buf(), data_dir: data_dir.to_path_buf(), commands };
         for template in [&this.commands.start, &this.commands.stop, &this.commands.reload] {
@@ -72,9 +72,9 @@ impl PgCtl {
         Ok(this)
     }
 
-    /// Starts it, by the configuration file that it was last started with.
+    /// Starts PostgreSQL with the configuration file that it was last started with.
     pub async fn start(&self, deadline: Instant) -> Result<CommandReport, ControlError> {
-        // A command of the operator's own knows by itself.
+        // An operator's own command finds the configuration itself.
         let options = match self.commands.start.contains("%o") {
             true => StartOptions::find(&self.bin_dir, &self.data_dir, deadline).await?.for_pg_ctl(),
             false => String::new(),
@@ -83,12 +83,12 @@ impl PgCtl {
         Ok(run_command(&line, &[(STARTED_BY_PGFO, "1")], deadline).await)
     }
 
-    /// Stops it.
+    /// Stops PostgreSQL.
     pub async fn stop(&self, mode: StopMode, deadline: Instant) -> Result<CommandReport, ControlError> {
         self.run(&self.commands.stop, mode, deadline).await
     }
 
-    /// Has it read its configuration again.
+    /// Reloads PostgreSQL's configuration.
     pub async fn reload(&self, deadline: Instant) -> Result<CommandReport, ControlError> {
         self.run(&self.commands.reload, StopMode::Fast, deadline).await
     }

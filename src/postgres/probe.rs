@@ -1,5 +1,5 @@
-//! The prober of one PostgreSQL: over a kept connection, regularly renewed, or a fresh one. It must never
-//! retry by itself on a failure: how often to ask again is the escalation's business (D1, D2).
+//! Probes one PostgreSQL instance, over a persistent connection that is renewed regularly, or over a new one. The prober must
+//! never retry on its own after a failure: the escalation decides how often to retry (D1, D2).
 
 use super::answer::{ProbeOutcome, SqlState};
 use super::link::{Connector, Link, LinkError};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::Statement;
 
-/// The server gives up a probe after this by itself; longer than any deadline of a probe.
+/// The server itself cancels a probe after this time, which is longer than any probe's deadline.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// `object_not_in_prerequisite_state`: recovery ended between two functions of one probe.
 const RECOVERY_ENDED: SqlState = SqlState(*b"55000");
@@ -17,17 +17,17 @@ const RECOVERY_ENDED: SqlState = SqlState(*b"55000");
 /// One probe.
 #[derive(Clone, Debug)]
 pub struct Probe {
-    /// What was answered, or how it failed.
+    /// The answer, or the way in which the probe failed.
     pub outcome: ProbeOutcome,
-    /// How long it took, from the call to the outcome.
+    /// The time from the call to the outcome.
     pub latency: Nanos,
-    /// Whether it needed a new connection; a kept one does not see a frozen postmaster.
+    /// Whether the probe used a new connection. A persistent connection does not detect a frozen postmaster.
     pub fresh: bool,
-    /// The words of a failure, for people; holds no password.
+    /// The error message for the operator. It contains no password.
     pub detail: Option<String>,
 }
 
-/// Probes one PostgreSQL.
+/// Probes one PostgreSQL instance.
 #[derive(Debug)]
 pub struct Prober {
     connector: Connector,
@@ -42,20 +42,20 @@ impl Prober {
         Self { connector, renew_after, link: None, statement: None }
     }
 
-    /// Probes once: over a new connection if `fresh`, if there is none, or if the kept one is due for renewal.
-    /// A new connection that answers takes the place of the kept one.
+    /// Probes once. Uses a new connection if `fresh` is set, if there is no connection, or if the persistent one is due for
+    /// renewal. A new connection that answers replaces the persistent one.
     pub async fn probe(&mut self, fresh: bool, deadline: Instant) -> Probe {
         let started = Instant::now();
         let kept = self.link.as_ref().is_some_and(|l| l.opened.elapsed() < self.renew_after);
         let mut anew = fresh || !kept;
         let mut result = if anew { self.probe_anew(deadline).await } else { self.probe_kept(deadline).await };
         let blind = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::NotAsked);
-        // I3: what is only due for renewal can still be asked where no other connection can be made.
+        // I3: if no new connection can be made, a connection that is merely due for renewal can still be used.
         if blind && !fresh && self.link.is_some() {
             anew = false;
             result = self.probe_kept(deadline).await;
         }
-        // A smart shutdown waits for every session, this one among them.
+        // A smart shutdown waits for every session, including this one.
         if result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::ShuttingDown) {
             self.disconnect();
         }
@@ -66,7 +66,7 @@ impl Prober {
         }
     }
 
-    /// Waits until the kept connection is lost, and returns how; without one it waits for ever.
+    /// Waits until the persistent connection is lost, and returns how. Without a connection, this function waits forever.
     pub async fn lost(&self) -> ProbeOutcome {
         match &self.link {
             Some(link) => link.closed().await.outcome,
@@ -78,7 +78,7 @@ impl Prober {
         self.link.as_ref().filter(|link| !link.is_closed())
     }
 
-    /// Forgets the kept connection: the next probe opens a new one.
+    /// Drops the persistent connection. The next probe opens a new one.
     pub fn disconnect(&mut self) {
         self.link = None;
         self.statement = None;

@@ -1,5 +1,5 @@
-//! The local PostgreSQL as processes, by what the guard knows of them. It must never take a recycled process number for
-//! PostgreSQL's, nor "could not look" for "nothing there" (D3).
+//! The processes of the local PostgreSQL, as the guard sees them. This module must never mistake a reused PID for a PostgreSQL
+//! process, or a failed check for the absence of a process (D3).
 
 use crate::guard::procs::{self, Inode, live_stat, pids, send};
 use crate::guard::protocol::ProcessId;
@@ -12,16 +12,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What `/proc` counts times in: a hundredth of a second, on x86 and ARM.
+/// The unit of the times in `/proc`: a hundredth of a second on x86 and ARM.
 const TICK_NANOS: u64 = 10_000_000;
 /// `postmaster.pid` has eight short lines.
 const PID_FILE_BYTES_MAX: u64 = 16 * 1024;
 
-/// What state a live process is in.
+/// The state of a live process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessState {
     Normal,
-    /// In uninterruptible sleep: not even SIGKILL ends it now, and it may go on later.
+    /// In uninterruptible sleep: not even SIGKILL ends the process now, and it may continue later.
     Uninterruptible,
 }
 
@@ -29,32 +29,34 @@ pub enum ProcessState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveProcess {
     pub pid: i32,
-    /// The name of its program, at most 15 bytes.
+    /// The name of the process's program, at most 15 bytes.
     pub name: String,
     pub state: ProcessState,
 }
 
-/// Why a scan is no answer.
+/// Why a scan has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
-    /// The data directory or `/proc` can't be read.
-    #[error("could not look at {path}: {source}")]
+    /// The data directory or `/proc` cannot be read.
+    #[error("could not read {path}: {source}")]
     Unreadable { path: PathBuf, source: io::Error },
-    /// A PostgreSQL process of the data directory's owner hides where it works.
-    #[error("process {pid} ({name}) hides its working directory; run as the user that PostgreSQL runs as")]
+    /// The working directory of a PostgreSQL process that belongs to the data directory's owner cannot be read.
+    #[error(
+        "cannot read the working directory of process {pid} ({name}); run pgfo as the user that PostgreSQL runs as"
+    )]
     Hidden {
         pid: i32,
-        /// The name of its program.
+        /// The name of the process's program.
         name: String,
     },
 }
 
-/// Returns all live processes whose working directory is `data_dir`, but for this one. Zombies don't count, they hold
-/// nothing any more; uninterruptible sleep does. Any program counts, an operator's shell, too: better a false alarm
-/// than a backend that was overlooked. A process that is just being made can be missed: scan several times.
+/// Returns all live processes whose working directory is `data_dir`, except this process. Zombies do not count, because they
+/// hold no resources. Processes in uninterruptible sleep do count. Any program counts, including an operator's shell, because a
+/// false alarm is better than an overlooked backend. A scan can miss a process that is being forked, so scan several times.
 ///
 /// # Errors
-/// When something could not be looked at: that is not the same as "nothing there".
+/// Returns an error if something could not be examined. That does not mean that no process exists.
 pub fn scan(data_dir: &Path) -> Result<Vec<LiveProcess>, ScanError> {
     let unreadable = |path: &Path, source| ScanError::Unreadable { path: path.to_path_buf(), source };
     let meta = fs::metadata(data_dir).map_err(|e| unreadable(data_dir, e))?;
@@ -89,7 +91,7 @@ fn look_at(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProcess>, Scan
             }
         }
         Err(e) if is_short(&e) => Err(ScanError::Unreadable { path: proc_path(pid, "cwd"), source: e }),
-        // Elsewhere, a kernel thread, a zombie, or gone.
+        // The process works in another directory, is a kernel thread or a zombie, or has exited.
         Ok(_) | Err(_) => Ok(None),
     }
 }
@@ -98,20 +100,20 @@ fn proc_path(pid: i32, what: &str) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}/{what}"))
 }
 
-/// Returns a process's command line or title; empty if it is gone.
+/// Returns a process's command line or title, or an empty string if the process has exited.
 pub(super) fn title(pid: i32) -> io::Result<String> {
     let title = if_there(fs::read(proc_path(pid, "cmdline")))?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&title).into_owned())
 }
 
-/// Returns how long ago a process was started; nothing, if it is gone.
+/// Returns how long ago a process was started, or zero if it has exited.
 pub(super) fn age(pid: i32) -> io::Result<Duration> {
     let Some(stat) = live_stat(ProcessId(pid))? else { return Ok(Duration::ZERO) };
     let started = stat.start.0.saturating_mul(TICK_NANOS);
     Ok(Duration::from_nanos(boot_now().0.saturating_sub(started)))
 }
 
-/// Returns the live processes that `pid` started itself.
+/// Returns the live direct children of `pid`.
 pub(super) fn children(pid: i32) -> io::Result<Vec<i32>> {
     // A kernel may be built without this list.
     if let Ok(list) = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) {
@@ -126,55 +128,56 @@ pub(super) fn children(pid: i32) -> io::Result<Vec<i32>> {
     Ok(found)
 }
 
-/// Returns a descriptor of `pid` if it works in `data_dir`. The directory is looked at after the descriptor is open, so
-/// that both are of the same process, whoever had the number before.
+/// Returns a descriptor for `pid` if its working directory is `data_dir`. The directory is checked after the descriptor is
+/// opened, so that both refer to the same process even if the PID was reused.
 pub(super) fn open_member(data_dir: &Path, pid: i32) -> io::Result<Option<OwnedFd>> {
     let Some(pidfd) = procs::open(ProcessId(pid))? else { return Ok(None) };
     match cwd_inode(pid) {
         Ok(cwd) if cwd == fs::metadata(data_dir).map(|m| (m.dev(), m.ino()))? => Ok(Some(pidfd)),
-        // The kernel shows nobody where another user's process works: none of that user's is a postmaster of this directory.
+        // The kernel hides the working directory of another user's process. Such a process cannot be a postmaster of this
+        // directory.
         Err(e) if e.kind() == ErrorKind::PermissionDenied && is_of_another(pid, data_dir)? => Ok(None),
         Err(e) if !is_gone(&e) => Err(e),
         Ok(_) | Err(_) => Ok(None),
     }
 }
 
-/// Returns a descriptor of the WAL receiver `pid` of the PostgreSQL in `data_dir`; `None` if it is gone, or has left its
-/// number to another process.
+/// Returns a descriptor for the WAL receiver `pid` of the PostgreSQL instance in `data_dir`. Returns `None` if the receiver has
+/// exited, or if another process now has its PID.
 pub(super) fn open_receiver(data_dir: &Path, pid: i32) -> io::Result<Option<OwnedFd>> {
     let Some(pidfd) = open_member(data_dir, pid)? else { return Ok(None) };
-    // A backend works there as well; PostgreSQL gives each process its title, whatever `update_process_title` says.
+    // A backend has the same working directory. PostgreSQL gives each process a title, regardless of `update_process_title`.
     Ok(title(pid)?.contains("walreceiver").then_some(pidfd))
 }
 
-/// Whether a process belongs to another user than the data directory: PostgreSQL refuses to start in one that is not its
-/// own.
+/// Returns whether a process belongs to a user other than the data directory's owner. PostgreSQL refuses to start in a
+/// directory that it does not own.
 fn is_of_another(pid: i32, data_dir: &Path) -> io::Result<bool> {
     let Some(process) = if_there(fs::metadata(format!("/proc/{pid}")))? else { return Ok(true) };
     Ok(process.uid() != fs::metadata(data_dir)?.uid())
 }
 
-/// Sends `signal` to `pid` if it works in `data_dir`; returns whether it did.
+/// Sends `signal` to `pid` if its working directory is `data_dir`, and returns whether the signal was sent.
 pub(super) fn signal_member(data_dir: &Path, pid: i32, signal: Signal) -> io::Result<bool> {
     open_member(data_dir, pid)?.map_or(Ok(false), |pidfd| send(&pidfd, signal))
 }
 
-/// Why there is no postmaster to hold.
+/// Why the postmaster could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum PostmasterError {
-    /// There is no `postmaster.pid`, or the process that it names is gone or another one.
-    #[error("no postmaster runs in {data_dir}")]
+    /// There is no `postmaster.pid`, or the process that it names has exited or is a different process.
+    #[error("no postmaster is running in {data_dir}")]
     NotRunning { data_dir: PathBuf },
-    /// `postmaster.pid` is there but says nothing usable; a postmaster may just be writing it.
-    #[error("{path} can't be understood")]
+    /// `postmaster.pid` exists but has no usable contents. A postmaster may be writing it right now.
+    #[error("could not parse {path}")]
     Malformed { path: PathBuf },
-    /// The file system or the kernel refused.
-    #[error("could not look at {path}: {source}")]
+    /// The file system or the kernel returned an error.
+    #[error("could not read {path}: {source}")]
     Unreadable { path: PathBuf, source: io::Error },
 }
 
-/// Reads the process number in `postmaster.pid`; `None` if there is no such file. A standalone backend writes it
-/// negated; the number that is returned is positive.
+/// Reads the PID in `postmaster.pid`, or returns `None` if the file does not exist. A standalone backend writes its PID
+/// negated, but the returned number is always positive.
 pub fn postmaster_pid(data_dir: &Path) -> Result<Option<i32>, PostmasterError> {
     let path = data_dir.join("postmaster.pid");
     let text = match fs::metadata(&path).and_then(|m| {
@@ -188,7 +191,7 @@ pub fn postmaster_pid(data_dir: &Path) -> Result<Option<i32>, PostmasterError> {
     pid.filter(|p| *p > 0).map(Some).ok_or(PostmasterError::Malformed { path })
 }
 
-/// A held postmaster: its descriptor stays its own, whatever becomes of its number.
+/// A handle to a postmaster. The descriptor keeps referring to that process even if its PID is reused.
 #[derive(Debug)]
 pub struct Postmaster {
     pid: i32,
@@ -214,18 +217,18 @@ impl Postmaster {
         self.pid
     }
 
-    /// Returns when it started, in the kernel's clock ticks since boot. With the number and the boot identity it names
-    /// one run of a postmaster.
+    /// Returns when the postmaster started, in the kernel's clock ticks since boot. Together with the PID and the boot
+    /// identity, the value identifies one run of a postmaster.
     pub const fn start_ticks(&self) -> u64 {
         self.start_ticks
     }
 
-    /// Sends it a signal; a dead one is left in peace.
+    /// Sends a signal to the postmaster. Does nothing if it has exited.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         send(&self.pidfd, signal).map(drop)
     }
 
-    /// Returns whether it is dead, though its parent may not have asked yet.
+    /// Returns whether the postmaster has exited, even if its parent has not reaped it yet.
     pub fn has_died(&self) -> io::Result<bool> {
         has_ended(&self.pidfd)
     }
@@ -236,7 +239,7 @@ impl Postmaster {
 }
 
 impl AsFd for Postmaster {
-    /// Returns the descriptor, which polls readable once the postmaster is dead.
+    /// Returns the descriptor, which becomes readable when the postmaster has exited.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.pidfd.as_fd()
     }

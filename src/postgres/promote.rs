@@ -1,4 +1,5 @@
-//! The promotion of the local standby (E8). It must never report a primary that it did not see out of recovery.
+//! The promotion of the local standby (E8). This module must never report a primary that it did not observe to be out of
+//! recovery.
 
 use super::answer::PostmasterStart;
 use super::archive;
@@ -14,65 +15,69 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After this long in recovery, and ever more rarely, the startup process is woken by a reload: a request right
-/// after the primary's death can otherwise sleep for `wal_retrieve_retry_interval`.
+/// After this long in recovery, and then at growing intervals, a reload wakes the startup process. Otherwise a promotion
+/// requested right after the primary's failure can sleep for `wal_retrieve_retry_interval`.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
-/// Who has much to replay is not asleep, and every reload goes to each of its sessions, and into its log.
+/// The longest interval between reloads. A standby with much WAL to replay is not asleep, and every reload reaches all of its
+/// sessions and its log.
 const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
-/// How an error ends whose statement was not run at all, for want of a privilege for instance: PostgreSQL's class 42.
+/// The ending of an error for a statement that was not executed at all, for example because a privilege is missing:
+/// PostgreSQL's class 42.
 const NOT_RUN: &str = "(SQLSTATE 42";
 const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
-/// The backend that signals its postmaster says which one that is: in between, another can't take its place.
-/// Not `pg_promote(true)`: it would look only every 100 ms.
+/// The backend that signals its postmaster also reports which postmaster that is, so another cannot take its place in between.
+/// `pg_promote(true)` is not used, because it polls only every 100 ms.
 const PROMOTE: &str = "SELECT p.started, CASE WHEN $1::bigint IS NULL OR $1::bigint = p.started \
  THEN pg_promote(false) END \
  FROM (SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started) p";
 const WRITES: &str =
     "SELECT pg_walfile_name(pg_current_wal_insert_lsn()), system_identifier FROM pg_control_system()";
-/// What a promotion runs; a session prepares it ahead.
+/// The statements that a promotion runs. A session prepares them in advance.
 pub(super) const STATEMENTS: [&str; 4] = [IN_RECOVERY, PROMOTE, WRITES, IN_THE_WAY];
-/// A timeline history grows by a line per promotion; this is a million of them.
+/// A timeline history file grows by one line per promotion. This limit allows a million lines.
 const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// A promoted standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promoted {
-    /// The timeline that it writes.
+    /// The timeline that the new primary writes.
     pub timeline: Timeline,
     pub system_id: SystemId,
-    /// Where that timeline leaves its parent; `None` if the history file can't be read.
+    /// The position at which that timeline forks from its parent, or `None` if the history file cannot be read.
     pub switch_lsn: Option<Lsn>,
-    /// The timeline that it left.
+    /// The parent timeline.
     pub parent: Option<Timeline>,
-    /// Whether it was no standby any more when it was asked.
+    /// Whether the server was already out of recovery when the promotion was requested.
     pub already: bool,
-    /// From the call until it was seen out of recovery.
+    /// The time from the call until the server was observed to be out of recovery.
     pub took: Nanos,
-    /// How many sessions were ended that replay waited for.
+    /// How many sessions were terminated because they blocked replay.
     pub ended_sessions: usize,
-    /// Whether the archive did not say in time which timelines exist: it may hold another's under the same number.
+    /// Whether the archive did not report in time which timelines exist. It may then hold another server's timeline with the
+    /// same ID.
     pub archive_silent: bool,
 }
 
-/// What was done for a promotion to get on.
+/// What pgfo did to let a promotion make progress.
 #[derive(Default)]
 struct Helped {
     ended: BTreeSet<i32>,
     archive_silent: bool,
 }
 
-/// What became of the order to promote.
+/// The result of a promotion request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Promotion {
-    /// It is out of recovery.
+    /// The server is out of recovery.
     Promoted(Promoted),
-    /// Refused, and nothing was done: it is in recovery, but run by another postmaster than the one that was named.
+    /// The request was refused and had no effect. The server is in recovery, but its postmaster is not the one that the request
+    /// named.
     OtherPostmaster { found: PostmasterStart },
 }
 
 impl Session {
-    /// Promotes the local standby, and waits until it is out of recovery. Promoting twice is the same as once.
-    /// Only the postmaster that is `named` is promoted; `None`: whichever runs.
+    /// Promotes the local standby, and waits until it is out of recovery. The operation is idempotent. Only the postmaster
+    /// `named` is promoted. `None` means whichever postmaster is running.
     pub async fn promote(&mut self, named: Option<PostmasterStart>, deadline: Instant) -> Outcome<Promotion> {
         let started = Instant::now();
         self.open(deadline).await?;
@@ -94,8 +99,8 @@ impl Session {
                 Err(OperationError::Failed(why)) if why.contains(NOT_RUN) => {
                     return Err(OperationError::Failed(why));
                 }
-                // The signal is sent before the statement ends: cancelled, it has promoted all the same. And it is refused
-                // where recovery has just ended.
+                // The signal is sent before the statement ends, so a cancelled statement may still have promoted the server.
+                // The statement also fails if recovery has just ended.
                 Err(why) => {
                     already = matches!(self.in_recovery(deadline).await, Ok(false));
                     if !already {
@@ -104,12 +109,12 @@ impl Session {
                 }
             }
         }
-        // From here on it happens, or has: whatever is refused now says nothing against that.
+        // From here on the promotion is under way or complete. A later error does not mean that it failed.
         let promoted = self.see_promotion(already, started, deadline).await;
         promoted.map(Promotion::Promoted).map_err(|why| OperationError::Unknown(why.to_string()))
     }
 
-    /// Returns what it writes if it is no standby any more. Changes nothing.
+    /// Returns the server's timeline and fork if it is no longer a standby. Changes nothing.
     pub async fn promoted(&mut self, deadline: Instant) -> Outcome<Option<Promoted>> {
         self.open(deadline).await?;
         if self.in_recovery(deadline).await? {
@@ -130,8 +135,8 @@ impl Session {
         let file = row.try_get::<_, &str>(0)?;
         let system_id = SystemId(row.try_get::<_, i64>(1)?.cast_unsigned());
         let timeline = sql::timeline_of_file(file);
-        let timeline =
-            timeline.ok_or_else(|| OperationError::Unknown(format!("WAL file without timeline: {file}")))?;
+        let timeline = timeline
+            .ok_or_else(|| OperationError::Unknown(format!("WAL file name has no timeline: {file}")))?;
         let fork = read_fork(self.data_dir(), timeline);
         let (parent, switch_lsn) = fork.map_or((None, None), |(parent, lsn)| (Some(parent), Some(lsn)));
         let (ended_sessions, archive_silent) = (helped.ended.len(), helped.archive_silent);
@@ -159,9 +164,9 @@ impl Session {
                 if ordered.elapsed() >= CONFLICT_GRACE {
                     match self.end_conflicts(deadline).await {
                         Ok(pids) => helped.ended.extend(pids),
-                        // The order to promote stands, whatever became of them.
+                        // The promotion request stays in effect, whatever happened to these sessions.
                         Err(OperationError::Failed(why)) => {
-                            what = format!("the end of recovery, which waits for sessions: {why}");
+                            what = format!("the end of recovery, which is blocked by sessions: {why}");
                         }
                         Err(unknown) => return Err(unknown),
                     }
@@ -169,7 +174,10 @@ impl Session {
                 if ordered.elapsed() >= archive::PATIENCE {
                     match self.end_question() {
                         Ok(ended) => helped.archive_silent |= ended,
-                        Err(e) => what = format!("the end of recovery, which may wait for the archive: {e}"),
+                        Err(e) => {
+                            what =
+                                format!("the end of recovery, which may be waiting for the WAL archive: {e}")
+                        }
                     }
                 }
                 woken = Instant::now();
@@ -179,11 +187,11 @@ impl Session {
         Ok(helped)
     }
 
-    /// Ends a promotion's question to an archive that does not answer; returns whether there was one.
+    /// Aborts a promotion's lookup in an archive that does not respond, and returns whether there was such a lookup.
     pub fn end_question(&self) -> io::Result<bool> {
         let ended = archive::end_question(self.data_dir())? > 0;
         if ended {
-            // The next question would hang as well.
+            // The next lookup would hang too.
             archive::end_asking(self.data_dir())?;
         }
         Ok(ended)
@@ -194,13 +202,13 @@ impl Session {
     }
 }
 
-/// Reads where `timeline` left its parent, from its history file: SQL tells it to superusers only, the file
-/// system to the user that PostgreSQL runs as.
+/// Reads from the history file where `timeline` forked from its parent. Through SQL only superusers can read that, but the user
+/// that PostgreSQL runs as can read the file.
 fn read_fork(data_dir: &Path, timeline: Timeline) -> Option<(Timeline, Lsn)> {
     parse_history(&read_history(data_dir, timeline)?).pop()
 }
 
-/// Returns the timelines that lead to `timeline`, itself the last; `None` if its history is not here.
+/// Returns the ancestors of `timeline`, followed by `timeline` itself, or `None` if its history file is not available here.
 pub(super) fn lines_to(data_dir: &Path, timeline: Timeline) -> Option<Vec<Timeline>> {
     let history = if timeline.0 == 1 { String::new() } else { read_history(data_dir, timeline)? };
     let mut lines: Vec<_> = parse_history(&history).into_iter().map(|(line, _)| line).collect();
@@ -214,7 +222,7 @@ pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String
     small.then(|| std::fs::read_to_string(&path).ok()).flatten()
 }
 
-/// Returns parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, the last one last.
+/// Returns the parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, oldest first.
 pub fn parse_history(history: &str) -> Vec<(Timeline, Lsn)> {
     let entry = |line: &str| -> Option<(Timeline, Lsn)> {
         let mut fields = line.split_whitespace();

@@ -1,13 +1,14 @@
-//! Who receives WAL from the local PostgreSQL: in its stop it waits until each of them has everything. It changes nothing.
+//! The clients that receive WAL from the local PostgreSQL. A shutdown waits until each of them has all WAL. This module changes
+//! nothing.
 
 use super::outcome::Outcome;
 use super::session::Session;
 use tokio::time::Instant;
 
-/// Whom a stop would wait for: longer than a network takes to send so much in a fraction of a second.
+/// The largest lag of a receiver that a shutdown may wait for. A network sends this amount in a fraction of a second.
 pub const BEHIND_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A base backup is broken off by a stop. `pg_receivewal` may never say that it has flushed anything.
+/// A shutdown aborts a base backup, so backups are excluded. `pg_receivewal` may never report a flush position.
 const MOST_BEHIND: &str = "\
 SELECT application_name::text, \
  pg_wal_lsn_diff(pg_current_wal_lsn(), coalesce(flush_lsn, write_lsn, sent_lsn))::bigint AS behind \
@@ -16,13 +17,13 @@ FROM pg_stat_replication WHERE state <> 'backup' AND sent_lsn IS NOT NULL ORDER 
 /// A standby, a subscriber, or `pg_receivewal`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receiver {
-    /// The name under which it streams.
+    /// The receiver's application name.
     pub name: String,
     pub behind_bytes: u64,
 }
 
 impl Session {
-    /// Returns the one that lacks the most; `None`: nobody receives anything.
+    /// Returns the receiver that is furthest behind, or `None` if there is no receiver.
     pub async fn most_behind(&mut self, deadline: Instant) -> Outcome<Option<Receiver>> {
         self.open(deadline).await?;
         let rows = self.rows(MOST_BEHIND, deadline).await?;

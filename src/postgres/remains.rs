@@ -1,5 +1,5 @@
-//! What a PostgreSQL that does not run left behind, and who ran it: whether it was stopped in order, whether somebody has
-//! worked on its data since, and the service manager's unit. It only reads.
+//! The state that a stopped PostgreSQL instance left behind: whether it was shut down cleanly, and whether anything has worked
+//! on its data since. Also finds the service manager's unit that ran it. This module only reads.
 
 use crate::control_file::ControlFile;
 use crate::events::Lsn;
@@ -9,18 +9,19 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// A data directory in which nothing runs. Two are equal if nobody has worked on it in between.
+/// A data directory in which no server is running. Two values are equal if nothing has worked on the directory in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
     directory: (u64, u64),
     control: ControlFile,
-    /// A postmaster that ends by itself removes its file. One that is killed while it sends the last WAL leaves it, and a standby may
-    /// lack what it would have got.
+    /// A postmaster that exits by itself removes its PID file. A postmaster that is killed while it sends the last WAL leaves
+    /// the file, and a standby may lack that WAL.
     killed: bool,
 }
 
 impl Remains {
-    /// Looks at them; `None` where there is no PostgreSQL to start, or a backup that was put there and never started.
+    /// Reads the state. Returns `None` if there is no PostgreSQL instance to start, or if the directory holds a restored backup
+    /// that was never started.
     pub fn look(data_dir: &Path) -> io::Result<Option<Self>> {
         let Some(directory) = if_there(fs::metadata(data_dir))? else { return Ok(None) };
         if if_there(fs::symlink_metadata(data_dir.join("backup_label")))?.is_some() {
@@ -37,26 +38,26 @@ impl Remains {
         }
     }
 
-    /// Returns whether it ended by itself after its last checkpoint; else it was killed, or crashed.
+    /// Returns whether PostgreSQL exited by itself after its last checkpoint. Otherwise it was killed or crashed.
     pub fn was_stopped_in_order(&self) -> bool {
         self.control.was_stopped_in_order() && !self.killed
     }
 
-    /// Returns where the record of its last checkpoint begins.
+    /// Returns the position at which the last checkpoint record begins.
     pub fn checkpoint(&self) -> Lsn {
         self.control.checkpoint()
     }
 }
 
-/// Returns the unit of a service manager that runs a process, unless it runs this one, too.
+/// Returns the service manager's unit that runs a process, unless the same unit also runs this process.
 pub fn unit_of(pid: i32) -> io::Result<Option<String>> {
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let its = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     Ok(unit_in(&its, &own))
 }
 
-/// The service manager keeps its units in a hierarchy of its own (cgroups(7)): `N:name=systemd:PATH` beside version 1, else
-/// `0::PATH`. Where both are there, either may be the empty one.
+/// The service manager keeps its units in its own hierarchy (cgroups(7)): `N:name=systemd:PATH` with cgroups version 1,
+/// otherwise `0::PATH`. If both exist, either may be the empty one.
 fn unit_in(its: &str, own: &str) -> Option<String> {
     ["name=systemd", ""].into_iter().find_map(|hierarchy| {
         let path = path_in(its, hierarchy)?;

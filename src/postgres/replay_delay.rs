@@ -1,4 +1,4 @@
-//! Whether a standby is delayed on purpose. It changes nothing.
+//! Checks whether a standby delays replay on purpose. This module changes nothing.
 
 use super::link::Connector;
 use super::outcome::Outcome;
@@ -6,11 +6,11 @@ use super::session::Session;
 use std::path::Path;
 use tokio::time::Instant;
 
-/// In milliseconds, its unit; none on a release that does not have it.
+/// The delay in milliseconds, which is the setting's unit. Zero on a release that does not have the setting.
 const DELAY: &str =
     "SELECT coalesce(max(setting::bigint), 0) FROM pg_settings WHERE name = 'recovery_min_apply_delay'";
 
-/// Asks the PostgreSQL at the end of `connector` how long it waits before it replays, in milliseconds.
+/// Returns the replay delay, in milliseconds, of the server that `connector` points at.
 pub async fn replay_delay(connector: Connector, deadline: Instant) -> Outcome<i64> {
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;

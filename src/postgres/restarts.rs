@@ -1,4 +1,4 @@
-//! When a PostgreSQL started, and what it waits for the next start with. It changes nothing.
+//! Queries when a PostgreSQL instance started, and which settings are waiting for a restart. This module changes nothing.
 
 use super::link::Connector;
 use super::outcome::Outcome;
@@ -11,18 +11,18 @@ SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, pg_is
  EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
  (SELECT coalesce(string_agg(name, ', ' ORDER BY name), '') FROM pg_settings WHERE pending_restart)";
 
-/// One run of a PostgreSQL.
+/// One run of a PostgreSQL instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Microseconds since 1970.
+    /// The start time, in microseconds since 1970.
     pub started: i64,
     pub in_recovery: bool,
     pub streams: bool,
-    /// The names of settings that were changed, and take effect at the next start.
+    /// The names of the changed settings that take effect at the next start.
     pub pending: String,
 }
 
-/// Asks the PostgreSQL at the end of `connector`, over a connection of its own.
+/// Queries the server that `connector` points at, over a new connection.
 pub async fn current_run(connector: Connector, deadline: Instant) -> Outcome<Run> {
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;

@@ -1,6 +1,6 @@
-//! Whether a PostgreSQL that lives serves as a primary (I4): what only a commit that reaches the disk shows, and what the
-//! data directory tells of one that is being stopped or recovers. It never waits for a standby, and never writes to an idle
-//! cluster.
+//! Checks whether a live PostgreSQL instance works as a primary (I4). Only a commit that reaches the disk proves that. For an
+//! instance that is shutting down or recovering, the processes in its data directory show the progress. The check never waits
+//! for a standby, and never writes to an idle cluster.
 
 use super::link::{Link, LinkError};
 use super::probe::Prober;
@@ -13,25 +13,25 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Writes a record and takes a transaction number: without both, PostgreSQL does not flush at the commit
-/// (`RecordTransactionCommit`). It needs no table, and any role may do it. A standby that is missing is not waited for.
+/// Writes a WAL record and takes a transaction ID. Without both, PostgreSQL does not flush at commit
+/// (`RecordTransactionCommit`). The statement needs no table, and any role may run it. It does not wait for a missing standby.
 const COMMIT: &str = "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
  SELECT pg_current_xact_id()::text, pg_logical_emit_message(true, 'pgfo', ''); COMMIT";
-/// Whether a transaction ended since, or is under way.
+/// Shows whether a transaction has ended since the last check, or is in progress.
 const WRITTEN: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text AS next, \
  EXISTS (SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS writes";
 /// How far WAL is flushed, if a process is waiting for a write of WAL.
 const WAITS_FOR_WAL: &str = "SELECT pg_current_wal_flush_lsn()::text WHERE EXISTS (SELECT FROM pg_stat_activity \
  WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync'))";
-/// A commit ends when the disk does it; nothing may cut it short.
+/// A commit ends when the disk has completed it. No timeout may interrupt it.
 const UNBOUNDED: Duration = Duration::from_secs(24 * 3_600);
 
-/// The number of the transaction that proved it last: whoever wrote since has a higher one.
+/// The ID of the last test transaction. Any later write has a higher ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Proven(u64);
 
 impl Link {
-    /// Commits something, and returns once that is on the disk.
+    /// Commits a test transaction, and returns once it is on disk.
     pub async fn commit(&self) -> Result<Proven, LinkError> {
         let rows = self.rows(COMMIT, Instant::now() + UNBOUNDED).await?;
         let number = rows.iter().find_map(|row| row.first()?.as_deref()?.parse().ok());
@@ -40,7 +40,7 @@ impl Link {
 }
 
 impl Prober {
-    /// Returns whether somebody wrote, or tries to, since `proven`; where that can't be told, nobody did.
+    /// Returns whether a client has written, or is trying to write, since `proven`. Returns false if that cannot be determined.
     pub async fn has_written_since(&self, proven: Proven, deadline: Instant) -> bool {
         let Some(link) = self.link() else { return false };
         let Ok(rows) = link.within(link.client.query_typed(WRITTEN, &[]), deadline).await else {
@@ -59,12 +59,13 @@ impl Prober {
         rows.first()?.try_get(0).ok()
     }
 
-    /// Commits over the kept connection, if there is one: the only way in while clients hold all others.
+    /// Commits over the persistent connection, if there is one. That is the only way in while clients hold all other
+    /// connections.
     pub async fn commit_kept(&self) -> Option<Result<Proven, LinkError>> {
         let link = self.link()?;
         let done = link.commit().await;
         if done.is_err() {
-            // What failed is over; a connection that is lost is found by the next probe.
+            // Ends the failed transaction. The next probe detects a lost connection.
             let _rolled_back =
                 link.within(link.client.batch_execute("ROLLBACK"), Instant::now() + UNBOUNDED).await;
         }
@@ -72,14 +73,14 @@ impl Prober {
     }
 }
 
-/// Returns what the processes of `data_dir` that send WAL have done so far; `None` if there are none.
+/// Returns a measure of the work that the WAL senders of `data_dir` have done so far, or `None` if there are none.
 pub fn sending_work(data_dir: &Path) -> Result<Option<u64>, ScanError> {
     let senders: Vec<_> = scan(data_dir)?.into_iter().filter(|p| is_titled(p.pid, &["walsender"])).collect();
     let work = senders.iter().map(|p| done_by(p.pid).unwrap_or(0)).sum();
     Ok((!senders.is_empty()).then_some(work))
 }
 
-/// Returns what recovery has read, written and computed so far: while that grows it gets on.
+/// Returns a measure of what recovery has read, written and computed so far. Recovery makes progress while the value grows.
 pub fn recovery_work(data_dir: &Path) -> Result<u64, ScanError> {
     let at_it = scan(data_dir)?.into_iter().filter(|p| is_titled(p.pid, &["startup", "checkpointer"]));
     Ok(at_it.map(|p| p.pid).map(|pid| done_by(pid).unwrap_or(0)).sum())
@@ -112,14 +113,15 @@ pub fn signal_children(
     Ok(signalled)
 }
 
-/// PostgreSQL gives each process its title, whatever `update_process_title` says. One that is gone has none.
+/// PostgreSQL gives each process a title, regardless of `update_process_title`. A process that has exited has no title.
 fn is_titled(pid: i32, titles: &[&str]) -> bool {
     let title = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let title = String::from_utf8_lossy(&title);
     titles.iter().any(|t| title.contains(t))
 }
 
-/// proc(5): bytes through read and write, and clock ticks in user and kernel mode; `None` for a process that is gone.
+/// Returns the bytes read and written plus the clock ticks in user and kernel mode (proc(5)), or `None` if the process has
+/// exited.
 fn done_by(pid: i32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let bytes = io.lines().filter(|l| l.starts_with("rchar:") || l.starts_with("wchar:"));

@@ -1,5 +1,5 @@
-//! The one long-lived session with the local PostgreSQL, over which it is controlled. It must never decide
-//! whether to act, and never act twice on its own: what timed out is reported as unknown.
+//! The single long-lived session that controls the local PostgreSQL. The session must never decide whether to act, and never
+//! repeats an action on its own: an action that timed out is reported as unknown.
 
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
 use super::link::{Connector, Link, LinkError};
@@ -17,14 +17,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
-/// How often a fast operation looks whether it took effect: short against the milliseconds that it takes, long
-/// against the quarter of a millisecond that a look costs.
+/// How often a fast operation checks whether it has taken effect. The interval is short compared with the milliseconds that the
+/// operation takes, and long compared with the quarter of a millisecond that a check costs.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
-/// What the control operations look at while they wait, in one round trip. The backend's own view of the
-/// settings, the process list rather than `pg_stat_wal_receiver` for the receiver (which hides one that is starting).
+/// The state that the control operations poll, in one round trip. The settings are the backend's own view. The WAL receiver is
+/// taken from the process list, because `pg_stat_wal_receiver` hides a receiver that is starting.
 const LOOK: &str = "\
 SELECT pg_is_in_recovery() AS in_recovery, \
  (extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint AS load_time, \
@@ -40,11 +40,11 @@ FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_s
  LEFT JOIN pg_stat_activity a ON a.backend_type = 'startup' \
  LEFT JOIN pg_stat_activity v ON v.backend_type = 'walreceiver' LIMIT 1";
 
-/// One look at a standby.
+/// A snapshot of a standby's state.
 #[derive(Debug)]
 pub(super) struct Look {
     pub(super) in_recovery: bool,
-    /// When this session last read the configuration; changes with every reload.
+    /// When this session last loaded the configuration. The value changes with every reload.
     pub(super) load_time: i64,
     pub(super) primary_conninfo: String,
     pub(super) restore_command: String,
@@ -57,9 +57,9 @@ pub(super) struct Look {
     pub(super) receiver_pid: Option<i32>,
     pub(super) receiver: Option<WalReceiver>,
     pub(super) startup_wait: StartupWait,
-    /// The process that replays, if this role may see it.
+    /// The startup process, if this role may see it.
     pub(super) startup_pid: Option<i32>,
-    /// The one that serves this session.
+    /// The backend that serves this session.
     pub(super) own_pid: i32,
 }
 
@@ -84,13 +84,13 @@ impl Look {
         })
     }
 
-    /// The highest timeline that this look shows.
+    /// Returns the highest timeline in this snapshot.
     pub(super) fn seen_tli(&self) -> Timeline {
         let received = self.receiver.as_ref().and_then(|r| r.received_tli);
         self.checkpoint_timeline.max(received.max(self.recovery_end_timeline).unwrap_or_default())
     }
 
-    /// The timeline that a receiver asks for, whether its sender agrees or not.
+    /// Returns the timeline that the WAL receiver requests, whether or not its sender accepts the request.
     pub(super) fn wanted_tli(&self) -> Option<Timeline> {
         let receiver = self.receiver.as_ref().filter(|r| r.status == ReceiverStatus::Streaming)?;
         receiver.received_tli
@@ -107,7 +107,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Returns a session, not yet open, with the PostgreSQL whose data directory on this host is `data_dir`.
+    /// Returns a session, not yet open, for the PostgreSQL instance whose data directory on this host is `data_dir`.
     pub fn new(connector: Connector, data_dir: &Path) -> Self {
         Self { connector, data_dir: data_dir.to_path_buf(), link: None, statements: HashMap::new() }
     }
@@ -126,8 +126,8 @@ impl Session {
         Ok(())
     }
 
-    /// Prepares what a failover will need, and runs what only reads: a backend's first run of a query fills its
-    /// caches, which costs milliseconds that a failover need not spend.
+    /// Prepares the statements that a failover will need, and runs the read-only ones. A backend's first run of a query fills
+    /// its caches, which costs milliseconds that a failover should not have to spend.
     async fn warm_up(&mut self, deadline: Instant) -> Result<(), LinkError> {
         for query in promote::STATEMENTS {
             self.statement(query, deadline).await?;
@@ -136,7 +136,7 @@ impl Session {
             let statement = self.statement(query, deadline).await?;
             let Some(link) = &self.link else { return Ok(()) };
             let warmed = link.within(link.client.query(&statement, &[]), deadline).await;
-            // A refusal is told by the operation that needs it.
+            // A server error is reported later, by the operation that needs the query.
             if let Some(error) = warmed.err().filter(|e| !e.by_server) {
                 return Err(error);
             }
@@ -144,13 +144,13 @@ impl Session {
         Ok(())
     }
 
-    /// Closes the session; the next operation opens it again.
+    /// Closes the session. The next operation opens it again.
     pub fn close(&mut self) {
         self.link = None;
         self.statements.clear();
     }
 
-    /// Waits until the session is lost; without one it waits for ever.
+    /// Waits until the session is lost. Without a session, this function waits forever.
     pub async fn lost(&self) -> LinkError {
         match &self.link {
             Some(link) => link.closed().await,
@@ -158,18 +158,18 @@ impl Session {
         }
     }
 
-    /// Returns a future that ends when the connection that is open now has ended; at once, if none is.
+    /// Returns a future that completes when the current connection has ended, or immediately if no connection is open.
     pub fn ended(&self) -> impl Future<Output = ()> + 'static + use<> {
         let end = self.link.as_ref().map(Link::end);
         async move {
             if let Some(mut end) = end {
-                // Its sender is gone with the connection, which is an end, too.
+                // The channel's sender is dropped with the connection, which also counts as the end.
                 let _ended = end.wait_for(Option::is_some).await;
             }
         }
     }
 
-    /// Runs `CHECKPOINT` on a connection of its own, so that this session stays free.
+    /// Runs `CHECKPOINT` on a separate connection, so that this session stays free.
     pub async fn checkpoint(&self, deadline: Instant) -> Outcome<Nanos> {
         let started = Instant::now();
         let link = self.connector.open(None, deadline).await;
@@ -178,12 +178,12 @@ impl Session {
         result.map(|_| since(started)).map_err(|e| after_sending(&e, "CHECKPOINT"))
     }
 
-    /// Returns what the local PostgreSQL says of itself. A new connection would not tell: one whose clients take every
-    /// connection lets nobody else in.
+    /// Runs the probe query on the local PostgreSQL over this session. A new connection would fail if clients hold all
+    /// connection slots.
     pub async fn ask(&mut self, deadline: Instant) -> Outcome<Answer> {
         self.open(deadline).await?;
         let row = match self.row(sql::PROBE, &[], deadline).await {
-            // Recovery ended between two functions of it.
+            // Recovery ended between two functions of the query.
             Err(OperationError::Failed(_)) => self.row(sql::PROBE, &[], deadline).await?,
             other => other?,
         };
@@ -198,11 +198,12 @@ impl Session {
         Ok(Look::decode(&self.row(LOOK, &[], deadline).await?)?)
     }
 
-    /// Runs `statements` that change settings, each alone, and a reload after them, all in one round trip.
+    /// Runs `statements`, which change settings, one by one and then a reload, all in one round trip.
     pub(super) async fn alter(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
-        let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no session".to_owned()))?;
-        // Each is sent when it is first polled, and the server takes them in this order: no waiting in between. It
-        // refuses ALTER SYSTEM in the implicit transaction of a joint query.
+        let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no open session".to_owned()))?;
+        // Each statement is sent when it is first polled, and the server runs them in this order, so there is no waiting in
+        // between. They cannot be joined, because the server refuses ALTER SYSTEM in the implicit transaction of a
+        // multi-statement query.
         let all = statements
             .iter()
             .map(String::as_str)
@@ -277,11 +278,11 @@ async fn answers<T: Future>(mut requests: Vec<Pin<Box<T>>>) -> Vec<T::Output> {
     answers.into_iter().flatten().collect()
 }
 
-/// Waits for the next look.
+/// Waits until the next poll.
 pub(super) async fn pause(deadline: Instant, interval: Duration, what: &str) -> Outcome<()> {
     let now = Instant::now();
     if now >= deadline {
-        return Err(OperationError::Unknown(format!("deadline passed while waiting for {what}")));
+        return Err(OperationError::Unknown(format!("timed out waiting for {what}")));
     }
     sleep_until((now + interval).min(deadline)).await;
     Ok(())
@@ -291,19 +292,19 @@ pub(super) fn since(started: Instant) -> Nanos {
     Nanos(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// What the server refused did not happen; whatever else went wrong, it may have.
+/// A request that the server refused had no effect. After any other error, the request may have taken effect.
 fn after_sending(error: &LinkError, what: &str) -> OperationError {
-    // The first words name the query well enough; a whole one is a page.
+    // The first words identify the query well enough. A whole query can fill a page.
     let what: String = what.chars().take(48).collect();
-    // A server that ends the session says nothing of the request that was under way.
+    // An error that ends the session says nothing about the request that was in progress.
     let ended = matches!(error.outcome, ProbeOutcome::ShuttingDown | ProbeOutcome::Closed);
     match error.by_server && !ended {
         true => OperationError::Failed(format!("\"{what}\" was refused: {error}")),
-        false => OperationError::Unknown(format!("\"{what}\" got no answer: {error}")),
+        false => OperationError::Unknown(format!("\"{what}\" got no response: {error}")),
     }
 }
 
-/// Returns an `ALTER SYSTEM SET`, whose value means the same under either `standard_conforming_strings`.
+/// Returns an `ALTER SYSTEM SET` statement whose value has the same meaning with `standard_conforming_strings` on or off.
 pub(super) fn alter_set(name: &str, value: &str) -> String {
     let escaped = value.replace('\\', r"\\").replace('\'', "''");
     format!("ALTER SYSTEM SET {name} = E'{escaped}'")

@@ -1,4 +1,4 @@
-//! The settings that a freeze changes, as they were before. It must never show a password that they hold.
+//! The original values of the settings that a freeze changes. This module must never show a password that they contain.
 
 use super::archive;
 use super::freeze::{NO_SLOT, RETRY_INTERVAL};
@@ -16,7 +16,7 @@ pub(super) const READ: &str = "SELECT s.name, current_setting(s.name) AS value, 
      FROM pg_settings s LEFT JOIN pg_stat_wal_receiver w ON true WHERE s.name IN \
      ('primary_conninfo', 'restore_command', 'wal_retrieve_retry_interval', 'primary_slot_name')";
 
-/// ALTER SYSTEM changes nothing about what the command line says.
+/// ALTER SYSTEM cannot override a setting from the command line.
 const FIXED: &str = "SELECT source = 'command line' FROM pg_settings WHERE name = 'primary_conninfo'";
 
 /// The command that `postgresql.auto.conf` overrides.
@@ -28,19 +28,19 @@ const COMMAND_OF_FILES: &str = "SELECT setting FROM pg_file_settings WHERE lower
 pub struct Setting {
     /// The value in effect, as `SHOW` prints it.
     pub value: String,
-    /// Whether it comes from `postgresql.auto.conf`, so that it is restored by a SET; else by a RESET.
+    /// Whether the value comes from `postgresql.auto.conf`. If so, a SET restores it, and otherwise a RESET.
     pub set_by_alter_system: bool,
 }
 
 impl Setting {
     pub(super) fn restoring(&self, name: &str) -> String {
-        // What was saved may be what a freeze had made of it, whose own copy was lost.
+        // The saved value may be a freeze's wrapper, if the copy that this freeze saved was lost.
         let own = archive::original(&self.value);
         if archive::is_of_other_file(&self.value) {
             return alter_reset(name);
         }
         let value = own.as_ref().unwrap_or(&self.value);
-        // A line feed can't have come from ALTER SYSTEM, which refuses it.
+        // A line feed cannot have come from ALTER SYSTEM, which rejects it.
         match self.set_by_alter_system && !value.contains('\n') {
             true => alter_set(name, value),
             false => alter_reset(name),
@@ -50,13 +50,13 @@ impl Setting {
 
 impl fmt::Debug for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A primary_conninfo or a restore_command can hold a password.
+        // A primary_conninfo or a restore_command can contain a password.
         write!(f, "Setting({} bytes, by ALTER SYSTEM: {})", self.value.len(), self.set_by_alter_system)
     }
 }
 
-/// What ties a standby to its upstream, read before a freeze unties it. The values can hold a password: whoever
-/// keeps them keeps them like one.
+/// The settings that connect a standby to its upstream, read before a freeze disconnects it. The values can contain a password,
+/// so they must be stored like one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpstreamSettings {
     /// `primary_conninfo`.
@@ -65,46 +65,47 @@ pub struct UpstreamSettings {
     pub restore_command: Setting,
     /// `wal_retrieve_retry_interval`.
     pub wal_retrieve_retry_interval: Setting,
-    /// `primary_slot_name`, which a freeze changes only where it can't empty `primary_conninfo`. A release before did not save it.
+    /// `primary_slot_name`, which a freeze changes only if it cannot clear `primary_conninfo`. An earlier release did not save
+    /// this setting.
     #[serde(default)]
     pub primary_slot_name: Setting,
-    /// The timeline of the WAL receiver, if one is displayed: after the freeze nothing else tells it.
+    /// The timeline of the WAL receiver, if PostgreSQL shows one. After the freeze this information is no longer available.
     #[serde(skip)]
     pub received_timeline: Option<Timeline>,
 }
 
 impl UpstreamSettings {
-    /// Returns whether these are the settings of a frozen standby: what was before must be known from elsewhere.
+    /// Returns whether these are the settings of a frozen standby. The original values must then come from another source.
     pub fn are_untied(&self) -> bool {
         (self.primary_conninfo.value.is_empty() || self.primary_slot_name.value == NO_SLOT)
             && archive::is_untied(&self.restore_command.value)
             && self.wal_retrieve_retry_interval.value == RETRY_INTERVAL
     }
 
-    /// Returns the statement that puts back the replication slot after a freeze that changed it.
+    /// Returns the statement that restores the replication slot name after a freeze that changed it.
     pub(super) fn slot_restoring(&self) -> String {
         let slot = &self.primary_slot_name;
         let own = Some(slot).filter(|slot| slot.value != NO_SLOT).cloned().unwrap_or_default();
         own.restoring("primary_slot_name")
     }
 
-    /// Returns whether `restore_command` is one that pgfo set for a while.
+    /// Returns whether `restore_command` is a temporary command that pgfo set.
     pub fn archive_is_shut(&self) -> bool {
         archive::is_pgfos(&self.restore_command.value)
     }
 
-    /// Returns whether `wal_retrieve_retry_interval` is as a freeze leaves it.
+    /// Returns whether `wal_retrieve_retry_interval` has the value that a freeze sets.
     pub fn has_retry_interval_of_a_freeze(&self) -> bool {
         self.wal_retrieve_retry_interval.value == RETRY_INTERVAL
     }
 
-    /// Takes from `saved` each setting that is as a freeze leaves it.
+    /// Replaces each setting that has a freeze's value with the value from `saved`.
     pub fn keep_where_untied(&mut self, saved: &Self) {
         if self.primary_conninfo.value.is_empty() {
             self.primary_conninfo = saved.primary_conninfo.clone();
         }
         let (now, before) = (&self.restore_command.value, &saved.restore_command.value);
-        // The command of a freeze holds the one before it, which may be the only copy.
+        // A freeze's command contains the original command, and may be its only copy.
         if archive::is_untied(now) && (now.is_empty() || !before.is_empty()) {
             self.restore_command = saved.restore_command.clone();
         }
@@ -139,26 +140,28 @@ impl Session {
         match found {
             4 => Ok(out),
             _ => Err(OperationError::Failed(
-                "this role may not see primary_conninfo; grant it pg_monitor".to_owned(),
+                "pgfo's role may not read primary_conninfo; grant it pg_monitor".to_owned(),
             )),
         }
     }
 
-    /// Returns whether `primary_conninfo` comes from PostgreSQL's command line, so that it streams from whom that names, if at all.
+    /// Returns whether `primary_conninfo` comes from PostgreSQL's command line. The standby can then stream only from the
+    /// server named there.
     pub(super) async fn upstream_is_fixed(&mut self, deadline: Instant) -> Outcome<bool> {
         Ok(self.row(FIXED, &[], deadline).await?.try_get(0)?)
     }
 
     pub(super) async fn command_of_files(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         let rows = match self.rows(COMMAND_OF_FILES, deadline).await {
-            // Without the right to look, the archive stays shut.
+            // Without the privilege to read the files, the archive stays disabled.
             Err(OperationError::Failed(_)) => return Ok(None),
             other => other?,
         };
         Ok(rows.first().map(|row| row.try_get(0)).transpose()?)
     }
 
-    /// Returns the operator's `restore_command`, also where `settings` has one of pgfo's in its place; `None` if there is none.
+    /// Returns the operator's `restore_command`, even if pgfo's own command has replaced it in `settings`. Returns `None` if
+    /// there is none.
     pub async fn own_restore_command(
         &mut self,
         settings: &UpstreamSettings,
@@ -192,8 +195,8 @@ impl Session {
         self.alter(&[alter_set("restore_command", &limited), retry_interval], deadline).await.map(|()| true)
     }
 
-    /// Puts `restore_command` and `wal_retrieve_retry_interval` back to what they were, and reloads: on a primary
-    /// that was promoted out of a freeze. `primary_conninfo` stays as it is.
+    /// Restores `restore_command` and `wal_retrieve_retry_interval` to their original values and reloads, on a primary that was
+    /// promoted while frozen. `primary_conninfo` is not changed.
     pub async fn restore_recovery_settings(
         &mut self,
         old: &UpstreamSettings,

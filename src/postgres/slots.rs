@@ -1,5 +1,5 @@
-//! Physical replication slots: the one over which the local standby streams has to be there on its next upstream, and those
-//! of standbys that left hold back WAL for ever. It must never drop one that is in use.
+//! Physical replication slots. The local standby's slot must exist on its next upstream, and the slots of standbys that have
+//! left retain WAL forever. This module must never drop a slot that is in use.
 
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::types::ToSql;
 
-/// A sender notices within a millisecond that its receiver has closed the connection.
+/// A WAL sender notices within a millisecond that its receiver has closed the connection.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const SLOT_NAME: &str = "SELECT current_setting('primary_slot_name')";
 const IDLE: &str = "SELECT slot_name::text FROM pg_replication_slots \
@@ -18,19 +18,20 @@ const DROP_IDLE: &str = "WITH dropped AS MATERIALIZED (SELECT pg_drop_replicatio
  FROM pg_replication_slots WHERE slot_name = $1 AND slot_type = 'physical' AND NOT active) \
  SELECT count(*) > 0 FROM dropped";
 const IN_USE: &str = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active";
-/// It keeps WAL from now on, not only once its standby has attached.
+/// The slot retains WAL immediately, not only after its standby has connected.
 const CREATE: &str = "SELECT pg_create_physical_replication_slot($1, true)";
-/// What is known of one slot, and who uses it.
+/// The state of one slot, and the application that uses it.
 const LOOK: &str = "SELECT coalesce(s.wal_status = 'lost', false), r.application_name FROM pg_replication_slots s \
  LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid WHERE s.slot_name = $1";
-/// The slots of members that stream from here, and the one over which this server itself streamed before its promotion.
-/// A standby may go by any name; other receivers of WAL replay nothing.
+/// The slots of the members that stream from this server, and the slot that this server itself used before its promotion. A
+/// standby may have any application name, but other WAL receivers report no replay position.
 const OF_MEMBERS: &str = "SELECT s.slot_name::text FROM pg_replication_slots s JOIN pg_stat_replication r \
  ON r.pid = s.active_pid WHERE r.application_name = ANY($1) OR r.replay_lsn IS NOT NULL \
  UNION SELECT current_setting('primary_slot_name') WHERE NOT pg_is_in_recovery()";
 
-/// Failover slots of PostgreSQL 17 and later that were this server's own while it was a primary: a standby can't make one, and
-/// those that it copies from its primary are `synced`. They hold back WAL, and keep that primary's from being copied.
+/// Failover slots (PostgreSQL 17 and later) that this server created while it was a primary. A standby cannot create one, and
+/// the slots that it copies from its primary are `synced`. Leftover slots retain WAL, and prevent the primary's slots from
+/// being synchronized.
 const LEFTOVER: &str = "SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j \
  WHERE pg_is_in_recovery() AND s.slot_type = 'logical' AND NOT s.active AND NOT s.temporary \
  AND j ->> 'failover' = 'true' AND j ->> 'synced' = 'false'";
@@ -38,31 +39,31 @@ const FAILOVER: &str = "SELECT s.slot_name::text FROM pg_replication_slots s, to
  WHERE s.slot_type = 'logical' AND j ->> 'failover' = 'true'";
 
 impl Connector {
-    /// Returns the failover slots here, which a standby may copy.
+    /// Returns this server's failover slots, which a standby may synchronize.
     pub async fn failover_slots(&self, deadline: Instant) -> Outcome<Vec<String>> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         names(&ask(&link, FAILOVER, &[], deadline).await?)
     }
 
-    /// Makes sure that there is a physical replication slot `name` here, for the standby `member`; returns whether it had to
-    /// be made.
+    /// Makes sure that this server has the physical replication slot `name` for the standby `member`, and returns whether the
+    /// slot had to be created.
     pub async fn provide_slot(&self, name: &str, member: &str, deadline: Instant) -> Outcome<bool> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         if let Some(slot) = ask(&link, LOOK, &[&name], deadline).await?.first() {
             let user = slot.try_get::<_, Option<String>>(1)?;
             if let Some(other) = user.filter(|user| user != member) {
-                return Err(OperationError::Failed(format!("\"{other}\" uses the slot")));
+                return Err(OperationError::Failed(format!("\"{other}\" is using the slot")));
             }
             if !slot.try_get::<_, bool>(0)? {
                 return Ok(false);
             }
-            // Its WAL is gone, and nobody could stream over it any more.
+            // The slot has lost its WAL, so no standby can stream from it any more.
             ask(&link, DROP, &[&name], deadline).await?;
         }
         ask(&link, CREATE, &[&name], deadline).await.map(|_| true)
     }
 
-    /// Drops the physical replication slot `name` here, once the sender that used it has noticed its end.
+    /// Drops the physical replication slot `name` on this server, after the WAL sender that used it has exited.
     pub async fn drop_slot(&self, name: &str, deadline: Instant) -> Outcome<()> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         while !ask(&link, IN_USE, &[&name], deadline).await?.is_empty() {
@@ -71,7 +72,7 @@ impl Connector {
         ask(&link, DROP, &[&name], deadline).await.map(drop)
     }
 
-    /// Returns the slots over which `members` stream from here, and the one that this primary used as a standby.
+    /// Returns the slots that `members` use to stream from this server, and the slot that this primary used as a standby.
     pub async fn slots_of(&self, members: &[String], deadline: Instant) -> Outcome<Vec<String>> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         names(&ask(&link, OF_MEMBERS, &[&members], deadline).await?)
@@ -79,7 +80,7 @@ impl Connector {
 }
 
 impl Session {
-    /// Returns `cluster_name`, by which a standby without `application_name` calls itself.
+    /// Returns `cluster_name`, which a standby without `application_name` uses as its name.
     pub async fn cluster_name(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.open(deadline).await?;
         let row = self.row("SELECT current_setting('cluster_name')", &[], deadline).await?;
@@ -87,7 +88,7 @@ impl Session {
         Ok(Some(name).filter(|name| !name.is_empty()))
     }
 
-    /// Returns the replication slot that the local standby asks its upstream for, if any.
+    /// Returns the replication slot that the local standby requests from its upstream, if any.
     pub async fn slot_name(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.open(deadline).await?;
         let row = self.row(SLOT_NAME, &[], deadline).await?;
@@ -95,7 +96,7 @@ impl Session {
         Ok(Some(name).filter(|name| !name.is_empty()))
     }
 
-    /// Returns the physical replication slots of the local standby that nobody uses; none of a primary.
+    /// Returns the unused physical replication slots of the local standby. Returns none on a primary.
     pub async fn idle_slots(&mut self, deadline: Instant) -> Outcome<Vec<String>> {
         self.open(deadline).await?;
         names(&self.rows(IDLE, deadline).await?)
@@ -107,13 +108,13 @@ impl Session {
         names(&self.rows(LEFTOVER, deadline).await?)
     }
 
-    /// Drops a replication slot here; one that is in use by now is refused.
+    /// Drops a replication slot on this server. Fails if the slot is in use by now.
     pub async fn drop_slot(&mut self, name: &str, deadline: Instant) -> Outcome<()> {
         self.open(deadline).await?;
         self.row(DROP, &[&name], deadline).await.map(drop)
     }
 
-    /// Drops a physical slot, if there is one of that name that nobody uses; returns whether there was.
+    /// Drops the physical slot with this name if it exists and is unused, and returns whether it was dropped.
     pub async fn drop_idle_slot(&mut self, name: &str, deadline: Instant) -> Outcome<bool> {
         self.open(deadline).await?;
         Ok(self.row(DROP_IDLE, &[&name], deadline).await?.try_get(0)?)

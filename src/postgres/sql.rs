@@ -1,12 +1,12 @@
-//! The full probe query and its decoding. One round trip; `pg_monitor` is enough for all of it.
+//! The full probe query and its decoding. The query takes one round trip and needs only `pg_monitor`.
 
 use super::answer::{Answer, PostmasterStart, ReceiverStatus, StartupWait, WalReceiver};
 use crate::events::{Lsn, SystemId, Timeline};
 use tokio_postgres::Row;
 use tokio_postgres::types::PgLsn;
 
-/// The full probe. Functions that raise an error on the wrong side of recovery stand in a CASE; a promotion in
-/// between raises 55000, and the probe is repeated once. A role without `pg_read_all_settings` gets NULLs.
+/// The full probe. Functions that raise an error on the wrong side of recovery are inside a CASE. A promotion during the query
+/// raises 55000, and the probe is then repeated once. A role without `pg_read_all_settings` gets NULLs.
 pub(super) const PROBE: &str = "\
 SELECT s.system_identifier AS system_id, r.in_recovery, \
  CASE WHEN NOT r.in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS walfile, \
@@ -36,7 +36,7 @@ pub(super) fn lsn(row: &Row, column: &str) -> Result<Option<Lsn>, tokio_postgres
     Ok(row.try_get::<_, Option<PgLsn>>(column)?.map(|l| Lsn(l.into())))
 }
 
-/// Returns the timeline in a signed column; none where it is NULL or zero.
+/// Returns the timeline in a signed column, or `None` if it is NULL or zero.
 pub(super) fn timeline(row: &Row, column: &str) -> Result<Option<Timeline>, tokio_postgres::Error> {
     let tli = row.try_get::<_, Option<i32>>(column)?;
     Ok(tli.and_then(|t| u32::try_from(t).ok()).filter(|t| *t > 0).map(Timeline))

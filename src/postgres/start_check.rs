@@ -1,8 +1,10 @@
-//! Checks whether a PostgreSQL would start with its current configuration files (M8), while it runs or after it failed to start.
+//! Checks whether a PostgreSQL instance would start with its current configuration files (M8), while it runs or after it failed
+//! to start.
 //!
-//! `postgres -C` parses the settings. It loads no library and reads neither `pg_hba.conf` nor the TLS key, so a trial postmaster is
-//! started with the real configuration in a scratch directory. That directory has no data and no WAL: the trial ends as soon as the
-//! postmaster has launched its startup process. It never accepts a session, and never writes to the real data directory.
+//! `postgres -C` parses the settings. It loads no library and reads neither `pg_hba.conf` nor the TLS key, so a trial
+//! postmaster is started with the real configuration in a scratch directory. That directory has no data and no WAL: the trial
+//! ends as soon as the postmaster has launched its startup process. It never accepts a session, and never writes to the real
+//! data directory.
 
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
@@ -32,7 +34,7 @@ const STANDBY_MINIMUMS: [(&str, &str); 5] = [
     ("max_prepared_transactions", "max_prepared_xacts setting:"),
     ("max_locks_per_transaction", "max_locks_per_xact setting:"),
 ];
-/// Where the state file of a replication slot has the slot's database and its persistency (`ReplicationSlotOnDisk`).
+/// The offsets of a replication slot's database and persistency in its state file (`ReplicationSlotOnDisk`).
 const SLOT_DATABASE: std::ops::Range<usize> = 80..84;
 const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
 
@@ -70,7 +72,7 @@ fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Stop> 
     if holds { Ok(()) } else { Err(Stop::WouldFail(otherwise())) }
 }
 
-/// What a program wrote.
+/// The output of a program.
 struct Output {
     success: bool,
     stdout: String,
@@ -82,7 +84,7 @@ struct Trial<'a> {
     data_dir: &'a Path,
     /// The options of the real start.
     options: Vec<OsString>,
-    /// The owner of the data, if this process is root's: PostgreSQL refuses to run as root.
+    /// The owner of the data, if this process runs as root. PostgreSQL refuses to run as root.
     owner: Option<(u32, u32)>,
     scratch: PathBuf,
     deadline: Instant,
@@ -121,7 +123,9 @@ impl<'a> Trial<'a> {
 
     fn number(&self, name: &str) -> Result<u64, Stop> {
         let value = self.setting(name)?;
-        Ok(value.parse().map_err(|_| io::Error::other(format!("{name} is {value:?}, which is no number")))?)
+        Ok(value
+            .parse()
+            .map_err(|_| io::Error::other(format!("{name} is {value:?}, which is not a number")))?)
     }
 
     fn start_postmaster(&self) -> Result<(), Stop> {
@@ -258,7 +262,7 @@ impl<'a> Trial<'a> {
             return Ok(());
         }
         require(self.setting("hot_standby")? == "on", || {
-            "hot_standby is off, so this standby would accept no connection".to_owned()
+            "hot_standby is off, so this standby would accept no connections".to_owned()
         })?;
         let control = self.run("pg_controldata", vec!["-D".into(), self.data_dir.into()])?;
         for (name, label) in STANDBY_MINIMUMS {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
 
-/// Only so many bytes at the end of a log are searched.
+/// Only this many bytes at the end of a log are searched.
 const TAIL_BYTES_MAX: u64 = 64 * 1024;
 /// A client causes these errors; they do not end the server.
 const SESSION_ERRORS: [&str; 3] =
@@ -20,10 +20,10 @@ const ROUTINE: [&str; 8] = [
     "shutting down",
     "checkpoint ",
 ];
-/// At most so many messages before the fatal error are included.
+/// At most this many messages before the fatal error are included.
 const EXPLANATIONS_MAX: usize = 3;
 
-/// A server log from a known position on.
+/// The part of a server log after a known position.
 #[derive(Clone, Debug)]
 pub struct ServerLog {
     path: PathBuf,

@@ -1,5 +1,5 @@
-//! With which options a PostgreSQL that does not run is started again: its configuration file may lie elsewhere than its data.
-//! It must never take over what was meant for one start only, such as `pg_upgrade`'s `fsync=off`.
+//! The options with which a stopped PostgreSQL instance is started again. Its configuration file may be outside its data
+//! directory. This module must never reuse options that were meant for one start only, such as `pg_upgrade`'s `fsync=off`.
 
 use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
@@ -13,9 +13,10 @@ use tokio::time::Instant;
 
 /// Where Debian and Ubuntu keep the configuration, as `VERSION/CLUSTER/postgresql.conf`.
 const DEBIAN: &str = "/etc/postgresql";
-/// `postgres -C` reads a few files.
+/// The timeout for `postgres -C`, which only reads a few files.
 const ASK_MAX: Duration = Duration::from_secs(5);
-/// What counts of the last start: where the files lie, and what a standby needs at least as high as its primary.
+/// The options of the last start that are kept: the file locations, and the settings that a standby needs at least as high as
+/// its primary.
 const KEPT: [&str; 7] = [
     "hba_file",
     "ident_file",
@@ -27,12 +28,12 @@ const KEPT: [&str; 7] = [
 ];
 
 const LAST_START: &str = "postmaster.opts";
-/// The last start before one for pgfo alone, which is no example for the next.
+/// The saved options of the last normal start. A start that admits only pgfo must not be the model for the next start.
 const START_BEFORE: &str = "postmaster.opts.pgfo";
-/// The clients' file of such a start: its options tell it by that.
+/// The `pg_hba.conf` of a start that admits only pgfo. Such a start is recognized by this name in its options.
 pub const ALONE: &str = "pgfo.alone.hba";
 
-/// Keeps how the PostgreSQL in `data_dir` was started, before it is started for pgfo alone.
+/// Saves the options of the last start of the PostgreSQL instance in `data_dir`, before a start that admits only pgfo.
 pub fn keep_last_start(data_dir: &Path) -> io::Result<()> {
     let (last, before) = (data_dir.join(LAST_START), data_dir.join(START_BEFORE));
     match if_there(std::fs::read_to_string(&last))? {
@@ -41,7 +42,7 @@ pub fn keep_last_start(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Puts back what [`keep_last_start`] kept.
+/// Restores the options that [`keep_last_start`] saved.
 pub fn restore_last_start(data_dir: &Path) -> io::Result<()> {
     match if_there(std::fs::rename(data_dir.join(START_BEFORE), data_dir.join(LAST_START)))? {
         Some(()) => Ok(()),
@@ -49,26 +50,27 @@ pub fn restore_last_start(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the command line of the last start that is an example for the next; empty if there is none.
+/// Returns the command line of the last normal start, or an empty string if there is none.
 fn last_command_line(data_dir: &Path) -> String {
     let read = |name| std::fs::read_to_string(data_dir.join(name)).ok();
     let last = read(LAST_START).filter(|text| !text.contains(ALONE));
     last.or_else(|| read(START_BEFORE)).unwrap_or_default()
 }
 
-/// What PostgreSQL needs to be told beside its data directory.
+/// The options that PostgreSQL needs in addition to its data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StartOptions {
-    /// The configuration file; `None` if it lies in the data directory. `pg_rewind` takes it as `--config-file`.
+    /// The configuration file, or `None` if it is in the data directory. `pg_rewind` takes it as `--config-file`.
     pub config_file: Option<PathBuf>,
-    /// Settings of the command line that it was last started with.
+    /// The settings from the command line of the last start.
     settings: Vec<(String, String)>,
 }
 
 /// No configuration file belongs to the data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{}/postgresql.conf is not there, and neither postmaster.opts nor {DEBIAN} names another one for this data directory: write start_command into [postgres], such as \"sudo systemctl start postgresql\"",
+    "{}/postgresql.conf does not exist, and neither postmaster.opts nor {DEBIAN} names a configuration file for this \
+     data directory: set start_command in [postgres], such as \"sudo systemctl start postgresql\"",
     data_dir.display()
 )]
 pub struct NoConfigFile {
@@ -76,7 +78,8 @@ pub struct NoConfigFile {
 }
 
 impl StartOptions {
-    /// Looks how the PostgreSQL in `data_dir` was last started, and else where its configuration lies.
+    /// Finds out how the PostgreSQL instance in `data_dir` was last started. If that is unknown, searches for its configuration
+    /// file.
     pub async fn find(bin_dir: &Path, data_dir: &Path, deadline: Instant) -> Result<Self, NoConfigFile> {
         let last = last_command_line(data_dir);
         let (named, settings) = last_start(&last);
@@ -92,7 +95,7 @@ impl StartOptions {
         if data_dir.join("postgresql.conf").exists() {
             return Ok(Self { config_file: None, settings });
         }
-        // While data is copied or rewound it is elsewhere, and its version with it.
+        // While the data is being copied or rewound, it is in another directory, and so is its version file.
         let versions = match std::fs::read_to_string(data_dir.join("PG_VERSION")) {
             Ok(version) => vec![Path::new(DEBIAN).join(version.trim())],
             Err(_) => entries(Path::new(DEBIAN)),
@@ -101,7 +104,7 @@ impl StartOptions {
         let mut files: Vec<_> = instances.map(|instance| instance.join("postgresql.conf")).collect();
         files.sort();
         for file in files {
-            // Its own directory stands for the data where the file names none.
+            // If the file sets no data directory, the file's own directory counts as the data directory.
             let beside = file.parent().unwrap_or(data_dir).to_path_buf();
             if belongs(bin_dir, &file, &beside, data_dir, deadline).await == Some(true) {
                 return Ok(Self { config_file: Some(file), settings });
@@ -112,8 +115,8 @@ impl StartOptions {
         invalid.ok_or_else(|| NoConfigFile { data_dir: data_dir.to_path_buf() })
     }
 
-    /// Returns the arguments of `postgres` for the next start, by the last one alone: the configuration may be invalid by now.
-    /// With `all`, every option is repeated; otherwise only those that pgfo's own start keeps.
+    /// Returns the arguments of `postgres` for the next start, based only on the last start, because the configuration may be
+    /// invalid by now. With `all`, every option is repeated; otherwise only those that pgfo's own start keeps.
     pub(super) fn arguments_of_last_start(data_dir: &Path, all: bool) -> Vec<OsString> {
         let last = last_command_line(data_dir);
         let (named, settings) = last_start(&last);
@@ -135,7 +138,7 @@ impl StartOptions {
         arguments
     }
 
-    /// Returns them as one text for a shell, as `pg_ctl -o` takes it; empty if there are none.
+    /// Returns the options as one shell string for `pg_ctl -o`, or an empty string if there are none.
     pub fn for_pg_ctl(&self) -> String {
         let file = self.config_file.iter().map(|f| ("config_file", f.display().to_string()));
         let others = self.settings.iter().map(|(name, value)| (name.as_str(), value.clone()));
@@ -144,7 +147,7 @@ impl StartOptions {
         options.join(" ")
     }
 
-    /// Returns the name of Debian's unit for this instance, if its configuration lies where Debian has it.
+    /// Returns the name of Debian's unit for this instance, if its configuration is in Debian's location.
     pub fn debian_unit(&self) -> Option<String> {
         let directory = self.config_file.as_ref()?.parent()?.strip_prefix(DEBIAN).ok()?;
         let mut parts = directory.iter().filter_map(|part| part.to_str());
@@ -153,7 +156,8 @@ impl StartOptions {
     }
 }
 
-/// Asks PostgreSQL itself which data a configuration file is for: it may include others. `None`: it rejects the file.
+/// Returns whether a configuration file belongs to `data_dir`, or `None` if PostgreSQL rejects the file. PostgreSQL itself is
+/// asked, because the file may include other files.
 async fn belongs(
     bin_dir: &Path,
     file: &Path,
@@ -177,12 +181,12 @@ async fn belongs(
     }
 }
 
-/// Returns what lies in a directory; nothing, if there is none.
+/// Returns the entries of a directory, or an empty list if it does not exist.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Returns whether both names lead to one directory.
+/// Returns whether both paths refer to the same directory.
 fn same(one: Option<&Path>, other: &Path) -> bool {
     let identity = |path: &Path| std::fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
     one.and_then(identity).is_some_and(|one| identity(other) == Some(one))
@@ -251,7 +255,7 @@ mod tests {
             keep_last_start(data).unwrap();
             assert!(last_command_line(data).contains("/e"));
             std::fs::write(&last, format!("postgres \"-c\" \"hba_file=/x/{ALONE}\"")).unwrap();
-            assert!(last_command_line(data).contains("/e"), "it was killed");
+            assert!(last_command_line(data).contains("/e"), "the options survive a start that was killed");
         }
         restore_last_start(data).unwrap();
         assert!(std::fs::read_to_string(&last).unwrap().contains("/e") && !data.join(START_BEFORE).exists());

@@ -8,8 +8,8 @@ const ABSENT: &str = "pgfo.storage-probe";
 /// The alignment and size of a direct read.
 const BLOCK_BYTES: usize = 4096;
 
-/// Returns once the file systems of the data directory, `pg_wal` and all tablespaces have answered. An error is an answer, too:
-/// PostgreSQL reports errors itself, whereas a hang shows nowhere.
+/// Returns once the file systems of the data directory, `pg_wal` and all tablespaces have responded. An error also counts as a
+/// response, because PostgreSQL reports errors itself, whereas a hang is reported nowhere.
 pub fn probe_storage(data_dir: &Path) {
     let tablespaces = std::fs::read_dir(data_dir.join("pg_tblspc")).into_iter().flatten().flatten();
     let directories = [data_dir.to_owned(), data_dir.join("pg_wal")];
@@ -20,7 +20,7 @@ pub fn probe_storage(data_dir: &Path) {
     let _answer = read_from_device(&data_dir.join("PG_VERSION"));
 }
 
-/// Reads past the page cache, so that a device that does not answer shows.
+/// Reads without the page cache, so that an unresponsive device is detected.
 fn read_from_device(path: &Path) -> rustix::io::Result<usize> {
     let file = rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?;
     let mut buffer = vec![0_u8; 2 * BLOCK_BYTES];

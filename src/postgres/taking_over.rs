@@ -1,4 +1,5 @@
-//! What a member's PostgreSQL needs once another member leads, and what it has to offer if it leads itself. It changes nothing.
+//! Queries what a member's PostgreSQL needs when another member becomes the primary, and what it provides as the primary. This
+//! module changes nothing.
 
 use super::foresight::ALIKE;
 use super::link::Connector;
@@ -15,35 +16,36 @@ SELECT CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() <> 'no
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j \
   WHERE j ->> 'synced' = 'true' AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL)";
 
-/// The last line of the files counts, whether or not PostgreSQL has read it yet.
+/// The last line in the configuration files takes effect, whether or not PostgreSQL has read it yet.
 const AFTER_RESTART: &str = "\
 SELECT s.name, coalesce((SELECT f.setting FROM pg_file_settings f WHERE lower(f.name) = s.name ORDER BY f.seqno DESC LIMIT 1), \
  s.boot_val) FROM pg_settings s WHERE s.context = 'postmaster' AND s.source IN ('default', 'configuration file')";
 
-/// Settings that a standby must have as high as its primary, or it replays nothing; by name.
+/// The settings, by name, that must be at least as high on a standby as on its primary. Otherwise the standby replays nothing.
 pub type Limits = BTreeMap<String, u64>;
 
-/// One member's PostgreSQL, before a switchover.
+/// The state of one member's PostgreSQL before a switchover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prospects {
     pub replay_paused: bool,
-    /// How many receive WAL from it.
+    /// How many clients receive WAL from this server.
     pub receivers: u64,
-    /// The failover slots of its primary that it could go on with (PostgreSQL 17).
+    /// The primary's failover slots that this server has synchronized and could continue (PostgreSQL 17).
     pub synced_slots: Vec<String>,
     pub limits: Limits,
-    /// As a restart would make them.
+    /// The values that the settings would have after a restart.
     pub limits_after_restart: Limits,
 }
 
-/// Asks the PostgreSQL at the end of `connector`, over a connection of its own.
+/// Queries the server that `connector` points at, over a new connection.
 pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prospects> {
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;
     let row = session.row(FACTS, &[], deadline).await?;
     let limits = numbers(&mut session, ALIKE, deadline).await?;
     let in_files = match numbers(&mut session, AFTER_RESTART, deadline).await {
-        // Without the right to read the files, what runs is all that is known; `pgfo status` names that right.
+        // Without the privilege to read the files, only the running values are known. `pgfo status` reports the missing
+        // privilege.
         Err(OperationError::Failed(_)) => Limits::new(),
         other => other?,
     };
@@ -57,7 +59,7 @@ pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prosp
     })
 }
 
-/// Returns those of some settings that are plain numbers.
+/// Returns the settings from `sql` whose values are plain numbers.
 async fn numbers(session: &mut Session, sql: &'static str, deadline: Instant) -> Outcome<Limits> {
     let mut found = Limits::new();
     for row in session.rows(sql, deadline).await? {

@@ -1,11 +1,13 @@
-//! Recovery targets that a restore left behind. A primary ignores them; started as a standby, the same data stops replaying
-//! there, and a promotion loses all that came after. It must never take one away from a recovery that still makes for it.
+//! Recovery targets that a restore left behind. A primary ignores them. When the same data is started as a standby, replay
+//! stops at the target, and a promotion loses all later WAL. This module must never remove a target from a recovery that is
+//! still heading for it.
 
 use super::outcome::Outcome;
 use super::session::{Session, alter_reset, alter_set};
 use tokio::time::Instant;
 
-/// The one at which this recovery ends: PostgreSQL reads them when it starts, only, and does not start with two.
+/// The target at which this recovery ends. PostgreSQL reads the targets only at startup, and refuses to start with more than
+/// one.
 pub(super) const IN_EFFECT: &str = "\
 SELECT pg_is_in_recovery() AS in_recovery, (SELECT t.name || ' = ''' || t.value || '''' FROM (VALUES \
  ('recovery_target', current_setting('recovery_target')), \
@@ -15,14 +17,15 @@ SELECT pg_is_in_recovery() AS in_recovery, (SELECT t.name || ' = ''' || t.value 
  ('recovery_target_xid', current_setting('recovery_target_xid'))) t(name, value) \
  WHERE t.value <> '' LIMIT 1) AS target";
 
-/// The timeline that this recovery keeps to, so that it follows nobody who was promoted; and whether it streams.
+/// The timeline that this recovery is pinned to, which prevents it from following a new primary, and whether the server
+/// streams.
 const FIXED: &str = "\
 SELECT CASE WHEN pg_is_in_recovery() AND current_setting('recovery_target_timeline') <> 'latest' \
  THEN 'recovery_target_timeline = ' || quote_literal(current_setting('recovery_target_timeline')) END AS fixed, \
  EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams";
 const TIMELINE: &str = "recovery_target_timeline";
 
-/// What the next start would read: of each name the last line counts.
+/// The targets that the next start would read. The last line for each name takes effect.
 const IN_FILES: &str = "\
 SELECT f.name, f.automatic, f.setting, f.place FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting, \
  sourcefile LIKE '%/postgresql.auto.conf' AS automatic, sourcefile || ' line ' || sourceline AS place \
@@ -32,8 +35,8 @@ SELECT f.name, f.automatic, f.setting, f.place FROM (SELECT DISTINCT ON (lower(n
  AND NOT (f.name = 'recovery_target_timeline' AND f.setting = 'latest')";
 
 impl Session {
-    /// Returns the recovery target at which the local standby stops replaying, as `name = 'value'`; `None` for one that has
-    /// none, and for a primary.
+    /// Returns the recovery target at which the local standby stops replay, as `name = 'value'`. Returns `None` for a standby
+    /// without a target, and for a primary.
     pub async fn recovery_target(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.target_in_effect(deadline).await.map(|(_, target)| target)
     }
@@ -46,8 +49,8 @@ impl Session {
         Ok((in_recovery, target.filter(|_| in_recovery)))
     }
 
-    /// Returns the setting that keeps the local standby on its timeline, as `name = 'value'`: a restore leaves it, and
-    /// PostgreSQL reads it at its start only.
+    /// Returns the setting that keeps the local standby on its timeline, as `name = 'value'`. A restore leaves this setting
+    /// behind, and PostgreSQL reads it only at startup.
     pub async fn fixed_timeline(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.timeline_in_effect(deadline).await.map(|(fixed, _)| fixed)
     }
@@ -59,9 +62,9 @@ impl Session {
         Ok((fixed, row.try_get("streams")?))
     }
 
-    /// Takes the recovery targets out of the configuration of a primary, or of a standby that `follows` a primary from now
-    /// on: its next start shall read none. Returns those that were there, and where. Of any other recovery it takes none, but
-    /// the timeline that a standby keeps to though it streams.
+    /// Removes the recovery targets from the configuration of a primary, or of a standby that `follows` a primary from now on,
+    /// so that its next start reads none. Returns the removed targets and their locations. For any other recovery, only a
+    /// pinned timeline is removed, and only if the standby streams.
     pub async fn clear_recovery_targets(&mut self, follows: bool, deadline: Instant) -> Outcome<Vec<String>> {
         let mut cleared = Vec::new();
         let (in_recovery, _) = self.target_in_effect(deadline).await?;
@@ -69,7 +72,7 @@ impl Session {
         if only_timeline && !self.timeline_in_effect(deadline).await?.1 {
             return Ok(cleared);
         }
-        // A line that ALTER SYSTEM takes out may have hidden one of another file, which it can only override.
+        // A line that ALTER SYSTEM removes may have hidden a line in another file, which ALTER SYSTEM can only override.
         for _ in 0..2 {
             let mut changes = Vec::new();
             for row in self.rows(IN_FILES, deadline).await? {

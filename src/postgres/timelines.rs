@@ -120,7 +120,7 @@ mod tests {
         fs::write(history(2), "1\t0/300100\n").unwrap();
         assert_eq!(newer(), None);
         segment(2, 4, 1);
-        assert_eq!(newer(), None, "the segment is a recycled one");
+        assert_eq!(newer(), None, "the segment is recycled");
         segment(2, 3, 3);
         fs::write(history(3), "1\t0/300100\n").unwrap();
         assert_eq!(newer(), Some(Timeline(2)));

@@ -1,4 +1,5 @@
-//! TLS to PostgreSQL, with libpq's meanings of `sslmode`. It must never accept what `verify-*` forbids.
+//! TLS connections to PostgreSQL, with libpq's meanings of `sslmode`. This module must never accept a certificate that
+//! `verify-*` forbids.
 
 use super::answer::Step;
 use super::certificates::{self, Unfit};
@@ -25,10 +26,10 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use tokio_postgres::tls::TlsConnect;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// Builds the TLS client of `conninfo`; `None` if its mode never uses TLS.
+/// Builds the TLS client for `conninfo`, or returns `None` if its mode never uses TLS.
 ///
 /// # Errors
-/// When a certificate or key file is missing, malformed, or a key may be read by others.
+/// Returns an error if a certificate or key file is missing or malformed, or if other users can read a key.
 pub(super) fn client(conninfo: &ConnInfo) -> Result<Option<MakeRustlsConnect>, ConnInfoError> {
     let mode = conninfo.sslmode();
     if mode == SslMode::Disable {
@@ -75,10 +76,10 @@ fn verifier(
     let must_verify = matches!(mode, SslMode::VerifyCa | SslMode::VerifyFull);
     let trust = match file(conninfo, "sslrootcert", "root.crt") {
         Some(name) if name == Path::new("system") => Some(system_trust(provider)?),
-        // Like libpq: `require` verifies the authority if there is one to compare with.
+        // As in libpq, `require` verifies the CA if a root certificate is available.
         Some(path) if must_verify || mode == SslMode::Require => Some(trust(conninfo, &path, provider)?),
         None if must_verify => {
-            let what = "is not there: name the authority's certificate in sslrootcert, or write sslrootcert=system for a public one";
+            let what = "does not exist: set sslrootcert to the CA's certificate, or use sslrootcert=system for a public CA";
             return Err(bad("sslrootcert", Path::new("~/.postgresql/root.crt"), what.to_owned()));
         }
         _ => None,
@@ -86,15 +87,14 @@ fn verifier(
     Ok(Arc::new(Verifier { provider: provider.clone(), trust, name: mode == SslMode::VerifyFull }))
 }
 
-/// Returns the authorities of the operating system.
+/// Returns the operating system's trusted CAs.
 fn system_trust(provider: &Arc<CryptoProvider>) -> Result<Trust, ConnInfoError> {
     let place = Path::new("system");
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     if roots.add_parsable_certificates(found.certs).0 == 0 {
         let why: Vec<_> = found.errors.iter().map(ToString::to_string).collect();
-        let what =
-            format!("has no certificates of authorities ({}); install ca-certificates", why.join("; "));
+        let what = format!("contains no CA certificates ({}); install ca-certificates", why.join("; "));
         return Err(bad("sslrootcert", place, what));
     }
     let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
@@ -110,7 +110,7 @@ fn trust(conninfo: &ConnInfo, path: &Path, provider: &Arc<CryptoProvider>) -> Re
         Some(path) => sections::<CertificateRevocationListDer<'_>>("sslcrl", &path, "revocation list")?,
         None => Vec::new(),
     };
-    // Whether a certificate was revoked only webpki can say.
+    // Only webpki can check whether a certificate was revoked.
     let anchors = if revoked.is_empty() { anchors } else { Vec::new() };
     let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let chain = match parsable {
@@ -129,18 +129,22 @@ fn client_certificate(conninfo: &ConnInfo) -> Result<Option<ClientCertificate>, 
     let Some(path) = file(conninfo, "sslcert", "postgresql.crt") else { return Ok(None) };
     let chain = certificates("sslcert", &path)?;
     let key_path = file(conninfo, "sslkey", "postgresql.key").ok_or_else(|| {
-        bad("sslkey", Path::new("~/.postgresql/postgresql.key"), "name the key in sslkey".to_owned())
+        bad(
+            "sslkey",
+            Path::new("~/.postgresql/postgresql.key"),
+            "set sslkey to the certificate's key file".to_owned(),
+        )
     })?;
     let meta = std::fs::metadata(&key_path).map_err(|e| bad("sslkey", &key_path, e.to_string()))?;
     // libpq's rule: 0600, or 0640 if it belongs to root.
     let allowed = if meta.uid() == 0 { 0o640 } else { 0o600 };
     if meta.mode() & 0o777 & !allowed != 0 {
-        let what = format!("may be read by others; run chmod {allowed:04o} on it");
+        let what = format!("can be read by other users; run chmod {allowed:04o} on it");
         return Err(bad("sslkey", &key_path, what));
     }
     let pem = pem("sslkey", &key_path)?;
     let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
-        let what = "is no PEM key without a passphrase; make one with `openssl pkey -in KEY -out NEW`";
+        let what = "is not a PEM key without a passphrase; create one with `openssl pkey -in KEY -out NEW`";
         bad("sslkey", &key_path, what.to_owned())
     })?;
     Ok(Some((path, chain, key)))
@@ -150,32 +154,32 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
     sections(key, path, "certificate")
 }
 
-/// Returns the sections of one kind in a PEM file; it must hold some.
+/// Returns the sections of one kind in a PEM file, which must contain at least one.
 fn sections<T: PemObject>(key: &'static str, path: &Path, kind: &str) -> Result<Vec<T>, ConnInfoError> {
     let found: Result<Vec<_>, _> = T::pem_slice_iter(&pem(key, path)?).collect();
     let found = found.map_err(|e| bad(key, path, e.to_string()))?;
     match found.is_empty() {
-        true => Err(bad(key, path, format!("holds no PEM {kind}"))),
+        true => Err(bad(key, path, format!("contains no PEM {kind}"))),
         false => Ok(found),
     }
 }
 
-/// Returns the PEM text of a file. What stands around the sections may be in any code page.
+/// Returns the PEM text of a file. The text around the sections may be in any encoding.
 fn pem(key: &'static str, path: &Path) -> Result<Vec<u8>, ConnInfoError> {
     if !path.is_absolute() {
         // The daemon, `--check` and a WAL receiver run in different directories.
-        let what = "is no whole path; write one that begins with \"/\" (\"~\" is not replaced)";
+        let what = "is not an absolute path; use a path that begins with \"/\" (\"~\" is not expanded)";
         return Err(bad(key, path, what.to_owned()));
     }
     let bytes = std::fs::read(path).map_err(|e| bad(key, path, e.to_string()))?;
     Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
-/// Whom a server's certificate has to come from.
+/// The CAs that may issue a server's certificate.
 #[derive(Debug)]
 struct Trust {
     chain: Option<Arc<WebPkiServerVerifier>>,
-    /// The authorities' certificates themselves, for what webpki can't judge.
+    /// The CA certificates themselves, for the cases that webpki cannot verify.
     anchors: Vec<CertificateDer<'static>>,
 }
 
@@ -192,7 +196,7 @@ impl Trust {
             Some(chain) => {
                 match chain.verify_server_cert(end_entity, intermediates, server_name, &[], now) {
                     Ok(_) => return Ok(()),
-                    // The name is looked at last, so the chain is fine; who is named is judged apart.
+                    // webpki checks the name last, so the chain is valid. The name is checked separately.
                     Err(Error::InvalidCertificate(
                         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
                     )) => return Ok(()),
@@ -216,17 +220,17 @@ fn unfit(why: Unfit) -> Error {
     Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(why))))
 }
 
-/// Verifies as much of a server's certificate as the mode asks for.
+/// Verifies as much of a server's certificate as the mode requires.
 #[derive(Debug)]
 struct Verifier {
     provider: Arc<CryptoProvider>,
-    /// Without it any certificate will do, as in libpq below `verify-ca`.
+    /// If this is `None`, any certificate is accepted, as in libpq below `verify-ca`.
     trust: Option<Trust>,
     name: bool,
 }
 
 impl Verifier {
-    /// Verifies with the key alone where webpki can't read the certificate.
+    /// Verifies the signature with only the public key if webpki cannot parse the certificate.
     fn signature(
         &self,
         message: &[u8],
@@ -293,7 +297,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Which step of a handshake is under way, shared with the future that performs it.
+/// The handshake step that is in progress, shared with the future that performs the handshake.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StepCell(Arc<AtomicU8>);
 
@@ -306,7 +310,7 @@ impl StepCell {
     }
 }
 
-/// A TLS connector that marks in a [`StepCell`] when its handshake is under way.
+/// A TLS connector that records in a [`StepCell`] when its handshake is in progress.
 pub(super) struct Traced<T> {
     pub(super) inner: T,
     pub(super) step: StepCell,

@@ -1,6 +1,7 @@
-//! Where the whole records in `pg_wal` end. A WAL receiver takes in bytes as they come, so what a standby received may end
-//! inside a record that nobody has the end of: replay and a promotion stop before that one, and so does every comparison of
-//! positions (E3). The files tell at once what replay would tell only when it is done. It only reads.
+//! Finds the end of the last complete record in `pg_wal`. A WAL receiver writes bytes as they arrive, so the received WAL may
+//! end inside a record whose remainder no server has. Replay and promotion stop before that record, and so must every
+//! comparison of positions (E3). The files show immediately what replay would show only when it has finished. This module only
+//! reads.
 //!
 //! The layout is that of `access/xlog_internal.h` and `access/xlogrecord.h`, unchanged since PostgreSQL 9.3.
 
@@ -16,15 +17,15 @@ const LONG_HEADER: u16 = 0x02;
 const OVERWRITES: u16 = 0x08;
 const SHORT_BYTES: u64 = 24;
 const LONG_BYTES: u64 = 40;
-/// A record's header.
+/// The size of a record's header.
 const RECORD_MIN: u64 = 24;
-/// No record is longer (`XLogRecordMaxSize`).
+/// The maximum length of a record (`XLogRecordMaxSize`).
 const RECORD_MAX: u64 = 1_020 * 1_024 * 1_024;
-/// `xl_info` and `xl_rmid` of a record behind which the rest of its segment is empty: `XLOG_SWITCH` of `RM_XLOG_ID`.
+/// `xl_info` and `xl_rmid` of a record after which the rest of its segment is empty: `XLOG_SWITCH` of `RM_XLOG_ID`.
 const SWITCH: [u8; 2] = [0x40, 0];
 
-/// Returns the end of the last whole record up to `received`, at least `replayed`, which is the end of one; `None` if the
-/// files do not tell.
+/// Returns the end of the last complete record up to `received`. The result is at least `replayed`, which is the end of a
+/// record. Returns `None` if the files do not show the end.
 pub fn last_whole_record(data_dir: &Path, replayed: Lsn, received: Lsn) -> io::Result<Option<Lsn>> {
     if received <= replayed {
         return Ok(Some(replayed));
@@ -33,8 +34,8 @@ pub fn last_whole_record(data_dir: &Path, replayed: Lsn, received: Lsn) -> io::R
     wal.whole_until(replayed.0, received.0).map(|end| end.map(Lsn))
 }
 
-/// Returns where whole records end on the disk of a PostgreSQL that does not run; `None` if the files do not tell. `from` is the
-/// beginning of one, such as the last checkpoint. Checksums are not compared: recovery may end earlier.
+/// Returns the end of the complete records on the disk of a stopped PostgreSQL instance, or `None` if the files do not show it.
+/// `from` is the start of a record, such as the last checkpoint. Checksums are not verified, so recovery may end earlier.
 pub fn end_of_wal(data_dir: &Path, from: Lsn) -> io::Result<Option<Lsn>> {
     let Some(mut wal) = Wal::open(&data_dir.join("pg_wal"))? else { return Ok(None) };
     let (mut end, mut known) = (from.0, None);
@@ -42,7 +43,7 @@ pub fn end_of_wal(data_dir: &Path, from: Lsn) -> io::Result<Option<Lsn>> {
         let written = wal.written_from(wal.page_of(end))?;
         let Some(whole) = wal.whole_until(end, written)? else { break };
         known = Some(Lsn(whole));
-        // Behind a switch of the segment the rest of that is empty, and the next one begins.
+        // After a segment switch, the rest of the segment is empty and WAL continues in the next segment.
         if whole <= end || whole % wal.segment_bytes != 0 {
             break;
         }
@@ -54,7 +55,7 @@ pub fn end_of_wal(data_dir: &Path, from: Lsn) -> io::Result<Option<Lsn>> {
 struct Page {
     start: u64,
     flags: u16,
-    /// What is left here of the record that began before.
+    /// The remaining length of the record that began on an earlier page.
     left: u64,
     bytes: Vec<u8>,
 }
@@ -73,7 +74,8 @@ impl Page {
         self.start + self.bytes.len() as u64
     }
 
-    /// Where the first record begins here; `None` where one goes on over the whole page, or another was given up.
+    /// Returns where the first record on this page begins, or `None` if a record spans the whole page or an incomplete record
+    /// was abandoned.
     fn first_record(&self) -> Option<u64> {
         let begins = self.start + self.header() + aligned(self.left);
         (self.flags & OVERWRITES == 0 && begins <= self.end()).then_some(begins)
@@ -82,7 +84,7 @@ impl Page {
 
 struct Wal {
     dir: PathBuf,
-    /// Of all files, the highest first: a receiver writes the newest timeline that it knows.
+    /// The timelines of all files, highest first, because a WAL receiver writes the newest timeline that it knows.
     timelines: Vec<u32>,
     segment_bytes: u64,
     page_bytes: u64,
@@ -110,7 +112,7 @@ impl Wal {
         let mut header = [0; 40];
         file.read_exact_at(&mut header, 0)?;
         let page_bytes = u64::from(u32::from_le_bytes([header[36], header[37], header[38], header[39]]));
-        // One that was made ahead, and never written, is empty.
+        // A preallocated file that was never written is empty.
         let page_bytes = if page_bytes.is_power_of_two() { page_bytes } else { 8_192 };
         let segment_bytes = file.metadata()?.len();
         let fits = segment_bytes.is_power_of_two() && (4_096..=segment_bytes).contains(&page_bytes);
@@ -118,7 +120,8 @@ impl Wal {
         Ok(fits.then_some(Self { dir, timelines, segment_bytes, page_bytes, page: None }))
     }
 
-    /// Returns the page that begins there, unless no file holds it: files are used again, so what lies there may be older.
+    /// Returns the page that begins at `start`, unless no file holds it. Files are recycled, so the data at that offset may be
+    /// older.
     fn page(&mut self, start: u64) -> io::Result<Option<&Page>> {
         if self.page.as_ref().is_none_or(|p| p.start != start) {
             self.page = self.read(start)?;
@@ -148,8 +151,8 @@ impl Wal {
         Ok(None)
     }
 
-    /// Returns the end of the pages that were written one after the other. Files are made ahead and used again, so the next one
-    /// does not hold its own address.
+    /// Returns the end of the consecutively written pages. Files are preallocated and recycled, so the page after the end does
+    /// not contain its own address.
     fn written_from(&mut self, first: u64) -> io::Result<u64> {
         let (mut written, mut step) = (0, 1);
         while self.page(first + (written + step) * self.page_bytes)?.is_some() {
@@ -169,7 +172,7 @@ impl Wal {
         at - at % self.page_bytes
     }
 
-    /// The records are gone through from the last page on which one begins: those before it are whole.
+    /// Walks the records from the last page on which a record begins. The records before that one are complete.
     fn whole_until(&mut self, replayed: u64, received: u64) -> io::Result<Option<u64>> {
         let mut at = self.page_of(received - 1);
         let mut next = loop {
@@ -178,7 +181,7 @@ impl Wal {
             }
             let Some(page) = self.page(at)? else { return Ok(None) };
             if let Some(begins) = page.first_record().filter(|begins| *begins <= received) {
-                // The end of a record that fills its page is told without the next one's header.
+                // The end of a record that fills its page is reported without the next page's header.
                 break if page.left == 0 { at } else { begins };
             }
             at -= self.page_bytes;
@@ -195,7 +198,7 @@ impl Wal {
         Ok(Some(whole))
     }
 
-    /// What becomes of the record that begins there.
+    /// Classifies the record that starts at `begins`.
     fn record(&mut self, begins: u64, received: u64) -> io::Result<Record> {
         let mut at = begins;
         let start = self.page_of(at);
@@ -214,7 +217,7 @@ impl Wal {
         loop {
             let start = self.page_of(at);
             let Some(page) = self.page(start)? else { return Ok(Record::Unknown) };
-            // Both bytes lie 16 behind the beginning, and a header's parts of eight bytes are never torn apart.
+            // The two bytes are at offset 16 of the record, and an eight-byte part of a header is never split across pages.
             let kind_at = (at + 16).checked_sub(total - left).filter(|k| kind.is_none() && *k < page.end());
             kind = kind.or_else(|| page.number::<2>(kind_at? - start));
             if at + left <= page.end() {
@@ -228,7 +231,7 @@ impl Wal {
             }
             let Some(page) = self.page(next)? else { return Ok(Record::Unknown) };
             if page.flags & OVERWRITES != 0 {
-                // A primary that crashed within it went on behind it.
+                // A primary crashed in the middle of this record and continued after it.
                 return Ok(Record::GivenUp { next });
             }
             if page.left != left {
@@ -249,13 +252,13 @@ enum Record {
     Whole {
         end: u64,
     },
-    /// It was never finished, and another begins on that page.
+    /// The record was never completed, and another record begins on the page `next`.
     GivenUp {
         next: u64,
     },
-    /// What was received ends before it does.
+    /// The received WAL ends before the record does.
     Cut,
-    /// A page is not there.
+    /// A page is missing.
     Unknown,
 }
 
@@ -301,7 +304,7 @@ mod tests {
             self.at += if long { LONG_BYTES } else { SHORT_BYTES };
         }
 
-        /// Returns where it ends, as PostgreSQL tells it.
+        /// Writes a record and returns its end, as PostgreSQL reports it.
         fn record(&mut self, total: u64, kind: [u8; 2]) -> u64 {
             if self.at.is_multiple_of(PAGE) {
                 self.header(0, 0);
@@ -341,7 +344,8 @@ mod tests {
     #[test]
     fn what_was_received_counts_up_to_the_last_whole_record() {
         let mut w = Writer::new();
-        // Of all lengths: within a page, over one, over many, up to its end, beyond a segment's.
+        // Records of all lengths: within a page, across one page boundary, across many, up to a page's end, and across a
+        // segment's end.
         let mut ends = vec![w.record(100, [0, 10])];
         for total in [24, 8_000, 30, 8_192, 61, 300_001, 25, 700_000, 77, 40_000] {
             ends.push(w.record(total, [0, 10]));
@@ -354,7 +358,7 @@ mod tests {
         for pair in ends.windows(2) {
             let [before, end] = pair else { unreachable!() };
             for received in [before + 1, before + 8, before + 30, (before + end) / 2, end - 8] {
-                // Its last bytes may only fill it up to a multiple of eight.
+                // A record's last bytes may be only padding to a multiple of eight.
                 if (*before..=*end - 8).contains(&received) {
                     for replayed in [ends[0], *before] {
                         assert_eq!(whole(&dir, replayed, received), Some(*before), "{received:X} of {end:X}");

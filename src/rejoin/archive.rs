@@ -1,4 +1,5 @@
-//! The operator's own WAL archive, for what neither side has any more. A seal and a freeze hide his `restore_command`.
+//! Access to the operator's WAL archive, for WAL that neither server has any more. A seal and a freeze hide the operator's
+//! `restore_command`.
 
 use super::error::{RejoinError, at};
 use super::tools::Tools;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the archive may take for one file.
+/// Timeout for fetching one file from the archive.
 const FILE_MAX: Duration = Duration::from_secs(300);
 const ASK_MAX: Duration = Duration::from_secs(10);
 
@@ -16,20 +17,20 @@ const ASK_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Archive {
     command: String,
-    /// PostgreSQL runs the command in the data directory, so paths in it may be relative to that.
+    /// PostgreSQL runs the command in the data directory, so the command may use paths relative to that directory.
     data_dir: PathBuf,
 }
 
 impl Archive {
-    /// Returns the operator's, if there is one.
+    /// Returns the operator's `restore_command`, if there is one.
     pub(super) fn find(tools: &Tools, data_dir: &Path, spare: &Path) -> Result<Option<Self>, RejoinError> {
         let value = setting(tools, data_dir, "restore_command", None)?;
         let own = if hides_other(&value) {
-            // What another file says shows where there is no postgresql.auto.conf.
+            // To see the value from the other configuration files, query a directory that has no postgresql.auto.conf.
             let empty = spare.join("rejoin.empty");
-            super::copy::make_dir(&empty).map_err(at("making", &empty))?;
+            super::copy::make_dir(&empty).map_err(at("could not create", &empty))?;
             let value = setting(tools, data_dir, "restore_command", Some(&empty));
-            super::copy::remove(&empty).map_err(at("removing", &empty))?;
+            super::copy::remove(&empty).map_err(at("could not remove", &empty))?;
             value?
         } else if is_pgfos(&value) {
             original(&value).unwrap_or_default()
@@ -43,7 +44,7 @@ impl Archive {
         &self.command
     }
 
-    /// Fetches one file; returns whether it is there. Only what it brought proves anything.
+    /// Fetches one file, and returns whether the file arrived. An exit status of 0 without a file does not count.
     pub(super) fn fetch(&self, tools: &Tools, file: &str, into: &Path) -> bool {
         let path = shell_quote(&into.display().to_string());
         let line = self.command.replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
@@ -58,7 +59,7 @@ impl Archive {
     }
 }
 
-/// Returns what a setting is in the configuration files of a PostgreSQL that need not run.
+/// Returns the value of a setting from PostgreSQL's configuration files. PostgreSQL does not have to be running.
 pub(super) fn setting(
     tools: &Tools,
     data_dir: &Path,

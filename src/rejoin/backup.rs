@@ -1,4 +1,4 @@
-//! A new base backup, for data that can't be rewound. It is made beside the old data, which stays.
+//! Takes a new base backup when the data cannot be rewound. The backup is created next to the old data, which is kept.
 
 use super::Job;
 use super::copy;
@@ -12,10 +12,11 @@ use crate::events::rejoin::{News, Step};
 use crate::postgres::{ConnInfo, expand};
 use std::path::Path;
 
-/// Names the tablespaces' directories while they are filled.
+/// The file that lists the tablespace directories while they are being filled.
 const MADE: &str = "new.tablespaces";
 
-/// Takes one into the room. Tablespaces, and a `pg_wal` elsewhere, get new directories below those that they have, named by `stamp`.
+/// Takes a base backup into the work area. Tablespaces and a relocated `pg_wal` get new subdirectories of their current
+/// directories, named after `stamp`.
 pub(super) fn take(
     tools: &Tools,
     job: &Job,
@@ -28,11 +29,11 @@ pub(super) fn take(
         job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
     let (source, password) = ConnInfo::password_apart(&source);
     let new = room.new_data();
-    copy::remove(&new).map_err(at("removing what an earlier run left in", &new))?;
+    copy::remove(&new).map_err(at("could not remove the leftovers of an earlier run in", &new))?;
     if let Some(command) = &job.copy_command {
         return bring(tools, job, command, room);
     }
-    // After a rewind that was cut short, the old data still lies there.
+    // After an interrupted rewind, the old data is still in the work directory.
     let work = room.work();
     let old = if work.join("pg_tblspc").exists() { work.as_path() } else { room.data() };
     let below = format!("pgfo-{stamp}");
@@ -49,10 +50,10 @@ pub(super) fn take(
         empty(&place)?;
         arguments.push(format!("--waldir={}", place.display()));
     }
-    // A run that was cut short left what it had copied there, under another name.
+    // An interrupted run left a partial copy in the tablespaces, under a different name.
     let made = room.path().join(MADE);
     for left in std::fs::read_to_string(&made).unwrap_or_default().lines().map(Path::new) {
-        copy::remove(left).map_err(at("removing what an earlier run left in", left))?;
+        copy::remove(left).map_err(at("could not remove the leftovers of an earlier run in", left))?;
     }
     let mut places = String::new();
     for (oid, location) in primary.tablespaces()? {
@@ -60,7 +61,7 @@ pub(super) fn take(
             std::fs::read_link(old.join("pg_tblspc").join(oid)).unwrap_or_else(|_| location.clone().into());
         let place = here.join(&below);
         places.push_str(&format!("{}\n", place.display()));
-        copy::write(&made, places.as_bytes()).map_err(at("writing", &made))?;
+        copy::write(&made, places.as_bytes()).map_err(at("could not write", &made))?;
         empty(&place)?;
         let escaped = |path: &str| path.replace('=', "\\=");
         let mapping = format!("{}={}", escaped(&location), escaped(&place.display().to_string()));
@@ -75,26 +76,27 @@ pub(super) fn take(
         }
     });
     succeeded("pg_basebackup", &report)?;
-    // From here on they are the data's.
-    copy::remove_file(&made).map_err(at("removing", &made))
+    // The tablespace directories now belong to the new data.
+    copy::remove_file(&made).map_err(at("could not remove", &made))
 }
 
-/// Has a command bring the copy. What the primary no longer has of WAL since, PostgreSQL gets as that command says.
+/// Runs the operator's command to create the copy. For WAL that the primary no longer has, PostgreSQL uses the
+/// `restore_command` that this command configured.
 fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), RejoinError> {
     let new = &room.new_data();
     empty(new)?;
     let line = expand(command, &[('d', &new.display().to_string())])
-        .map_err(|why| RejoinError::Refused(format!("the copy command: {why}")))?;
+        .map_err(|why| RejoinError::Refused(format!("invalid copy command: {why}")))?;
     succeeded("the copy command", &tools.shell(&line))?;
     if !new.join("PG_VERSION").exists() {
-        let why = format!("the copy command ended well, and left no data in {}", new.display());
+        let why = format!("the copy command succeeded, but left no data in {}", new.display());
         return Err(RejoinError::Failed(why));
     }
     const RESTORES: &str = "restore_command";
     let (theirs, ours) = (settings::get(new, RESTORES)?, settings::get(&job.data_dir, RESTORES)?);
     match (theirs, ours) {
         (Some(theirs), None) => {
-            // pgBackRest names the directory that it filled, and the data moves on from there.
+            // pgBackRest refers to the directory that it filled, but the data will be moved from there.
             let theirs = theirs.replace(&new.display().to_string(), &room.data().display().to_string());
             settings::set(&job.data_dir, &[(RESTORES, Some(&theirs))])
         }
@@ -102,7 +104,7 @@ fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), Rej
     }
 }
 
-/// Makes an empty directory, in the place of what an earlier run left there.
+/// Creates an empty directory, replacing any leftovers of an earlier run.
 fn empty(place: &Path) -> Result<(), RejoinError> {
-    copy::remove(place).and_then(|()| copy::make_dir(place)).map_err(at("making", place))
+    copy::remove(place).and_then(|()| copy::make_dir(place)).map_err(at("could not create", place))
 }

@@ -1,4 +1,4 @@
-//! What `pg_controldata` tells of data that does not run, or does.
+//! Parses the output of `pg_controldata`. PostgreSQL may be running or stopped.
 
 use super::error::RejoinError;
 use super::tools::Tools;
@@ -6,7 +6,8 @@ use crate::events::{Lsn, SystemId, Timeline};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The settings that a standby needs at least as high as its WAL says, and their names in the control file.
+/// The settings that must be at least as high on a standby as the values recorded in its WAL, with their labels in the
+/// `pg_controldata` output.
 const SIZES: [(&str, &str); 5] = [
     ("max_connections", "max_connections setting"),
     ("max_worker_processes", "max_worker_processes setting"),
@@ -15,29 +16,29 @@ const SIZES: [(&str, &str); 5] = [
     ("max_locks_per_transaction", "max_locks_per_xact setting"),
 ];
 
-/// The parts of it that a rejoin needs.
+/// The control file fields that a rejoin needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ControlData {
     pub(super) system_id: SystemId,
     pub(super) state: String,
     pub(super) checkpoint: Lsn,
     pub(super) timeline: Timeline,
-    /// How far it was replayed, of a standby.
+    /// For a standby, the position up to which WAL was replayed.
     pub(super) replayed: Lsn,
     pub(super) replayed_timeline: Timeline,
     pub(super) segment_bytes: u64,
-    /// Whether it is a backup that has not become consistent yet.
+    /// Whether the data is a backup that has not reached consistency yet.
     pub(super) restores_backup: bool,
-    /// Whether a rewind can tell which blocks were changed.
+    /// Whether `pg_rewind` can determine which blocks were changed.
     pub(super) tells_changes: bool,
-    /// Settings and their values.
+    /// The settings in `SIZES`, with their values.
     pub(super) sizes: Vec<(&'static str, String)>,
 }
 
 impl ControlData {
     pub(super) fn read(tools: &Tools, data_dir: &Path) -> Result<Self, RejoinError> {
         let text = tools.text("pg_controldata", &[&data_dir.display().to_string()])?;
-        let unclear = || RejoinError::Failed(format!("pg_controldata is not understood: {text}"));
+        let unclear = || RejoinError::Failed(format!("could not parse the output of pg_controldata: {text}"));
         Self::parse(&text).ok_or_else(unclear)
     }
 
@@ -63,13 +64,14 @@ impl ControlData {
         })
     }
 
-    /// Returns whether it ended in order, with all that its WAL has. Who is stopped while it recovers from a crash calls that an
-    /// orderly end, too, and `pg_rewind` believes it; but what it had written before is not known then.
+    /// Returns whether PostgreSQL was shut down cleanly, with all of its WAL applied. An instance that is stopped during crash
+    /// recovery also records a clean shutdown, and `pg_rewind` trusts that record. In that case, the extent of its earlier
+    /// writes is unknown.
     pub(super) fn is_settled(&self) -> bool {
         self.state == "shut down" || self.state == "shut down in recovery" && self.replayed > Lsn(0)
     }
 
-    /// Returns whether it was a standby that had replayed more than a crash left.
+    /// Returns whether the instance was a standby that had replayed WAL beyond crash recovery.
     pub(super) fn was_standby(&self) -> bool {
         self.state.contains("recovery") && self.replayed > Lsn(0)
     }

@@ -1,4 +1,4 @@
-//! Files written, copied and flushed. A copy shares its blocks with the original where the file system can.
+//! Writes, copies and flushes files. A copy shares its blocks with the original if the file system supports that.
 
 use crate::os::{if_there, write_whole};
 use rustix::fs::ioctl_ficlone;
@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-/// Writes a file as a whole, and flushes it and its name.
+/// Writes a file atomically, and flushes the file and its directory entry.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_whole(path, bytes, 0o600)
 }
@@ -16,12 +16,12 @@ pub(super) fn flush_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Makes a directory, and those above it, that only its owner can enter.
+/// Creates a directory and its parents, accessible only to the owner.
 pub(super) fn make_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Returns whether files of one directory can be copied into another without taking room.
+/// Returns whether `sample` can be copied into `dir` without using additional space.
 pub(super) fn can_share(sample: &Path, dir: &Path) -> io::Result<bool> {
     let probe = dir.join("clone.probe");
     let made = File::create(&probe).and_then(|to| Ok(ioctl_ficlone(to, File::open(sample)?).is_ok()));
@@ -29,7 +29,7 @@ pub(super) fn can_share(sample: &Path, dir: &Path) -> io::Result<bool> {
     made
 }
 
-/// Copies one file, flushed.
+/// Copies one file and flushes the copy.
 pub(super) fn file(from: &Path, to: &Path) -> io::Result<u64> {
     let source = File::open(from)?;
     let meta = source.metadata()?;
@@ -43,17 +43,17 @@ pub(super) fn file(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(meta.len())
 }
 
-/// Removes a directory with all that is in it, if it is there.
+/// Removes a directory and its contents, if it exists.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     if_there(fs::remove_dir_all(dir)).map(drop)
 }
 
-/// Removes a file, if it is there.
+/// Removes a file, if it exists.
 pub(super) fn remove_file(path: &Path) -> io::Result<()> {
     if_there(fs::remove_file(path)).map(drop)
 }
 
-/// Returns how many bytes an unprivileged user can still write below a directory.
+/// Returns the number of bytes that an unprivileged user can still write under a directory.
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let stat = rustix::fs::statvfs(dir)?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))

@@ -1,5 +1,5 @@
-//! R4: measures the WAL that a rejoin would discard, and has the daemon record it. An automatic rejoin also gets the core's
-//! verdict, and obeys it.
+//! R4: measures the WAL that a rejoin would discard, and asks the daemon to record it. An automatic rejoin also receives the
+//! core's verdict, and obeys it.
 
 use super::Job;
 use super::error::{RejoinError, at};
@@ -16,7 +16,7 @@ use crate::postgres::end_of_wal;
 use crate::story::{lost_transactions, protection};
 use std::time::Duration;
 
-/// The daemon answers within this time, if only to say that it has no verdict.
+/// The daemon responds within this time, even if only to report that it has no verdict.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
 /// The WAL that only this member has.
@@ -24,11 +24,11 @@ pub(super) struct Diverged {
     pub(super) reading: Reading,
     pub(super) found: Divergence,
     pub(super) end: Lsn,
-    /// False for WAL that a standby only received.
+    /// False for WAL that a standby received but did not replay.
     pub(super) replayed: bool,
 }
 
-/// Reads the WAL past the fork; `None` if there is none, or if no fork is known.
+/// Reads the WAL after the fork point. Returns `None` if there is no such WAL, or if the fork point is unknown.
 pub(super) fn measure(
     tools: &Tools,
     job: &Job,
@@ -40,7 +40,7 @@ pub(super) fn measure(
         Stands::Past { fork, wal, .. } => (*fork, own.end, wal.clone(), true),
         Stands::Behind { loose: Some(fork), .. } => {
             let end = end_of_wal(&job.data_dir, own.control.checkpoint);
-            let end = end.map_err(at("reading the WAL of", &job.data_dir))?.unwrap_or(*fork);
+            let end = end.map_err(at("could not read the WAL in", &job.data_dir))?.unwrap_or(*fork);
             (*fork, end, vec![Stretch { timeline: line.timeline, from: *fork, to: end }], false)
         }
         _ => return Ok(None),
@@ -58,24 +58,24 @@ pub(super) fn measure(
     Ok((replayed || found.commit_times.is_some()).then_some(Diverged { reading, found, end, replayed }))
 }
 
-/// Records the loss with the daemon, and returns whether `method` has to keep a copy of the data.
+/// Records the loss with the daemon, and returns whether `method` must keep a copy of the data.
 ///
 /// # Errors
-/// [`RejoinError::Refused`] if an automatic rejoin has to wait for the operator.
+/// Returns [`RejoinError::Refused`] if an automatic rejoin must wait for the operator.
 pub(super) fn needs_copy(job: &Job, method: Method, found: &Divergence) -> Result<bool, RejoinError> {
-    // A base backup leaves the old data as it is.
+    // A base backup leaves the old data unchanged.
     let limit = job.allowed.limit.filter(|_| method != Method::BaseBackup);
     let why = match (record(job, found, limit), limit) {
         (Ok(_), None) | (Ok(Some(DiscardVerdict::Allowed)), _) => return Ok(false),
         (Err(why), None) => return Err(why),
         (Ok(Some(DiscardVerdict::Protected(why))), _) => protection(why),
-        (Ok(None), _) => "its daemon gave no verdict".to_owned(),
+        (Ok(None), _) => "its daemon did not decide whether that is allowed".to_owned(),
         (Err(why), _) => why.to_string(),
     };
     if job.allowed.copy_protected { Ok(true) } else { Err(waits(job, found, &why)) }
 }
 
-/// Records that data can't be compared with the primary's, if that is so. The core decides whether it counts as a loss.
+/// If the data cannot be compared with the primary's, records that fact. The core decides whether it counts as a loss.
 pub(super) fn record_if_unknown(job: &Job, own: &Own, stands: &Stands) -> Result<(), RejoinError> {
     if !matches!(stands, Stands::Unknown { .. }) {
         return Ok(());
@@ -84,12 +84,12 @@ pub(super) fn record_if_unknown(job: &Job, own: &Own, stands: &Stands) -> Result
     record(job, &found, None).map(drop)
 }
 
-/// Returns the refusal of an automatic rejoin, with the operator's two ways out.
+/// Returns the error that refuses an automatic rejoin, with the operator's two options.
 pub(super) fn waits(job: &Job, found: &Divergence, why: &str) -> RejoinError {
     let (member, lost) = (&job.member, lost_transactions(found.count()));
     RejoinError::Refused(format!(
-        "{member} waits for the operator, because a rewind would discard {lost} and {why}; \
-         `pgfo rejoin {member} --rebuild` keeps the old data in a copy, and `pgfo rejoin {member}` discards it"
+        "{member} is waiting for the operator, because a rewind would discard {lost} and {why}; `pgfo rejoin \
+         {member} --rebuild` keeps a copy of the old data, and `pgfo rejoin {member}` discards it"
     ))
 }
 
@@ -101,7 +101,8 @@ fn record(
     let Some(socket) = &job.daemon else { return Ok(None) };
     let unrecorded = |why: String| {
         RejoinError::Unreachable(format!(
-            "the daemon of {} did not record the loss ({why}); it must run, in the same version as this program",
+            "the daemon of {} did not record the data loss ({why}); the daemon must be running, and must be the same \
+             version as this program",
             job.member
         ))
     };
@@ -111,7 +112,7 @@ fn record(
         .map_err(|why| unrecorded(why.to_string()))
 }
 
-/// Counts the commits that only this member has, and records them with its daemon. It changes no file.
+/// Counts the commits that only this member has, and records them with its daemon. This function changes no file.
 pub fn count_loss(job: &Job) -> Result<(), RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;

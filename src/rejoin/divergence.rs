@@ -1,5 +1,6 @@
-//! Finds data that belongs to another history than the primary's, and marks it (R3). A WAL receiver overwrites the WAL that proves
-//! the divergence, so the result is stored with the data. `pg_rewind` removes that file, and a base backup does not have it.
+//! Detects and marks data whose history has diverged from the primary's (R3). A WAL receiver overwrites the WAL that proves the
+//! divergence, so the result is stored in a file with the data. `pg_rewind` removes that file, and a base backup does not
+//! contain it.
 
 use super::Job;
 use super::copy;
@@ -17,31 +18,34 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// The mark. It lies in one of PostgreSQL's own directories, so that every way of moving, copying or deleting the data includes it.
-/// `base` and `global` would not do: `pg_checksums` fails on unknown files there.
+/// The mark file. It is in one of PostgreSQL's own directories, so that every way of moving, copying or deleting the data
+/// includes it. `base` and `global` are unsuitable, because `pg_checksums` fails on unknown files there.
 const MARK_FILE: &str = "pg_logical/pgfo.diverged";
-/// `XLOG_BLCKSZ` of every packaged PostgreSQL. With another size no page has the expected address, and nothing is compared.
+/// `XLOG_BLCKSZ` of every packaged PostgreSQL build. With a different size, no page has the expected address, and nothing is
+/// compared.
 const PAGE_BYTES: u64 = 8192;
 /// The longer of the two WAL page headers.
 const PAGE_HEADER_MAX: u64 = 40;
-/// Offsets in a checkpoint record: `xl_info`, `xl_rmid`, and the redo pointer behind the record's two headers.
+/// Offsets in a checkpoint record: `xl_info`, `xl_rmid`, and the redo pointer after the record's two headers.
 const INFO_AT: usize = 16;
 const RESOURCE_MANAGER_AT: usize = 17;
 const REDO_AT: usize = 26;
-const SAME_NUMBER: &str = "another server wrote different WAL under the same timeline number";
+const SAME_NUMBER: &str = "another server wrote different WAL under the same timeline ID";
 
-/// The stored finding that the data belongs to another history.
+/// The stored finding that the data has a diverged history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DivergenceMark {
     pub why: String,
-    /// The position up to which the data is the cluster's. `None`: unknown, so only a base backup repairs it.
+    /// The position up to which the data matches the cluster's history. If it is `None`, the position is unknown and only a
+    /// base backup can repair the data.
     pub fork: Option<Lsn>,
 }
 
 impl DivergenceMark {
-    /// Reads the mark of a data directory. A mark that can't be parsed is still a mark.
+    /// Reads the mark of a data directory. A mark that cannot be parsed still counts as a mark.
     pub fn read(data_dir: &Path) -> std::io::Result<Option<Self>> {
-        let unreadable = |_| Self { why: format!("its data directory has the file {MARK_FILE}"), fork: None };
+        let unreadable =
+            |_| Self { why: format!("its data directory contains the file {MARK_FILE}"), fork: None };
         let text = if_there(std::fs::read(data_dir.join(MARK_FILE)))?;
         Ok(text.map(|text| serde_json::from_slice(&text).unwrap_or_else(unreadable)))
     }
@@ -51,7 +55,7 @@ impl DivergenceMark {
         copy::write(&data_dir.join(MARK_FILE), &serde_json::to_vec_pretty(self)?)
     }
 
-    /// Removes the mark from data that the operator has made the cluster's.
+    /// Removes the mark from data that the operator has adopted as the cluster's data.
     pub fn remove(data_dir: &Path) -> std::io::Result<()> {
         copy::remove_file(&data_dir.join(MARK_FILE))
     }
@@ -63,19 +67,19 @@ pub enum Compared {
     /// The standby is on the primary's timeline, and the WAL that both have is the same.
     Matches,
     Diverged(DivergenceMark),
-    /// Nothing follows from the comparison that the event log does not know.
+    /// The comparison adds nothing to what the event log already records.
     Inconclusive,
 }
 
-/// Compares the running standby with the primary that `winner` announces. `logged` is the timeline that the event log has for the
-/// standby's data. Changes nothing.
+/// Compares the running standby with the primary announced in `winner`. `logged` is the timeline that the event log records for
+/// the standby's data. This function changes nothing.
 pub fn compare_history(
     job: &Job,
     winner: &Announcement,
     logged: Option<Timeline>,
 ) -> Result<Compared, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
-    let unreachable = |why| RejoinError::Unreachable(format!("{} did not answer: {why}", job.member));
+    let unreachable = |why| RejoinError::Unreachable(format!("could not query {}: {why}", job.member));
     let link = tools.open(&job.local).map_err(unreachable)?;
     let primary = Primary::open(&tools, job)?;
     if (primary.system_id()?, primary.position()?.0) != (winner.system_id, winner.lineage.timeline) {
@@ -88,7 +92,7 @@ pub fn compare_history(
     if matches!(compared, Compared::Diverged(_)) {
         compared = once()?;
     }
-    // The result is void if PostgreSQL was stopped meanwhile: a rejoin may have replaced the data.
+    // The result is invalid if PostgreSQL was stopped in the meantime, because a rejoin may have replaced the data.
     tools.rows(&link, "SELECT 1").map_err(unreachable)?;
     Ok(compared)
 }
@@ -109,7 +113,7 @@ fn compare_once(
     }
     let stands = by_timelines(own, primary, job, theirs)?;
     if let Stands::Past { twin: true, .. } = stands {
-        let why = format!("its timeline {timeline} is not the primary's: {SAME_NUMBER}");
+        let why = format!("its timeline {timeline} differs from the primary's: {SAME_NUMBER}");
         return Ok(Compared::Diverged(DivergenceMark { why, fork: None }));
     }
     if let Some(why) = contradiction(own, primary, job, theirs)? {
@@ -119,14 +123,15 @@ fn compare_once(
         Stands::Past { fork, .. } if own.replayed > Some(fork) => {
             let why = match theirs.starts_with(&own.history) {
                 false => format!(
-                    "it has replayed a timeline {timeline} that the cluster never had, from {fork} on"
+                    "starting at {fork}, it has replayed a timeline {timeline} that the cluster never had"
                 ),
                 true if logged > Some(timeline) => {
                     format!(
-                        "its data was replaced by a copy that went past the end of timeline {timeline} at {fork}"
+                        "its data was replaced by a copy that continues past the end of timeline {timeline} at {fork}"
                     )
                 }
-                // The ordinary former primary: PostgreSQL refuses to follow, and the event log knows why.
+                // This is an ordinary former primary. PostgreSQL refuses to follow, and the event log already records the
+                // reason.
                 true => return Ok(Compared::Inconclusive),
             };
             Compared::Diverged(DivergenceMark { why, fork: Some(fork) })
@@ -136,7 +141,8 @@ fn compare_once(
     })
 }
 
-/// Returns why a rejoin can't go by the timeline histories, which led to `stands`, and needs a base backup.
+/// Returns the reason why a rejoin cannot rely on `stands`, the result of comparing the timeline histories, and needs a base
+/// backup.
 pub(super) fn overrules(
     stands: &Stands,
     own: &Own,
@@ -149,14 +155,15 @@ pub(super) fn overrules(
         Stands::Past { fork, .. } => Some(*fork),
         Stands::Behind { .. } => None,
     };
-    let mark = DivergenceMark::read(&job.data_dir).map_err(at("reading the mark in", &job.data_dir))?;
+    let mark = DivergenceMark::read(&job.data_dir)
+        .map_err(at("could not read the divergence mark in", &job.data_dir))?;
     match mark {
         Some(mark) if rewinds_to.zip(mark.fork).is_none_or(|(to, fork)| to > fork) => Ok(Some(mark.why)),
         _ => contradiction(own, primary, job, theirs),
     }
 }
 
-/// Returns how the data contradicts the primary's WAL where the timeline histories say that both are the same. A server that was
+/// Returns how the data contradicts the primary's WAL in a range that the timeline histories show as shared. A server that was
 /// started without `standby.signal` writes WAL without changing its timeline.
 fn contradiction(
     own: &Own,
@@ -175,7 +182,7 @@ fn contradiction(
     }
     let pages = Pages { own, primary, job, theirs };
     let control =
-        ControlFile::read(&job.data_dir).map_err(at("reading the control file in", &job.data_dir))?;
+        ControlFile::read(&job.data_dir).map_err(at("could not read the control file in", &job.data_dir))?;
     if shared(control.checkpoint()) && pages.lack_checkpoint(&control)? {
         return found(format!("its checkpoint at {} is not in the primary's WAL", control.checkpoint()));
     }
@@ -186,19 +193,21 @@ fn contradiction(
     // The WAL receiver has written the primary's WAL over the records that were replayed.
     if let Some(replayed) = own.replayed.filter(|replayed| shared(*replayed)) {
         let whole = last_whole_record(&job.data_dir, Lsn(0), replayed)
-            .map_err(at("reading the WAL of", &job.data_dir))?;
+            .map_err(at("could not read the WAL in", &job.data_dir))?;
         let ends_there = |end: Lsn| {
             end == replayed
                 || end.0.is_multiple_of(PAGE_BYTES) && replayed.bytes_since(end) <= PAGE_HEADER_MAX
         };
         if whole.is_some_and(|end| !ends_there(end)) {
-            return found(format!("it has replayed up to {replayed}, where no record of the primary ends"));
+            return found(format!(
+                "it has replayed up to {replayed}, which is not the end of a record in the primary's WAL"
+            ));
         }
     }
     Ok(None)
 }
 
-/// Reads single WAL pages on both sides.
+/// Reads individual WAL pages from this member and from the primary.
 struct Pages<'p> {
     own: &'p Own,
     primary: &'p Primary<'p>,
@@ -225,10 +234,10 @@ impl Pages<'_> {
         let (file, offset) = self.place(&self.own.history, start);
         let (path, mut page) = (self.job.data_dir.join("pg_wal").join(file), vec![0; PAGE_BYTES as usize]);
         let read = if_there(File::open(&path).and_then(|file| file.read_exact_at(&mut page, offset)));
-        Ok(read.map_err(at("reading", &path))?.map(|()| page).filter(|page| is_page(page, start)))
+        Ok(read.map_err(at("could not read", &path))?.map(|()| page).filter(|page| is_page(page, start)))
     }
 
-    /// Returns whether the last page before `until` differs between the two sides.
+    /// Returns whether the last page before `until` differs between this member and the primary.
     fn differ_before(&self, until: Lsn) -> Result<bool, RejoinError> {
         let start = until.0.saturating_sub(1) / PAGE_BYTES * PAGE_BYTES;
         let length = usize::try_from(until.0 - start).unwrap_or_default();
@@ -236,8 +245,8 @@ impl Pages<'_> {
         Ok(both.is_some_and(|(ours, theirs)| ours[..length] != theirs[..length]))
     }
 
-    /// Returns whether the WAL has something else where the control file has its checkpoint. If the primary has recycled that WAL,
-    /// the local copy shows whether the WAL receiver has overwritten the record.
+    /// Returns whether the WAL contains a different record at the control file's checkpoint location. If the primary has
+    /// recycled that WAL, the local copy shows whether the WAL receiver has overwritten the record.
     fn lack_checkpoint(&self, control: &ControlFile) -> Result<bool, RejoinError> {
         let (start, offset) =
             (control.checkpoint().0 / PAGE_BYTES * PAGE_BYTES, control.checkpoint().0 % PAGE_BYTES);
@@ -255,7 +264,7 @@ impl Pages<'_> {
     }
 }
 
-/// Returns whether these bytes are the WAL page at `start`, and not what a recycled file held before.
+/// Returns whether these bytes are the WAL page at `start`, rather than old contents of a recycled file.
 fn is_page(page: &[u8], start: u64) -> bool {
     page.len() as u64 == PAGE_BYTES && page[8..16] == start.to_ne_bytes()
 }

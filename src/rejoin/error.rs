@@ -1,23 +1,23 @@
-//! Why a rejoin ended early, by what its caller may conclude.
+//! The errors of a rejoin, classified by what the caller can conclude from them.
 
 use std::fmt::Display;
 use std::path::Path;
 
-/// A rejoin did not get to its end.
+/// A rejoin did not complete.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RejoinError {
-    /// A rule speaks against it; nothing was changed.
+    /// A rule forbids the rejoin. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The new primary can't be asked; nothing was changed.
+    /// The new primary cannot be queried. Nothing was changed.
     #[error("{0}")]
     Unreachable(String),
-    /// It could not go on. The next run goes on from there, or begins anew.
+    /// The rejoin failed partway. The next run resumes from that point, or starts over.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Returns what turns an error about a path into one that says what was being done.
+/// Returns a function that prefixes an error with the failed operation and its path.
 pub(super) fn at<E: Display>(doing: &str, path: &Path) -> impl FnOnce(E) -> RejoinError {
     let what = format!("{doing} {}", path.display());
     move |error| RejoinError::Failed(format!("{what}: {error}"))

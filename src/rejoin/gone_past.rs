@@ -1,4 +1,4 @@
-//! How a member's data stands to the new primary's history: whether it went past the fork, and by what.
+//! Compares a member's data with the new primary's history: whether the data diverged, and by how much.
 
 use super::Job;
 use super::controldata::ControlData;
@@ -18,29 +18,29 @@ const RUNNING: &str = "SELECT pg_is_in_recovery(), \
     pg_last_wal_replay_lsn() \
     FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_stat_wal_receiver w ON true";
 
-/// What a member has.
+/// The state of this member's data.
 #[derive(Debug)]
 pub(super) struct Own {
     pub(super) control: ControlData,
     pub(super) history: History,
-    /// The end of what it replayed.
+    /// The end of the WAL that the member has replayed.
     pub(super) end: Lsn,
-    /// The position of replay, while it runs.
+    /// The replay position, if PostgreSQL is running.
     pub(super) replayed: Option<Lsn>,
-    /// Whether it receives WAL.
+    /// Whether the member is receiving WAL.
     pub(super) streams: bool,
-    /// Standbys that stream from it.
+    /// The standbys that stream from this member.
     pub(super) standbys: Option<String>,
 }
 
 impl Own {
-    /// Returns whether its timeline has no checkpoint yet. A primary that crashed then counts as consistent at its promotion, so its
-    /// files may hold changes beyond the position in its control file.
+    /// Returns whether the current timeline has no checkpoint yet. A primary that crashed in that state counts as consistent at
+    /// its promotion point, so its files may contain changes beyond the position in its control file.
     pub(super) fn lacks_first_checkpoint(&self) -> bool {
         self.history.last().is_some_and(|line| line.timeline > self.control.timeline)
     }
 
-    /// Looks at it, whether it runs (`link`) or not.
+    /// Examines the member's data. `link` is a connection to PostgreSQL if it is running.
     pub(super) fn look(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
         let control = ControlData::read(tools, &job.data_dir)?;
         let (mut timeline, mut end) = (control.timeline.max(control.replayed_timeline), control.replayed);
@@ -48,12 +48,12 @@ impl Own {
         if let Some(link) = link {
             let rows = tools.rows(link, RUNNING);
             let rows =
-                rows.map_err(|why| RejoinError::Failed(format!("{} did not answer: {why}", job.member)))?;
+                rows.map_err(|why| RejoinError::Failed(format!("could not query {}: {why}", job.member)))?;
             let mut row = rows.into_iter().next().unwrap_or_default().into_iter();
             let mut next = || row.next().flatten();
             if next().as_deref() == Some("f") {
-                let why = "its PostgreSQL accepts writes: hand over first, or wait until pgfo has stopped it";
-                return Err(RejoinError::Refused(format!("{} is no old primary: {why}", job.member)));
+                let why = "its PostgreSQL instance accepts writes; switch over first, or wait until pgfo has stopped it";
+                return Err(RejoinError::Refused(format!("{} is not a former primary: {why}", job.member)));
             }
             timeline = next().and_then(|text| text.parse().ok()).map_or(timeline, Timeline);
             end = next().and_then(|text| text.parse().ok()).unwrap_or(end);
@@ -61,47 +61,47 @@ impl Own {
             standbys = next();
             replayed = next().and_then(|text| text.parse().ok());
         } else if !control.was_standby() {
-            // A primary replays all that its WAL has, also after a crash.
+            // A primary replays all of its WAL, even after a crash.
             let found = end_of_wal(&job.data_dir, control.checkpoint).map_err(at_wal(job))?;
             end = found.unwrap_or(control.checkpoint);
         } else {
             end = end.max(control.checkpoint);
         }
-        // E13: the control file does not show a timeline that was just taken from the archive.
+        // E13: the control file does not show a timeline that was just restored from the archive.
         let timeline =
             newer_timeline_in_wal(&job.data_dir, timeline).map_err(at_wal(job))?.unwrap_or(timeline);
         Ok(Self { control, history: history_in(&job.data_dir, timeline)?, end, replayed, streams, standbys })
     }
 }
 
-/// Returns the history of a timeline whose WAL lies in a directory.
+/// Returns the history of a timeline, read from `pg_wal` in a data directory.
 pub(super) fn history_in(data: &Path, timeline: Timeline) -> Result<History, RejoinError> {
     let file = data.join(format!("pg_wal/{:08X}.history", timeline.0));
-    // The first one has none.
+    // The first timeline has no history file.
     let text = if timeline.0 == 1 { Ok(String::new()) } else { std::fs::read_to_string(&file) };
-    Ok(histories::read(&text.map_err(at("reading", &file))?, timeline))
+    Ok(histories::read(&text.map_err(at("could not read", &file))?, timeline))
 }
 
 fn at_wal(job: &Job) -> impl FnOnce(std::io::Error) -> RejoinError {
-    at("reading the WAL of", &job.data_dir)
+    at("could not read the WAL in", &job.data_dir)
 }
 
-/// How it stands.
+/// How the member's data relates to the primary's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stands {
-    /// All that it replayed is the primary's, too.
+    /// All WAL that the member has replayed is also in the primary's history.
     Behind {
         at: Lsn,
-        /// The fork, if WAL past it was received, and would be replayed at the next start.
+        /// The fork point, if the member received WAL after it that would be replayed at the next start.
         loose: Option<Lsn>,
     },
-    /// It has more, or other WAL than the primary from here on.
+    /// After `fork`, the member has additional or different WAL compared with the primary.
     Past { fork: Lsn, wal: Vec<Stretch>, twin: bool },
-    /// Nothing is left that would tell.
+    /// The information needed for a comparison no longer exists.
     Unknown { why: String },
 }
 
-/// Compares it with the primary's history.
+/// Compares the member's data with the primary's history.
 pub(super) fn compare(
     own: &Own,
     primary: &Primary<'_>,
@@ -113,7 +113,7 @@ pub(super) fn compare(
         .map_or(stands, |why| Stands::Unknown { why }))
 }
 
-/// Compares the timeline histories, and the beginning of the last timeline that both have.
+/// Compares the timeline histories, and the first WAL of the last common timeline.
 pub(super) fn by_timelines(
     own: &Own,
     primary: &Primary<'_>,
@@ -121,7 +121,9 @@ pub(super) fn by_timelines(
     theirs: &History,
 ) -> Result<Stands, RejoinError> {
     let Some(fork) = histories::fork(&own.history, theirs) else {
-        return Ok(Stands::Unknown { why: "the two have no line of history in common".to_owned() });
+        return Ok(Stands::Unknown {
+            why: "its timeline history has nothing in common with the primary's".to_owned(),
+        });
     };
     let until = fork.at.map_or(own.end, |at| at.min(own.end));
     let past = |from| histories::past(&own.history, fork.index, from, own.end);
@@ -131,12 +133,13 @@ pub(super) fn by_timelines(
             let from = fork.line.begin;
             return Ok(Stands::Past { fork: from, wal: past(from), twin: true });
         }
-        // A line that just began holds nothing yet.
+        // A timeline that has just begun contains no WAL yet.
         None if until <= fork.line.begin => {}
         None => {
             let line = fork.line.timeline;
             let why = format!(
-                "no WAL of timeline {line} is left that both have, so nothing tells whether it is the same one"
+                "the two servers no longer have any WAL of timeline {line} in common, so pgfo cannot verify that it \
+                 is the same timeline"
             );
             return Ok(Stands::Unknown { why });
         }

@@ -1,22 +1,22 @@
-//! Timeline histories, compared: where two lines of history part. Pure. Numbers alone prove nothing: two promotions may have chosen
-//! the same one, so that a common line is only as common as its content (`twin`).
+//! Pure functions that compare timeline histories and find where two of them diverge. Timeline IDs alone prove nothing, because
+//! two promotions may have chosen the same ID. A timeline is shared only if its contents match (`twin`).
 
 use crate::events::{Lsn, Timeline};
 use crate::postgres::parse_history;
 pub(super) use crate::postgres::segment_name as file_name;
 use std::path::Path;
 
-/// A timeline, and where it left the one before.
+/// A timeline, and the position at which it branched from its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) timeline: Timeline,
     pub(super) begin: Lsn,
 }
 
-/// The lines that lead to a timeline, itself the last.
+/// A timeline's ancestors, followed by the timeline itself.
 pub(super) type History = Vec<Line>;
 
-/// Returns the history that a `.history` file tells of `timeline`.
+/// Parses the `.history` file of `timeline`.
 pub(super) fn read(text: &str, timeline: Timeline) -> History {
     let mut begin = Lsn(0);
     let mut lines: History = parse_history(text)
@@ -27,18 +27,18 @@ pub(super) fn read(text: &str, timeline: Timeline) -> History {
     lines
 }
 
-/// Where two histories part.
+/// The point at which two histories diverge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fork {
-    /// The last line that both have.
+    /// The last common timeline.
     pub(super) line: Line,
-    /// Its place in both.
+    /// The index of that timeline in both histories.
     pub(super) index: usize,
-    /// Where one of them left that line first; `None`: both are still on it.
+    /// The earliest position at which either history left that timeline, or `None` if both are still on it.
     pub(super) at: Option<Lsn>,
 }
 
-/// Returns where they part; `None` if not even their first line is the same.
+/// Returns the point at which two histories diverge, or `None` if even their first timelines differ.
 pub(super) fn fork(one: &[Line], other: &[Line]) -> Option<Fork> {
     let common = one.iter().zip(other).take_while(|(a, b)| a == b).count();
     let index = common.checked_sub(1)?;
@@ -50,7 +50,7 @@ pub(super) fn fork(one: &[Line], other: &[Line]) -> Option<Fork> {
     Some(Fork { line: *one.get(index)?, index, at })
 }
 
-/// A stretch of one timeline's WAL.
+/// A range of WAL on one timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     pub(super) timeline: Timeline,
@@ -59,8 +59,8 @@ pub(super) struct Stretch {
 }
 
 impl Stretch {
-    /// Returns what of it can be read, and the first file that is missing: a primary that went on for long past the fork removes its
-    /// oldest WAL.
+    /// Returns the readable part of the range, and the first missing file. Files can be missing because a primary that keeps
+    /// running long after the fork point removes its oldest WAL.
     pub(super) fn in_files(
         &self,
         segment_bytes: u64,
@@ -76,8 +76,8 @@ impl Stretch {
         (rest, Some(name(gap)))
     }
 
-    /// Returns what `pg_waldump` is to be told to read it. It takes the size of a segment from a file that is named, or else from any:
-    /// that may be one that nothing was written to yet.
+    /// Returns the `pg_waldump` arguments for reading this range. The files are named explicitly because `pg_waldump` otherwise
+    /// takes the segment size from an arbitrary file, which may not have been written yet.
     pub(super) fn dump_arguments(&self, wal: &Path, segment_bytes: u64) -> Vec<String> {
         let file = |at| file_name(self.timeline, at, segment_bytes);
         let (from, to, last) = (self.from.to_string(), self.to.to_string(), Lsn(self.to.0.saturating_sub(1)));
@@ -87,7 +87,7 @@ impl Stretch {
     }
 }
 
-/// Returns what a history holds from `from` on its line number `index` up to `end`.
+/// Returns the WAL ranges of a history, starting at `from` on the timeline at `index` and ending at `end`.
 pub(super) fn past(history: &[Line], index: usize, from: Lsn, end: Lsn) -> Vec<Stretch> {
     let mut stretches = Vec::new();
     for (i, line) in history.iter().enumerate().skip(index) {
@@ -100,7 +100,7 @@ pub(super) fn past(history: &[Line], index: usize, from: Lsn, end: Lsn) -> Vec<S
     stretches
 }
 
-/// Returns the timeline and the number of the segment that a WAL file holds; `None` for other files.
+/// Returns the timeline and the segment number of a WAL file name, or `None` for other files.
 pub(super) fn parse_name(name: &str, segment_bytes: u64) -> Option<(Timeline, u64)> {
     let part = |range| name.get(range).and_then(|text| u64::from_str_radix(text, 16).ok());
     let (timeline, high, low) = (part(0..8)?, part(8..16)?, part(16..24)?);
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(
             at(&[(1, 0), (2, 9)], &[(1, 0), (2, 7)]),
             Some((1, Some(Lsn(7)))),
-            "the same number, another line"
+            "the same timeline ID, but a different timeline"
         );
         assert_eq!(at(&[(1, 0), (2, 7)], &[(1, 0), (2, 7)]), Some((2, None)));
         assert_eq!(at(&[(1, 0), (2, 7), (3, 9)], &[(1, 0), (2, 7), (4, 8)]), Some((2, Some(Lsn(8)))));

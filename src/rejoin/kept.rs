@@ -1,5 +1,5 @@
-//! What stays of the old data for the operator: a report, the WAL past the fork, and, if it is wanted and there is room, a copy of all
-//! data that PostgreSQL opens read-only.
+//! The parts of the old data that are kept for the operator: a report, the WAL after the fork point, and optionally a copy of
+//! all data that PostgreSQL can open read-only. The copy is made only on request and if there is enough space.
 
 use super::controldata::ControlData;
 use super::copy;
@@ -19,7 +19,7 @@ const REPORT: &str = "lost.json";
 const OPEN_BY: &str = "pgfo.conf";
 const CLIENTS: &str = "pgfo.hba";
 
-/// Writes the report, for machines and for people.
+/// Writes the loss report, which is readable by both programs and people.
 pub(super) fn report(kept: &Path, loss: &Loss, removed: &Removed) -> Result<(), RejoinError> {
     #[derive(serde::Serialize)]
     struct Report<'r> {
@@ -28,54 +28,60 @@ pub(super) fn report(kept: &Path, loss: &Loss, removed: &Removed) -> Result<(), 
         #[serde(flatten)]
         removed: &'r Removed,
     }
-    copy::make_dir(kept).map_err(at("making", kept))?;
-    let text =
-        serde_json::to_vec_pretty(&Report { loss, removed }).map_err(at("writing the report in", kept))?;
-    copy::write(&kept.join(REPORT), &text).map_err(at("writing the report in", kept))
+    copy::make_dir(kept).map_err(at("could not create", kept))?;
+    let text = serde_json::to_vec_pretty(&Report { loss, removed })
+        .map_err(at("could not write the loss report in", kept))?;
+    copy::write(&kept.join(REPORT), &text).map_err(at("could not write the loss report in", kept))
 }
 
 /// Returns the report that an earlier run wrote.
 pub(super) fn reported(kept: &Path) -> Result<Option<Loss>, RejoinError> {
-    let text = if_there(fs::read(kept.join(REPORT))).map_err(at("reading the report in", kept))?;
+    let text =
+        if_there(fs::read(kept.join(REPORT))).map_err(at("could not read the loss report in", kept))?;
     let loss = text.map(|text| serde_json::from_slice(&text)).transpose();
-    loss.map_err(at("reading the report in", kept))
+    loss.map_err(at("could not read the loss report in", kept))
 }
 
-/// Removes the saved WAL that the new primary's history has, too.
+/// Removes the saved WAL that is also in the new primary's history.
 pub(super) fn drop_common_wal(kept: &Path, fork: u64, segment_bytes: u64) -> Result<(), RejoinError> {
     let wal = kept.join("wal");
-    for (name, _, number) in wal_files(&wal, segment_bytes).map_err(at("reading", &wal))? {
+    for (name, _, number) in wal_files(&wal, segment_bytes).map_err(at("could not read", &wal))? {
         if number < fork {
-            fs::remove_file(wal.join(&name)).map_err(at("removing", &wal.join(&name)))?;
+            fs::remove_file(wal.join(&name)).map_err(at("could not remove", &wal.join(&name)))?;
         }
     }
     Ok(())
 }
 
-/// Copies all data, where the file system shares blocks or has the room beside `needed` bytes; returns whether it did.
+/// Copies all data, if the file system can share blocks or has enough space in addition to `needed` bytes. Returns whether the
+/// copy was made.
 pub(super) fn copy_data(room: &Room, kept: &Path, needed: u64) -> Result<bool, RejoinError> {
     let (data, to) = (room.data(), kept.join("data"));
-    copy::make_dir(&to).map_err(at("making", &to))?;
-    let shares = copy::can_share(&data.join("PG_VERSION"), &to).map_err(at("looking at", &to))?;
-    let size: u64 = files(data).map_err(at("listing the files of", data))?.iter().map(|(_, size)| size).sum();
-    if !shares && copy::free_bytes(&to).map_err(at("looking for room in", &to))? < needed + size + size / 20 {
-        copy::remove(&to).map_err(at("removing", &to))?;
+    copy::make_dir(&to).map_err(at("could not create", &to))?;
+    let shares = copy::can_share(&data.join("PG_VERSION"), &to).map_err(at("could not examine", &to))?;
+    let size: u64 =
+        files(data).map_err(at("could not list the files in", data))?.iter().map(|(_, size)| size).sum();
+    if !shares
+        && copy::free_bytes(&to).map_err(at("could not check the free space in", &to))?
+            < needed + size + size / 20
+    {
+        copy::remove(&to).map_err(at("could not remove", &to))?;
         return Ok(false);
     }
-    for name in data_in(data).map_err(at("reading", data))? {
-        tree(&data.join(&name), &to.join(&name)).map_err(at("copying", &data.join(&name)))?;
+    for name in data_in(data).map_err(at("could not read", data))? {
+        tree(&data.join(&name), &to.join(&name)).map_err(at("could not copy", &data.join(&name)))?;
     }
-    // A tablespace is a link: the copy has its own.
+    // A tablespace is a symbolic link. The copy gets its own tablespace directories and links.
     let links = to.join("pg_tblspc");
-    for entry in fs::read_dir(&links).map_err(at("reading", &links))? {
-        let link = entry.map_err(at("reading", &links))?.path();
+    for entry in fs::read_dir(&links).map_err(at("could not read", &links))? {
+        let link = entry.map_err(at("could not read", &links))?.path();
         let place = kept.join("tablespaces").join(link.file_name().unwrap_or_default());
-        copy::make_dir(&kept.join("tablespaces")).map_err(at("making", &place))?;
-        fs::rename(&link, &place).map_err(at("moving", &link))?;
-        std::os::unix::fs::symlink(&place, &link).map_err(at("linking", &link))?;
+        copy::make_dir(&kept.join("tablespaces")).map_err(at("could not create", &place))?;
+        fs::rename(&link, &place).map_err(at("could not move", &link))?;
+        std::os::unix::fs::symlink(&place, &link).map_err(at("could not create the symbolic link", &link))?;
     }
     for dir in [links, kept.join("tablespaces"), to, kept.to_path_buf(), room.path().to_path_buf()] {
-        if_there(copy::flush_dir(&dir)).map_err(at("flushing", &dir))?;
+        if_there(copy::flush_dir(&dir)).map_err(at("could not fsync", &dir))?;
     }
     Ok(true)
 }
@@ -96,7 +102,8 @@ fn tree(from: &Path, to: &Path) -> io::Result<()> {
     copy::flush_dir(to)
 }
 
-/// Lets PostgreSQL open old data by itself, read-only: it follows nobody, and its only socket is beside it.
+/// Configures the old data so that PostgreSQL can open it on its own, read-only. The instance follows no primary, and listens
+/// only on a socket next to the data.
 pub(super) fn make_openable(kept: &Path, control: &ControlData) -> Result<(), RejoinError> {
     let data = kept.join("data");
     let mut text = format!(
@@ -105,20 +112,20 @@ pub(super) fn make_openable(kept: &Path, control: &ControlData) -> Result<(), Re
         kept.display()
     );
     for (name, value) in &control.sizes {
-        // Writing to a string can't fail.
+        // Writing to a string cannot fail.
         let _written = writeln!(text, "{name} = {value}");
     }
     let nobody = ["primary_conninfo", "primary_slot_name", "restore_command"].map(|name| (name, Some("")));
     settings::set(&data, &nobody)?;
     let put = |name: &str, text: &str| {
-        copy::write(&data.join(name), text.as_bytes()).map_err(at("writing in", &data))
+        copy::write(&data.join(name), text.as_bytes()).map_err(at("could not write to", &data))
     };
     put(OPEN_BY, &text)?;
     put(CLIENTS, "local all all trust\n")?;
     put("standby.signal", "")
 }
 
-/// Returns the commands that open and ask it.
+/// Returns the shell commands that start the old data and connect to it.
 pub(super) fn open_by(bin_dir: &Path, kept: &Path) -> String {
     let (bin, kept) = (bin_dir.display(), kept.display());
     format!(

@@ -1,5 +1,6 @@
-//! Protects the member's server logs where `log_directory` lies inside a directory that a rejoin rewinds or replaces, such as
-//! `pg_wal/log` or a tablespace. The files wait in the room meanwhile. Logs in any other place are never touched.
+//! Protects the member's server logs if `log_directory` is inside a directory that a rejoin rewinds or replaces, such as
+//! `pg_wal/log` or a tablespace. The files are kept in the work area during the rejoin. Logs in any other place are never
+//! touched.
 
 use super::archive::setting;
 use super::copy;
@@ -14,26 +15,26 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// The directory in the room that holds the files.
+/// The directory in the work area that holds the log files.
 const FILES: &str = "logs";
-/// The file in the room that names the directory which they came from.
+/// The file in the work area that records the original directory of the log files.
 const ORIGIN: &str = "logs.origin";
 
-/// Returns the `log_directory` that the configuration files name.
+/// Returns the `log_directory` that the configuration files specify.
 pub(super) fn directory(tools: &Tools, data: &Path) -> Result<PathBuf, RejoinError> {
     Ok(data.join(setting(tools, data, "log_directory", None)?))
 }
 
-/// Moves the logs into the room, if they are at risk.
+/// Moves the logs into the work area, if they are at risk.
 pub(super) fn set_aside(room: &Room, logs: &Path) -> Result<(), RejoinError> {
-    move_out(room, logs).map_err(at("setting aside the logs in", logs))
+    move_out(room, logs).map_err(at("could not move aside the server logs in", logs))
 }
 
 fn move_out(room: &Room, logs: &Path) -> io::Result<()> {
     let Some(real) = if_there(logs.canonicalize())? else { return Ok(()) };
     let roots = replaced_directories(room.data())?;
     let Some((place, root)) = roots.iter().find(|(_, root)| real.starts_with(root)) else { return Ok(()) };
-    // After a base backup, a link such as `pg_wal` leads to another directory.
+    // After a base backup, a link such as `pg_wal` points to a different directory.
     let origin = if logs.starts_with(place) { logs } else { &real };
     copy::write(&room.path().join(ORIGIN), origin.as_os_str().as_bytes())?;
     let (aside, mounts) = (room.path().join(FILES), Mounts::read()?);
@@ -49,7 +50,7 @@ fn move_out(room: &Room, logs: &Path) -> io::Result<()> {
     copy::flush_dir(&aside)
 }
 
-/// Returns each directory of the data and each tablespace, with the directory that it really is.
+/// Returns each subdirectory of the data and each tablespace, together with its resolved path.
 fn replaced_directories(data: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let mut places: Vec<PathBuf> = data_in(data)?.iter().map(|name| data.join(name)).collect();
     let links = data.join("pg_tblspc");
@@ -63,7 +64,7 @@ fn replaced_directories(data: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     Ok(found)
 }
 
-/// Returns the logs that were set aside. They replace files of the same name that came from the primary.
+/// Moves the saved logs back. They replace files with the same name that came from the primary.
 pub(super) fn put_back(room: &Room) -> Result<(), RejoinError> {
     let (note, aside) = (room.path().join(ORIGIN), room.path().join(FILES));
     let restore = || -> io::Result<()> {
@@ -75,5 +76,5 @@ pub(super) fn put_back(room: &Room) -> Result<(), RejoinError> {
         }
         fs::remove_file(&note)
     };
-    restore().map_err(at("putting back the logs from", &aside))
+    restore().map_err(at("could not restore the server logs from", &aside))
 }

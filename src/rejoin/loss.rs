@@ -1,5 +1,5 @@
-//! What was lost: the transactions and rows past the fork, read out of the WAL by `pg_waldump`. A row counts once its transaction
-//! committed there.
+//! Determines the lost transactions and rows after the fork point, by reading the WAL with `pg_waldump`. A row counts only if
+//! its transaction committed in that WAL.
 
 use super::error::RejoinError;
 use super::histories::{Stretch, file_name};
@@ -12,13 +12,13 @@ use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Tables of a lower number are PostgreSQL's own.
+/// Relations with a lower file number belong to PostgreSQL itself.
 const OWN_BELOW: u32 = 16_384;
 const PAGE_BYTES: u64 = 8_192;
 /// The OID of `pg_default`.
 const DEFAULT_TABLESPACE: u32 = 1663;
 
-/// A table's file: tablespace, database, number.
+/// Identifies a table's file: tablespace, database and file number.
 pub(super) type Node = (u32, u32, u32);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,23 +28,24 @@ pub(super) struct Rows {
     pub(super) deleted: u64,
 }
 
-/// What the WAL says, before tables have names.
+/// The contents of the WAL, before table names are resolved.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reading {
     open: BTreeMap<u64, BTreeMap<Node, Rows>>,
     pub(super) tables: BTreeMap<Node, Rows>,
-    /// Files that were made past the fork, by database and number: the new primary may have given the number to another table.
+    /// The files that were created after the fork point, by database and file number. The new primary may have assigned the
+    /// same number to a different table.
     made: BTreeSet<(u32, u32)>,
     /// The files that committed transactions deleted.
     deleted: BTreeSet<Node>,
     pub(super) dropped_databases: BTreeSet<u32>,
-    /// The transactions in which pgfo proved that the primary commits. They hold no data.
+    /// The transactions with which pgfo tested that the primary can commit. They contain no data.
     proofs: BTreeSet<u64>,
-    /// The size of all records so far, and of those through the last commit.
+    /// The size of all records read so far, and the size of the records up to the last commit.
     bytes: u64,
     committed_bytes: u64,
     commit_times: Option<(WallNanos, WallNanos)>,
-    /// The WAL was read up to here; a switch to the next segment skips the rest of one.
+    /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
     read_to: Lsn,
     switched: bool,
     transactions: u64,
@@ -56,7 +57,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Reads all stretches out of the WAL in a directory.
+    /// Reads all `stretches` from the WAL files in a directory.
     pub(super) fn of(
         tools: &Tools,
         wal: &Path,
@@ -78,12 +79,12 @@ impl Reading {
                 &mut |bytes| reading.feed(bytes),
                 &mut |_| {},
             );
-            // It ends with 1 where the WAL ends, which is what it was asked for.
+            // `pg_waldump` exits with 1 at the end of the WAL, which is expected here.
             if !matches!(report.end, CommandEnd::Exited(0 | 1)) {
                 let why = last_words(&report.output_tail);
-                return Err(RejoinError::Failed(format!("pg_waldump did not get to the end: {why}")));
+                return Err(RejoinError::Failed(format!("pg_waldump did not finish: {why}")));
             }
-            // It also ends with 1 at a damaged record.
+            // `pg_waldump` also exits with 1 at a damaged record.
             let end = reading.read_to.0;
             let end = if reading.switched { end.next_multiple_of(segment_bytes) } else { end };
             if stretch.to.0 > end + PAGE_BYTES {
@@ -93,12 +94,12 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Returns the tables that were there before the fork, which the new primary may know.
+    /// Returns the tables that existed before the fork point, which the new primary may know.
     pub(super) fn common(&self) -> impl Iterator<Item = &Node> {
         self.tables.keys().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
     }
 
-    /// Returns the files of before the fork that were deleted.
+    /// Returns the deleted files that existed before the fork point.
     pub(super) fn deleted_files(&self) -> impl Iterator<Item = &Node> {
         self.deleted.iter().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
     }
@@ -107,13 +108,13 @@ impl Reading {
         self.missing.is_none()
     }
 
-    /// Returns how much was committed, and when; the other fields are the caller's to fill.
+    /// Returns how much was committed, and when. The caller fills in the other fields.
     pub(super) fn extent(&self) -> Divergence {
         let Self { committed_bytes, transactions, commit_times, .. } = *self;
         Divergence { committed_bytes, transactions, commit_times, ..Divergence::default() }
     }
 
-    /// Returns at most how much of the data was changed.
+    /// Returns an upper bound on the amount of changed data.
     pub(super) const fn changed_bytes(&self) -> u64 {
         self.blocks * PAGE_BYTES
     }
@@ -166,7 +167,7 @@ impl Reading {
     }
 
     fn transaction(&mut self, transaction: u64, description: &str) {
-        // A prepared transaction is a promise to its coordinator, so it is protected as a commit is.
+        // A prepared transaction is a promise to its coordinator, so it is protected like a commit.
         if description.starts_with("PREPARE") {
             let time = description.split(';').next().and_then(|first| first.rsplit(": ").next());
             return self.acknowledged(time.unwrap_or_default());
@@ -175,7 +176,7 @@ impl Reading {
         if self.proofs.remove(&transaction) && !self.open.contains_key(&transaction) {
             return;
         }
-        // `COMMIT_PREPARED 766: ` names the transaction itself.
+        // `COMMIT_PREPARED 766: ` contains the ID of the prepared transaction.
         let (prepared, committed) =
             match committed.strip_prefix("_PREPARED ").and_then(|rest| rest.split_once(": ")) {
                 Some((number, rest)) => (number.parse().ok(), rest),
@@ -202,7 +203,7 @@ impl Reading {
         self.last_commit = Some(time);
     }
 
-    /// Notes that a client may rely on all WAL so far. A time that can't be read counts as later than any election.
+    /// Records that a client may rely on all WAL read so far. A time that cannot be parsed counts as later than any election.
     fn acknowledged(&mut self, time: &str) {
         let time = humantime::parse_rfc3339_weak(time.trim().trim_end_matches(" UTC")).ok();
         let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
@@ -212,12 +213,12 @@ impl Reading {
         self.committed_bytes = self.bytes;
     }
 
-    /// Returns the loss, with the names that are known of its tables. What belongs to PostgreSQL itself is left out.
+    /// Returns the loss, with the table names that are known. PostgreSQL's own tables are omitted.
     pub(super) fn named(self, from: Lsn, to: Lsn, names: &BTreeMap<Node, (String, String)>) -> Loss {
         let mut tables: Vec<Table> = Vec::new();
         for (node, rows) in self.tables.iter().filter(|(_, rows)| **rows != Rows::default()) {
             let (database, name) = names.get(node).cloned().unwrap_or_else(|| {
-                (format!("database {}", node.1), format!("table with the file {}", node.2))
+                (format!("database {}", node.1), format!("table with filenode {}", node.2))
             });
             if !name.starts_with("pg_toast.") && !name.starts_with("pg_catalog.") && !name.starts_with("pg_")
             {
@@ -240,14 +241,14 @@ impl Reading {
     }
 }
 
-/// The table that a record is about: `blkref #0: rel 1663/5/16384 blk 0`.
+/// Parses the table that a record refers to: `blkref #0: rel 1663/5/16384 blk 0`.
 fn node(description: &str) -> Option<Node> {
     let (_, rest) = description.split_once("blkref #0: rel ")?;
     let mut parts = rest.split(' ').next()?.split('/').map(str::parse);
     Some((parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?))
 }
 
-/// The file that a record makes: `CREATE base/5/16390`.
+/// Parses the file that a record creates: `CREATE base/5/16390`.
 fn made(description: &str) -> Option<(u32, u32)> {
     let (_, database, number) = file_node(description.strip_prefix("CREATE ")?.split(' ').next()?)?;
     Some((database, number))
@@ -263,12 +264,12 @@ fn file_node(path: &str) -> Option<Node> {
     Some((tablespace, database.parse().ok()?, number.parse().ok()?))
 }
 
-/// The database that a record drops: `DROP dir 1663/16384`.
+/// Parses the database that a record drops: `DROP dir 1663/16384`.
 fn dropped_database(description: &str) -> Option<u32> {
     description.strip_prefix("DROP dir ")?.split(' ').next()?.rsplit('/').next()?.parse().ok()
 }
 
-/// How many rows a record inserts: `3 tuples` up to PostgreSQL 15, `ntuples: 3` from 16 on.
+/// Parses the number of rows that a record inserts: `3 tuples` up to PostgreSQL 15, `ntuples: 3` since 16.
 fn tuples(description: &str) -> u64 {
     let newer =
         description.split_once("ntuples: ").map(|(_, rest)| rest.split(',').next().unwrap_or_default());

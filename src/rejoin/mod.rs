@@ -1,9 +1,10 @@
-//! Makes a member whole again whose data went past the fork of the new primary: what is undone is saved and told, the data is
-//! rewound or replaced, and the member's own configuration stays. Blocking, and without the daemon: whoever calls it has stopped
-//! PostgreSQL, and starts it afterwards.
+//! Rejoins a member whose data has diverged from the new primary. The discarded changes are saved and reported, the data is
+//! rewound or replaced, and the member's own configuration is preserved. The code is blocking and runs outside the daemon. The
+//! caller stops PostgreSQL first, and starts it afterwards.
 //!
-//! `plan` looks and changes nothing, `run` does it. While data is worked on it lies in a room beside the data directory, which then
-//! has no `PG_VERSION`: nobody can start it, and `standby.signal` stays where it is.
+//! `plan` examines the data without changing anything, and `run` carries out the plan. During the work, the data is in a work
+//! area (`Room`) next to the data directory. The data directory then has no `PG_VERSION`, so PostgreSQL cannot be started in
+//! it, and `standby.signal` stays in place.
 
 mod archive;
 mod backup;
@@ -52,41 +53,41 @@ use crate::events::loss::Limit;
 use crate::postgres::Connector;
 use std::path::PathBuf;
 
-/// What may become of data that can't simply follow, and what stays of it.
+/// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
-    /// A new base backup, where a rewind is not possible.
+    /// Take a new base backup if a rewind is not possible.
     pub rebuild: bool,
-    /// A copy of all old data stays, where there is room.
+    /// Keep a copy of all old data if there is enough space.
     pub keep_copy: bool,
-    /// A new base backup is taken whatever the state of the data.
+    /// Take a new base backup regardless of the state of the data.
     pub always_rebuild: bool,
-    /// How much may be discarded (R4); `None` if the operator ordered the rejoin.
+    /// The maximum amount that may be discarded (R4), or `None` if the operator requested the rejoin.
     pub limit: Option<Limit>,
-    /// Data that must not be discarded is copied, and then rewound. Otherwise the rejoin is refused.
+    /// Copy data that must not be discarded, and then rewind it. If this is false, the rejoin is refused instead.
     pub copy_protected: bool,
 }
 
-/// All that a rejoin needs to know.
+/// The inputs of a rejoin.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// The member that is made whole.
+    /// The member that rejoins.
     pub member: String,
     pub data_dir: PathBuf,
-    /// Where `pg_rewind` and the others are.
+    /// The directory that contains `pg_rewind` and the other programs.
     pub bin_dir: PathBuf,
-    /// Where it is noted how far it got; outside the data directory.
+    /// The directory in which the progress is recorded. It is outside the data directory.
     pub state_dir: PathBuf,
-    /// The PostgreSQL that is made whole, while it runs.
+    /// Connects to the rejoining PostgreSQL instance while it is running.
     pub local: Connector,
     /// The new primary's name.
     pub primary: String,
     pub primary_connector: Connector,
-    /// Whose data a base backup copies; `None`: the primary's.
+    /// The server that a base backup copies, or `None` for the primary.
     pub source: Option<Connector>,
-    /// What brings the copy instead, such as a restore of a backup; `%d` is the directory that it fills.
+    /// A command that creates the copy instead, for example by restoring a backup. `%d` is the directory to fill.
     pub copy_command: Option<String>,
-    /// The control socket of the daemon that records the loss; `None` in a dry run.
+    /// The control socket of the daemon that records the loss, or `None` in a dry run.
     pub daemon: Option<PathBuf>,
     pub allowed: Allowed,
 }

@@ -1,4 +1,4 @@
-//! Moves files and directories where mount points are in the way. A mount point stays where it is, and its content moves.
+//! Moves files and directories that may contain mount points. A mount point stays in place, and its contents are moved.
 
 use super::copy;
 use std::ffi::OsString;
@@ -38,17 +38,17 @@ impl Mounts {
         self.0.iter().any(|point| point == path)
     }
 
-    /// Returns whether a directory only remains because of a mount point: it holds no file.
+    /// Returns whether a directory contains no files and remains only because of a mount point.
     pub(super) fn is_emptied(&self, path: &Path) -> io::Result<bool> {
         Ok(self.within(path).next().is_some() && holds_no_file(path)?)
     }
 
-    /// Moves a file, link or directory; a directory that exists at `to` is filled. After an interruption, a second call completes
-    /// the move: no file is removed before its copy is durable.
+    /// Moves a file, link or directory. If a directory exists at `to`, the contents are moved into it. After an interruption, a
+    /// second call completes the move, because no file is removed before its copy is durable.
     pub(super) fn transfer(&self, from: &Path, to: &Path) -> io::Result<()> {
         let meta = fs::symlink_metadata(from)?;
         let has_mount = self.within(from).next().is_some();
-        // Links, which `pg_tblspc` holds, may be relative.
+        // The links in `pg_tblspc` may be relative.
         let one_by_one = has_mount || meta.is_dir() && (to.exists() || from.ends_with("pg_tblspc"));
         if !meta.is_symlink() && !one_by_one {
             match fs::rename(from, to) {
@@ -82,7 +82,7 @@ impl Mounts {
     }
 }
 
-/// Returns the entries of a directory, without the file system's own.
+/// Returns the entries of a directory, except for `lost+found`.
 pub(super) fn names_in(dir: &Path) -> io::Result<Vec<OsString>> {
     let names: io::Result<Vec<OsString>> = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect();
     Ok(names?.into_iter().filter(|name| name != LOST_AND_FOUND).collect())

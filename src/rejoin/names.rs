@@ -1,14 +1,16 @@
-//! The names of tables whose files the WAL names. The old PostgreSQL knows all of them, the new primary those that were there before.
+//! Resolves the file numbers in the WAL to table names. The old PostgreSQL instance knows all of the tables, and the new
+//! primary knows the tables that existed before the fork point.
 
 use super::loss::Node;
 use super::tools::Tools;
 use crate::postgres::Connector;
 use std::collections::BTreeMap;
 
-/// Tables with their database and name.
+/// Maps a table's file to its database and name.
 pub(super) type Names = BTreeMap<Node, (String, String)>;
 
-/// Adds the names that a server knows. Who can't be asked knows none: a table is told by its number then.
+/// Adds the names that a server knows. If the server cannot be queried, no names are added, and the tables are reported by file
+/// number.
 pub(super) fn learn<'n>(
     tools: &Tools,
     server: &Connector,

@@ -1,4 +1,5 @@
-//! What a rejoin would do, why, how much it would copy and for how long; or why not. It only looks.
+//! Plans a rejoin: the method, the reason, the amount to copy and the estimated time, or the reason for a refusal. Planning
+//! changes nothing.
 
 use super::archive::Archive;
 use super::controldata::ControlData;
@@ -17,36 +18,36 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Instant;
 
-/// So much of the primary's WAL is fetched to see how fast it comes.
+/// The amount of the primary's WAL that is fetched to measure the transfer rate.
 const SAMPLE_BYTES: u64 = 4 << 20;
-/// What data has that was rewound or copied, until it has started.
+/// The file that rewound or copied data contains until its first start.
 pub(super) const FRESH: &str = "backup_label";
-const ORDERED: &str = "the operator ordered a rebuild";
-const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and leaves the old data beside it";
-const HINTS: &str = "without wal_log_hints = on or data checksums nothing tells which blocks it changed";
+const ORDERED: &str = "the operator requested a rebuild";
+const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps the old data next to it";
+const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hints = on or data checksums";
 
-/// What would be done, with the names of tables that only a running PostgreSQL could tell.
+/// The plan, with the table names that only a running PostgreSQL instance can provide.
 #[derive(Clone, Debug)]
 pub struct Looked {
     pub plan: Plan,
     pub(super) names: Names,
 }
 
-/// What was found, for whoever goes on.
+/// The results of the comparison, for the steps that follow.
 pub(super) struct Found {
     pub(super) own: Own,
     pub(super) stands: Stands,
     pub(super) theirs: History,
     pub(super) method: Method,
     pub(super) why: String,
-    /// What has to bring the WAL that the primary no longer has.
+    /// The archive that must supply the WAL that the primary no longer has.
     pub(super) archive: Option<Archive>,
 }
 
-/// Looks what would be done.
+/// Plans the rejoin.
 ///
 /// # Errors
-/// [`RejoinError::Refused`] if nothing may be done, and why.
+/// Returns [`RejoinError::Refused`] with the reason if the rejoin is not allowed.
 pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
@@ -56,13 +57,13 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     if let Some((method, why)) = without_looking(&tools, job, &primary)? {
         return unexamined(method, why);
     }
-    // One that does not run, or lets nobody in, is judged by its files.
+    // If PostgreSQL is not running or accepts no connections, its files are examined instead.
     let link = tools.open(&job.local).ok();
     let found = match Own::look(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
         Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
             return unexamined(
                 Method::BaseBackup,
-                format!("{ORDERED}, and its data can't be examined: {why}"),
+                format!("{ORDERED}, and the old data could not be examined: {why}"),
             );
         }
         found => found?,
@@ -70,8 +71,11 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     if let Some(standbys) = &found.own.standbys
         && found.method != Method::Nothing
     {
-        let why = format!("{standbys} streams from {}, and would follow it onto another history", job.member);
-        return Err(RejoinError::Refused(format!("{why}: point it at {} first", job.primary)));
+        let why = format!(
+            "{standbys} streams from {}, and would follow it onto a different timeline history",
+            job.member
+        );
+        return Err(RejoinError::Refused(format!("{why}: point that standby at {} first", job.primary)));
     }
     let mut names = Names::new();
     let (mut loss, mut changed) = (None, 0);
@@ -91,7 +95,7 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     Ok(Looked { plan, names })
 }
 
-/// Returns what is to be done with data that tells nothing yet, or is not there.
+/// Returns the method and the reason for data that is missing, or that cannot be compared before its first start.
 pub(super) fn without_looking(
     tools: &Tools,
     job: &Job,
@@ -105,10 +109,10 @@ pub(super) fn without_looking(
             allowed(Method::BaseBackup, &why, job, job.allowed)?;
             return Ok(Some((Method::BaseBackup, why)));
         }
-        let why = "its data was rewound or copied, and has not started since";
+        let why = "its data was rewound or copied, and has not been started since";
         return Ok(Some((Method::Follow, why.to_owned())));
     }
-    let there = data_in(&job.data_dir).map_err(at("reading", &job.data_dir))?;
+    let there = data_in(&job.data_dir).map_err(at("could not read", &job.data_dir))?;
     if !there.is_empty() {
         return Ok(None);
     }
@@ -117,13 +121,13 @@ pub(super) fn without_looking(
     Ok(Some((Method::BaseBackup, why)))
 }
 
-/// Returns where the recovery of data begins that was rewound or copied, and has not started since.
+/// Returns the position at which recovery begins, for data that was rewound or copied and has not been started since.
 pub(super) fn begins_at(data: &Path) -> Option<Lsn> {
     let label = std::fs::read_to_string(data.join(FRESH)).ok()?;
     label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.parse().ok()
 }
 
-/// Returns why data that was rewound or copied can't follow the primary, if WAL is gone that it does not have itself.
+/// Returns the reason why rewound or copied data cannot follow the primary, if it needs WAL that is no longer available.
 pub(super) fn never_consistent(
     tools: &Tools,
     job: &Job,
@@ -134,17 +138,17 @@ pub(super) fn never_consistent(
     let control = ControlData::read(tools, data)?;
     same_system(job, primary, &control)?;
     let (wal, segment) = (data.join("pg_wal"), control.segment_bytes);
-    let own = super::saved::wal_files(&wal, segment).map_err(at("reading", &wal))?;
+    let own = super::saved::wal_files(&wal, segment).map_err(at("could not read", &wal))?;
     let mut last = begin.0 / segment;
     while own.iter().any(|(.., number)| *number == last + 1) {
         last += 1;
     }
-    // A rewind also copies the segments that its source had only allocated, so their names prove nothing.
+    // A rewind also copies segments that its source had only preallocated, so the file names prove nothing.
     let from = if control.replayed > begin { control.replayed } else { Lsn(last * segment) };
     wal_gone(tools, job, primary, from, segment)
 }
 
-/// Returns a reason if neither the primary nor the archive has the WAL from a position on.
+/// Returns a reason if neither the primary nor the archive has the WAL starting at `from`.
 pub(super) fn wal_gone(
     tools: &Tools,
     job: &Job,
@@ -169,10 +173,11 @@ fn archive_with(tools: &Tools, job: &Job, file: &str) -> Result<Option<Archive>,
 }
 
 fn file_gone(job: &Job, file: &str) -> String {
-    format!("neither {} nor an archive has the WAL file {file} any more", job.primary)
+    format!("the WAL file {file} is no longer available from {} or from an archive", job.primary)
 }
 
-/// Only the operator's `--rebuild` replaces the data of another cluster.
+/// Checks that the data has the primary's system identifier. Only the operator's `--rebuild` may replace the data of another
+/// cluster.
 pub(super) fn same_system(
     job: &Job,
     primary: &Primary<'_>,
@@ -181,16 +186,16 @@ pub(super) fn same_system(
     if control.system_id == primary.system_id()? {
         return Ok(());
     }
-    let why = "its data is of another cluster: the system identifiers differ";
+    let why = "its data belongs to another cluster: the system identifiers differ";
     Err(match job.allowed.always_rebuild {
         true => RejoinError::Failed(why.to_owned()),
         false => {
-            RejoinError::Refused(format!("{} can't follow {}: {why}; {REMEDY}", job.member, job.primary))
+            RejoinError::Refused(format!("{} cannot follow {}: {why}; {REMEDY}", job.member, job.primary))
         }
     })
 }
 
-/// Adds to what is to be done how much that copies, and for how long; refuses what has no room.
+/// Completes the plan with the amount to copy and the estimated time. Refuses the plan if there is not enough space.
 fn plan(
     tools: &Tools,
     job: &Job,
@@ -207,14 +212,14 @@ fn plan(
         Method::Rewind => changed + wal_bytes()?,
         Method::BaseBackup => primary.size_bytes()? + wal_bytes()?,
     };
-    // Before PostgreSQL is stopped for it. Each step asks again for what it needs, once that is known exactly.
+    // Check before PostgreSQL is stopped. Each step checks again once its exact needs are known.
     prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
     let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
     let (primary, timeline) = (job.primary.clone(), timeline.0);
     Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })
 }
 
-/// Returns how many bytes a second come from the primary; `None` if it has nothing to measure by.
+/// Returns the transfer rate from the primary in bytes per second, or `None` if the primary has no file to measure with.
 fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
     let Some((file, _)) = primary.wal_files()?.into_iter().find(|(_, size)| *size >= SAMPLE_BYTES) else {
         return Ok(None);
@@ -227,7 +232,7 @@ fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
     Ok(Some(came.len() as u64 * 1000 / millis).filter(|speed| *speed > 0))
 }
 
-/// Compares both sides, and decides how to go about it.
+/// Compares the member with the primary, and chooses the method.
 pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) -> Result<Found, RejoinError> {
     same_system(job, primary, &own.control)?;
     let (timeline, now) = primary.position()?;
@@ -250,14 +255,16 @@ pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) ->
         _ => None,
     };
     let gone = gap.map(|file| file_gone(job, &file));
-    let past = |fork: &Lsn| format!("it has {} bytes past the fork at {fork}", own.end.bytes_since(*fork));
+    let past = |fork: &Lsn| {
+        format!("it has {} bytes of WAL after the fork point at {fork}", own.end.bytes_since(*fork))
+    };
     let (method, why) = match (&stands, gone) {
         _ if job.allowed.always_rebuild => (Method::BaseBackup, ORDERED.to_owned()),
         (Stands::Behind { .. }, None) if own.streams && own.history == theirs => {
-            (Method::Nothing, format!("it streams timeline {timeline}"))
+            (Method::Nothing, format!("it is already streaming timeline {timeline}"))
         }
         (Stands::Behind { at, .. }, None) => {
-            (Method::Follow, format!("all that it has, up to {at}, is in the primary's history"))
+            (Method::Follow, format!("all of its WAL, up to {at}, is in the primary's history"))
         }
         (Stands::Past { fork, twin: false, .. }, None) if own.control.tells_changes => {
             (Method::Rewind, past(fork))
@@ -267,7 +274,7 @@ pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) ->
         }
         (Stands::Past { fork, twin: true, .. }, _) => {
             let same =
-                "another promotion chose the same timeline number, so that pg_rewind would see no difference";
+                "another promotion chose the same timeline ID, so pg_rewind would not detect the divergence";
             (Method::BaseBackup, format!("{}: {same}", past(fork)))
         }
         (Stands::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
@@ -281,10 +288,10 @@ pub(super) fn allowed(method: Method, why: &str, job: &Job, allowed: Allowed) ->
     if method != Method::BaseBackup || allowed.rebuild {
         return Ok(());
     }
-    Err(RejoinError::Refused(format!("{} can't be rewound: {why}; {REMEDY}", job.member)))
+    Err(RejoinError::Refused(format!("{} cannot be rewound: {why}; {REMEDY}", job.member)))
 }
 
-/// Returns the first WAL file from a position on that the primary does not have.
+/// Returns the first WAL file, starting at `from`, that the primary does not have.
 pub(super) fn missing(
     primary: &Primary<'_>,
     history: &History,
@@ -294,10 +301,11 @@ pub(super) fn missing(
 ) -> Result<Option<String>, RejoinError> {
     let there: BTreeSet<(Timeline, u64)> =
         primary.wal_files()?.iter().filter_map(|(name, _)| parse_name(name, segment_bytes)).collect();
-    // A position at a segment's end has nothing of the next one yet.
+    // A position at the end of a segment does not need the next segment yet.
     for number in from.0 / segment_bytes..=now.0.saturating_sub(1) / segment_bytes {
         let end = (number + 1) * segment_bytes;
-        // The file of the newest line that had begun by its end has what was before, too.
+        // Use the newest timeline that began before the end of the segment. Its file also contains the earlier WAL of that
+        // segment.
         let line =
             history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline);
         if !there.contains(&(line, number)) {

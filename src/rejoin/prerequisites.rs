@@ -1,5 +1,6 @@
-//! Checks what a rewind or a base backup needs before the data is touched, and again when an interrupted rejoin resumes: the
-//! programs, the replication login, write access, and free space on every file system involved. It changes nothing.
+//! Checks the prerequisites of a rewind or a base backup: the programs, the replication login, write access, and free space on
+//! every file system involved. The checks run before the data is touched, and again when an interrupted rejoin resumes. They
+//! change nothing.
 
 use super::error::{RejoinError, at};
 use super::mounts::{Mounts, names_in};
@@ -17,29 +18,30 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// A base backup brings only the WAL that is written while it runs. This much is set aside for it.
+/// The space reserved for the WAL of a base backup, which includes only the WAL written while the backup runs.
 const BACKUP_WAL_BYTES: u64 = 64 << 20;
 
-/// What is about to be done.
+/// The operation to check.
 pub(super) struct Work<'w> {
     pub(super) method: Method,
-    /// Where the old data lies: the data directory, or the room of an interrupted rewind.
+    /// The location of the old data: the data directory, or the work area of an interrupted rewind.
     pub(super) data: &'w Path,
-    /// What a dry run of `pg_rewind` would copy; 0 before there was one.
+    /// The number of bytes to copy according to a dry run of `pg_rewind`, or 0 before the dry run.
     pub(super) rewind_bytes: u64,
 }
 
-/// A part of the data that may have a file system of its own.
+/// A part of the data that may be on its own file system.
 struct Area {
-    /// Relative to the data directory.
+    /// The path relative to the data directory.
     name: String,
     /// The size on the primary.
     bytes: u64,
-    /// The directory that the primary has it in, if it is a tablespace.
+    /// For a tablespace, its directory on the primary.
     location: Option<PathBuf>,
 }
 
-/// Refuses work that would fail. Returns the bytes that it needs on the file system of the data directory.
+/// Refuses an operation that would fail. Returns the number of bytes that the operation needs on the file system of the data
+/// directory.
 pub(super) fn check(
     tools: &Tools,
     job: &Job,
@@ -51,15 +53,16 @@ pub(super) fn check(
     }
     programs(job, primary, work.method)?;
     replication_login(tools, job)?;
-    let data_dir = existing(&job.data_dir).canonicalize().map_err(at("finding", &job.data_dir))?;
+    let data_dir =
+        existing(&job.data_dir).canonicalize().map_err(at("could not resolve the path", &job.data_dir))?;
     let own = match files(work.data) {
         Ok(own) => own,
-        // A base backup only renames the old data, so that may be unreadable.
+        // A base backup only renames the old data, so the old data may be unreadable.
         Err(_) if work.method == Method::BaseBackup => Vec::new(),
         Err(why) => return Err(unusable(work.data, &why)),
     };
     writable(&data_dir)?;
-    let names = data_in(work.data).map_err(at("reading", work.data))?;
+    let names = data_in(work.data).map_err(at("could not read", work.data))?;
     // Moving a directory changes its `..` entry.
     names
         .iter()
@@ -71,7 +74,7 @@ pub(super) fn check(
     }
     let needs = needs(job, primary, work, &data_dir, &own)?;
     let mut by_device: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
-    let device = |dir: &Path| fs::metadata(dir).map(|meta| meta.dev()).map_err(at("examining", dir));
+    let device = |dir: &Path| fs::metadata(dir).map(|meta| meta.dev()).map_err(at("could not examine", dir));
     for (dir, bytes) in &needs {
         let dir = existing(dir);
         writable(dir)?;
@@ -125,8 +128,8 @@ fn needs(
         };
         needs.push((dir, added));
     }
-    // The content of a mount point is copied into the room, and the new content is copied back.
-    let mounts = Mounts::read().map_err(at("finding the mount points in", data_dir))?;
+    // The contents of a mount point are copied into the work area, and the new contents are copied back.
+    let mounts = Mounts::read().map_err(at("could not find the mount points in", data_dir))?;
     for point in mounts.within(data_dir).filter(|_| job.data_dir.exists()) {
         let Ok(name) = point.strip_prefix(data_dir) else { continue };
         if !name.iter().next().and_then(|first| first.to_str()).is_some_and(super::room::is_data) {
@@ -164,10 +167,11 @@ fn programs(job: &Job, primary: &Primary<'_>, method: Method) -> Result<(), Rejo
         let problem = match program_major(&mut std::process::Command::new(&program)) {
             Some(major) if major.to_string() == theirs => continue,
             Some(major) => format!("belongs to PostgreSQL {major}"),
-            None => "can't be run".to_owned(),
+            None => "could not be run".to_owned(),
         };
         return Err(RejoinError::Refused(format!(
-            "{} {problem}: install the programs of PostgreSQL {theirs}, which {} runs, and name them in postgres.bin_directory",
+            "{} {problem}: install the programs of PostgreSQL {theirs}, which {} runs, and set \
+             postgres.bin_directory to their directory",
             program.display(),
             job.primary
         )));
@@ -175,8 +179,8 @@ fn programs(job: &Job, primary: &Primary<'_>, method: Method) -> Result<(), Rejo
     Ok(())
 }
 
-/// Rewound data becomes consistent only by streaming. The WAL receiver may have credentials that this process lacks, so only a
-/// refusal that no password would change counts.
+/// Checks that the primary accepts replication connections, because rewound data becomes consistent only by streaming. The WAL
+/// receiver may have credentials that this process lacks, so only a rejection that is independent of the password counts.
 fn replication_login(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
     let former = settings::get(&job.data_dir, "primary_conninfo")?.unwrap_or_default();
     let conninfo = job.primary_connector.conninfo().to_primary_conninfo(&former, "pgfo");
@@ -191,19 +195,24 @@ fn replication_login(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
         return Ok(());
     }
     Err(RejoinError::Refused(format!(
-        "{} refuses replication connections from {} ({}): allow them in its pg_hba.conf and for the role",
+        "{} rejects replication connections from {} ({}): allow them in its pg_hba.conf, and give the role the \
+         REPLICATION attribute",
         job.primary,
         job.member,
         last_words(&said)
     )))
 }
 
-/// `pg_rewind` stops halfway at a file that it can't write, and its dry run does not notice.
+/// Checks that all files are writable. `pg_rewind` aborts partway at a file that it cannot write, and its dry run does not
+/// detect that.
 fn rewindable(data: &Path, own: &[(String, u64)]) -> Result<(), RejoinError> {
     let links = data.join("pg_tblspc");
-    for name in names_in(&links).map_err(at("reading", &links))? {
+    for name in names_in(&links).map_err(at("could not read", &links))? {
         let link = links.join(name);
-        if if_there(names_in(&link)).map_err(at("reading", &link))?.is_none_or(|names| names.is_empty()) {
+        if if_there(names_in(&link))
+            .map_err(at("could not read", &link))?
+            .is_none_or(|names| names.is_empty())
+        {
             let why = format!("the tablespace {} is missing or empty: mount its file system", link.display());
             return Err(RejoinError::Refused(why));
         }
@@ -213,13 +222,15 @@ fn rewindable(data: &Path, own: &[(String, u64)]) -> Result<(), RejoinError> {
     paths.map(|path| data.join(path)).try_for_each(|path| writable(&path))
 }
 
-/// A tablespace that the primary created after the fork gets the same directory here.
+/// Checks that `location` is empty. A tablespace that the primary created after the fork point uses the same directory on this
+/// host.
 fn unused(location: &Path) -> Result<(), RejoinError> {
     let names = if_there(names_in(location)).map_err(|why| unusable(location, &why))?;
     match names.unwrap_or_default().is_empty() {
         true => Ok(()),
         false => Err(RejoinError::Refused(format!(
-            "the primary has a new tablespace in {}, and that directory is not empty here: move its content away, or use --rebuild",
+            "the primary has a new tablespace in {}, but that directory is not empty on this host: move its contents \
+             away, or use --rebuild",
             location.display()
         ))),
     }
@@ -227,7 +238,7 @@ fn unused(location: &Path) -> Result<(), RejoinError> {
 
 fn writable(path: &Path) -> Result<(), RejoinError> {
     match rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) {
-        // A running PostgreSQL removes files.
+        // A running PostgreSQL instance may have removed the file in the meantime.
         Ok(()) | Err(rustix::io::Errno::NOENT) => Ok(()),
         Err(why) => Err(unusable(path, &why.into())),
     }
@@ -236,7 +247,7 @@ fn writable(path: &Path) -> Result<(), RejoinError> {
 fn unusable(path: &Path, why: &std::io::Error) -> RejoinError {
     let path = path.display();
     RejoinError::Refused(format!(
-        "a rejoin has to read and write in {path} ({why}): give PostgreSQL's user access"
+        "a rejoin needs read and write access to {path} ({why}): give PostgreSQL's user access"
     ))
 }
 
@@ -246,13 +257,13 @@ fn existing(path: &Path) -> &Path {
 }
 
 fn has_room(needed: u64, dir: &Path) -> Result<(), RejoinError> {
-    let free = copy::free_bytes(dir).map_err(at("reading the free space of", dir))?;
+    let free = copy::free_bytes(dir).map_err(at("could not check the free space in", dir))?;
     if free >= needed {
         return Ok(());
     }
     let megabytes = |bytes: u64| bytes.div_ceil(1 << 20);
     Err(RejoinError::Refused(format!(
-        "{} has {} MB left, and {} MB are needed: make room there first",
+        "{} has {} MB free, but {} MB are needed: free up space there first",
         dir.display(),
         megabytes(free),
         megabytes(needed)

@@ -1,4 +1,5 @@
-//! What is asked of the new primary. It changes nothing there but a checkpoint, and a slot for this standby.
+//! The queries that a rejoin sends to the new primary. The only changes that they make there are a checkpoint and a replication
+//! slot for this standby.
 
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
@@ -8,10 +9,10 @@ use crate::events::{Lsn, SystemId, Timeline};
 use crate::postgres::Link;
 use std::path::Path;
 
-/// Of a WAL file at a time; it comes as text of twice the size.
+/// The number of bytes of a WAL file that one query fetches. They arrive as hex text of twice that size.
 const PART_BYTES: u64 = 4 << 20;
 
-/// An open session with it.
+/// An open session with the new primary.
 pub(super) struct Primary<'t> {
     tools: &'t Tools,
     link: Link,
@@ -21,13 +22,13 @@ pub(super) struct Primary<'t> {
 impl<'t> Primary<'t> {
     pub(super) fn open(tools: &'t Tools, job: &Job) -> Result<Self, RejoinError> {
         let name = job.primary.clone();
-        let link = tools
-            .open(&job.primary_connector)
-            .map_err(|why| RejoinError::Unreachable(format!("{name}, the primary, can't be asked: {why}")))?;
+        let link = tools.open(&job.primary_connector).map_err(|why| {
+            RejoinError::Unreachable(format!("could not connect to the primary {name}: {why}"))
+        })?;
         let this = Self { tools, link, name };
         if this.value("SELECT pg_is_in_recovery()")? != "f" {
             return Err(RejoinError::Refused(format!(
-                "{} is no primary: its PostgreSQL is in recovery",
+                "{} is not a primary: its PostgreSQL instance is in recovery",
                 this.name
             )));
         }
@@ -36,12 +37,16 @@ impl<'t> Primary<'t> {
 
     pub(super) fn rows(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
         self.tools.rows(&self.link, sql).map_err(|why| {
-            let remedy = if why.contains("42501") { "; docs/privileges.md has what is missing" } else { "" };
-            RejoinError::Unreachable(format!("{}, the primary, did not answer: {why}{remedy}", self.name))
+            let remedy = if why.contains("42501") {
+                "; see docs/privileges.md for the required privileges"
+            } else {
+                ""
+            };
+            RejoinError::Unreachable(format!("could not query the primary {}: {why}{remedy}", self.name))
         })
     }
 
-    /// Returns the first column of the first row; empty if there is none.
+    /// Returns the first column of the first row, or an empty string if there is none.
     pub(super) fn value(&self, sql: &str) -> Result<String, RejoinError> {
         Ok(self
             .rows(sql)?
@@ -54,7 +59,9 @@ impl<'t> Primary<'t> {
 
     fn parsed<T: std::str::FromStr>(&self, sql: &str) -> Result<T, RejoinError> {
         let text = self.value(sql)?;
-        let unclear = |_| RejoinError::Failed(format!("{} said {text:?} to {sql:?}", self.name));
+        let unclear = |_| {
+            RejoinError::Failed(format!("{} returned the unexpected result {text:?} for {sql:?}", self.name))
+        };
         text.parse().map_err(unclear)
     }
 
@@ -63,11 +70,12 @@ impl<'t> Primary<'t> {
         Ok(SystemId(number.cast_unsigned()))
     }
 
-    /// Returns the timeline that it writes, and up to where.
+    /// Returns the primary's current timeline and WAL position.
     pub(super) fn position(&self) -> Result<(Timeline, Lsn), RejoinError> {
         let file = self.value("SELECT pg_walfile_name(pg_current_wal_lsn())")?;
         let timeline = file.get(..8).and_then(|text| u32::from_str_radix(text, 16).ok());
-        let unclear = || RejoinError::Failed(format!("{} names its WAL {file:?}", self.name));
+        let unclear =
+            || RejoinError::Failed(format!("{} returned the unexpected WAL file name {file:?}", self.name));
         Ok((Timeline(timeline.ok_or_else(unclear)?), self.parsed("SELECT pg_current_wal_lsn()")?))
     }
 
@@ -76,19 +84,24 @@ impl<'t> Primary<'t> {
             1 => Vec::new(),
             number => {
                 let file = format!("{number:08X}.history");
-                let missing = || RejoinError::Failed(format!("{} has no {file}", self.name));
+                let missing = || {
+                    RejoinError::Failed(format!(
+                        "{} does not have the timeline history file {file}",
+                        self.name
+                    ))
+                };
                 self.read_wal(&file, 0, 1 << 20)?.ok_or_else(missing)?
             }
         };
         Ok(histories::read(&String::from_utf8_lossy(&text), timeline))
     }
 
-    /// Copies a file of its `pg_wal`; returns whether it has that.
+    /// Copies a file from the primary's `pg_wal`. Returns whether the primary has the file.
     pub(super) fn fetch_wal(&self, file: &str, into: &Path) -> Result<bool, RejoinError> {
         let mut whole = Vec::new();
         while let Some(part) = self.read_wal(file, whole.len() as u64, PART_BYTES)? {
             if part.is_empty() {
-                super::copy::write(into, &whole).map_err(at("writing", into))?;
+                super::copy::write(into, &whole).map_err(at("could not write", into))?;
                 return Ok(true);
             }
             whole.extend(part);
@@ -96,7 +109,7 @@ impl<'t> Primary<'t> {
         Ok(false)
     }
 
-    /// Returns a part of a file of its `pg_wal`; `None` if the file is not there.
+    /// Returns a part of a file in the primary's `pg_wal`, or `None` if the file does not exist.
     pub(super) fn read_wal(&self, file: &str, from: u64, bytes: u64) -> Result<Option<Vec<u8>>, RejoinError> {
         let sql =
             format!("SELECT encode(pg_read_binary_file('pg_wal/{file}', {from}, {bytes}, true), 'hex')");
@@ -108,7 +121,7 @@ impl<'t> Primary<'t> {
         Ok(text.as_bytes().chunks(2).map(byte).collect())
     }
 
-    /// Returns the names and sizes of the files in its `pg_wal`.
+    /// Returns the names and sizes of the files in the primary's `pg_wal`.
     pub(super) fn wal_files(&self) -> Result<Vec<(String, u64)>, RejoinError> {
         let rows = self.rows("SELECT name, size FROM pg_ls_waldir()")?;
         let file = |row: Vec<Option<String>>| {
@@ -118,12 +131,12 @@ impl<'t> Primary<'t> {
         Ok(rows.into_iter().filter_map(file).collect())
     }
 
-    /// Returns the size of all its databases.
+    /// Returns the total size of the primary's databases.
     pub(super) fn size_bytes(&self) -> Result<u64, RejoinError> {
         self.parsed("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database")
     }
 
-    /// Returns its tablespaces with their places.
+    /// Returns the primary's tablespaces with their locations.
     pub(super) fn tablespaces(&self) -> Result<Vec<(String, String)>, RejoinError> {
         let sql = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%'";
         let pair = |row: Vec<Option<String>>| {
@@ -133,12 +146,13 @@ impl<'t> Primary<'t> {
         Ok(self.rows(sql)?.into_iter().filter_map(pair).collect())
     }
 
-    /// Writes a checkpoint: until one is written after a promotion, the control file names the timeline of before.
+    /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.
     pub(super) fn checkpoint(&self) -> Result<(), RejoinError> {
         self.rows("CHECKPOINT").map(drop)
     }
 
-    /// Makes a replication slot that keeps WAL from now on, unless it is there; a temporary one is gone with this session.
+    /// Creates a replication slot that reserves WAL immediately, unless the slot exists. A temporary slot is dropped when this
+    /// session ends.
     pub(super) fn make_slot(&self, name: &str, temporary: bool) -> Result<(), RejoinError> {
         let name = name.replace('\'', "''");
         self.rows(&format!(
@@ -148,7 +162,7 @@ impl<'t> Primary<'t> {
         .map(drop)
     }
 
-    /// Learns the names of tables that it knows.
+    /// Adds the table names that the primary knows.
     pub(super) fn learn_names<'n>(
         &self,
         job: &Job,
@@ -159,21 +173,21 @@ impl<'t> Primary<'t> {
     }
 }
 
-/// Returns the name of a member's replication slot, which has fewer letters than a member's name.
+/// Returns the name of a member's replication slot. Slot names allow fewer kinds of characters than member names.
 pub fn slot_name(prefix: &str, member: &str) -> String {
     let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     format!("{prefix}_{}", member.to_ascii_lowercase().replace(|c: char| !is_part(c), "_"))
 }
 
-/// Has the new primary keep its WAL while a member rejoins, which needs all from now on.
+/// Makes the new primary retain its WAL during a rejoin, because the member needs all WAL from this point on.
 #[derive(Debug)]
 pub struct WalHeld {
-    // Closed before the runtime is gone that it works in.
+    // The connection is declared first, so that it is closed before its runtime is dropped.
     _link: Link,
     _tools: Tools,
 }
 
-/// Holds it until the returned value is dropped, or this process ends.
+/// Retains the primary's WAL until the returned value is dropped or this process exits.
 pub fn hold_wal(job: &Job) -> Result<WalHeld, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;

@@ -1,9 +1,9 @@
-//! How far a copy is, by what PostgreSQL's programs print.
+//! Tracks the progress of a copy from the output of PostgreSQL's programs.
 
 use crate::events::rejoin::{Progress, Step};
 use std::time::{Duration, Instant};
 
-/// Measures one copy. The programs of PostgreSQL tell kilobytes in lines such as `1234/56789 kB (2%) copied`.
+/// Measures one copy. PostgreSQL's programs report kilobytes in lines such as `1234/56789 kB (2%) copied`.
 pub(super) struct Meter {
     step: Step,
     begun: Instant,
@@ -15,7 +15,7 @@ impl Meter {
         Self { step, begun: Instant::now(), rest: Vec::new() }
     }
 
-    /// Takes in a piece of a program's output, and returns how far it got, if that tells.
+    /// Consumes a chunk of a program's output, and returns the progress if the chunk reports any.
     pub(super) fn read(&mut self, bytes: &[u8]) -> Option<Progress> {
         self.rest.extend_from_slice(bytes);
         let end = self.rest.iter().rposition(|byte| matches!(byte, b'\n' | b'\r'))?;

@@ -1,4 +1,4 @@
-//! The tables and databases that lost transactions truncated or dropped. Their WAL names only the files that were deleted. The new
+//! Finds the tables and databases that lost transactions truncated or dropped. Their WAL lists only the deleted files. The new
 //! primary still has those files and knows their tables, and the old data shows whether a table still exists.
 
 use super::loss::{Node, Reading};
@@ -7,7 +7,7 @@ use crate::postgres::Connector;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A table whose content a lost transaction removed as a whole.
+/// A table whose entire contents a lost transaction removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Relation {
     database: String,
@@ -16,14 +16,14 @@ pub(super) struct Relation {
     oid: String,
 }
 
-/// The keys that `lost.json` has beside the row counts.
+/// The keys of `lost.json` other than the row counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Removed {
-    /// A rewrite, such as by `VACUUM FULL`, looks the same in the WAL.
+    /// A table rewrite, for example by `VACUUM FULL`, looks the same as a truncation in the WAL.
     truncated_tables: Vec<Relation>,
     dropped_tables: Vec<Relation>,
     dropped_databases: Vec<String>,
-    /// Deleted files that no server could name, as `tablespace/database/file`.
+    /// The deleted files that no server could resolve to a name, as `tablespace/database/file`.
     unnamed_files: Vec<String>,
 }
 
@@ -66,7 +66,7 @@ impl Removed {
                         removed.truncated_tables.push(Relation { database: database.clone(), name, oid })
                     }
                     "" => removed.unnamed_files.push(file),
-                    // Indexes, sequences and TOAST tables go with their table.
+                    // Indexes, sequences and TOAST tables are covered by their table.
                     _ => {}
                 }
             }
@@ -78,7 +78,7 @@ impl Removed {
         !self.truncated_tables.is_empty()
     }
 
-    /// Marks the tables as dropped that the old data no longer has.
+    /// Marks the tables that no longer exist in the old data as dropped.
     pub(super) fn tell_apart(&mut self, tools: &Tools, old: &Connector) {
         let mut existing: BTreeMap<String, Option<Vec<Vec<String>>>> = BTreeMap::new();
         for table in std::mem::take(&mut self.truncated_tables) {
@@ -107,7 +107,7 @@ impl Removed {
     }
 }
 
-/// Returns `None` if the server can't be asked. The report then gives numbers instead of names.
+/// Runs a query, or returns `None` if the server cannot be queried. The report then shows numbers instead of names.
 fn rows(tools: &Tools, server: &Connector, database: Option<&str>, sql: &str) -> Option<Vec<Vec<String>>> {
     let connector = match database {
         Some(database) => Connector::new(server.conninfo().in_database(database)).ok()?,

@@ -1,4 +1,4 @@
-//! `pg_rewind`, tried first and then run.
+//! Runs `pg_rewind`, first as a dry run and then for real.
 
 use super::Job;
 use super::error::{RejoinError, at};
@@ -12,22 +12,22 @@ use crate::events::{Lsn, Timeline};
 use crate::postgres::{CommandReport, ConnInfo};
 use std::path::Path;
 
-/// WAL files that the old data lacks are fetched; a thousand are sixteen gigabytes.
+/// Maximum number of missing WAL files that are fetched for the old data. A thousand files are 16 GB.
 const FETCHED_MAX: usize = 1000;
 
-/// More than the record of a checkpoint takes.
+/// An upper bound on the size of a checkpoint record.
 const CHECKPOINT_BYTES_MAX: u64 = 256;
 
-/// What a trial tells.
+/// The result of a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Trial {
-    /// Where the last checkpoint lies that both sides have, and its timeline; `None` if `pg_rewind` sees no need.
+    /// The position and timeline of the last common checkpoint, or `None` if `pg_rewind` finds that no rewind is required.
     pub(super) checkpoint: Option<(Lsn, Timeline)>,
     pub(super) copy_bytes: u64,
 }
 
-/// Looks what a rewind would do. It changes nothing but for WAL that it lacks: `fetch` brings a file to a place, and tells whether
-/// it could.
+/// Runs `pg_rewind` as a dry run. The only change is that missing WAL files are added: `fetch` copies a file to the given path,
+/// and returns whether it succeeded.
 pub(super) fn trial(
     tools: &Tools,
     job: &Job,
@@ -49,7 +49,7 @@ pub(super) fn trial(
             return Err(why);
         }
     }
-    Err(RejoinError::Failed("pg_rewind needs more WAL than it can reasonably fetch".to_owned()))
+    Err(RejoinError::Failed("pg_rewind needs too many missing WAL files to fetch them all".to_owned()))
 }
 
 /// Rewinds the data in a directory.
@@ -70,10 +70,10 @@ pub(super) fn run(
         }
     });
     succeeded("pg_rewind", &report)?;
-    // What it says of a diverged line whose number is the same.
+    // `pg_rewind` prints this for a diverged timeline that has the same ID.
     match String::from_utf8_lossy(&words).contains("no rewind required") {
         true => Err(RejoinError::Failed(format!(
-            "pg_rewind saw no difference: {}",
+            "pg_rewind did not detect the divergence: {}",
             last_words(&report.output_tail)
         ))),
         false => Ok(()),
@@ -96,7 +96,8 @@ fn rewind(
     tools.run("pg_rewind", &arguments, env.as_slice(), &mut |_| {}, said)
 }
 
-/// Returns the connection string for PostgreSQL's programs, without the password, and that apart: everybody can read arguments.
+/// Returns the connection string for PostgreSQL's programs and, separately, the password. Command-line arguments are visible to
+/// all users.
 pub(super) fn source(job: &Job) -> (String, Option<String>) {
     ConnInfo::password_apart(&job.primary_connector.conninfo().to_libpq_string("pgfo rejoin"))
 }
@@ -111,8 +112,8 @@ fn parse(said: &str) -> Trial {
     Trial { checkpoint, copy_bytes: megabytes << 20 }
 }
 
-/// Returns whether a dry run in the data directory failed on a file that the real run, in the room, will not see: a `lost+found`,
-/// or a `log` that is a link here and a directory on the primary.
+/// Returns whether a dry run in the data directory failed on a file that the real run in the work area will not see. Examples
+/// are `lost+found`, and a `log` that is a link on this host but a directory on the primary.
 fn failed_outside_the_data(said: &str, data: &Path) -> bool {
     let Some((_, rest)) = said.split_once("reading target file list") else { return false };
     let Some(file) = rest.split('"').nth(1).map(Path::new) else { return false };
@@ -123,14 +124,14 @@ fn failed_outside_the_data(said: &str, data: &Path) -> bool {
     first.is_some_and(|first| !is_data(first) || in_mount_point)
 }
 
-/// Returns the WAL file that it could not open.
+/// Returns the WAL file that `pg_rewind` could not open.
 fn lacking(said: &str) -> Option<&str> {
     let (_, rest) = said.split_once("could not open file \"")?;
     let file = rest.split('"').next()?.rsplit('/').next()?;
     (file.len() == 24 && file.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(file)
 }
 
-/// Returns where the recovery from a checkpoint begins.
+/// Returns the redo position of a checkpoint.
 pub(super) fn redo_of(
     tools: &Tools,
     wal: &Path,
@@ -142,7 +143,11 @@ pub(super) fn redo_of(
     let arguments: Vec<&str> = ["-n", "1"].into_iter().chain(arguments.iter().map(String::as_str)).collect();
     let said = tools.text("pg_waldump", &arguments)?;
     let redo = said.split_once(" redo ").and_then(|(_, rest)| rest.split(';').next()?.trim().parse().ok());
-    redo.ok_or_else(|| at("reading the checkpoint in", wal)(format!("no checkpoint at {checkpoint}: {said}")))
+    redo.ok_or_else(|| {
+        at("could not read the checkpoint record in", wal)(format!(
+            "no checkpoint record at {checkpoint}: {said}"
+        ))
+    })
 }
 
 #[cfg(test)]

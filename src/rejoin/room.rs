@@ -1,5 +1,6 @@
-//! The room beside the data directory, on the same file system, where data lies while it is worked on, and what is kept of the old
-//! one. Only PostgreSQL's own data ever moves: configuration, certificates, logs and `standby.signal` stay where they are.
+//! The work area: a directory next to the data directory, on the same file system. It holds the data during a rejoin, and the
+//! parts of the old data that are kept. Only PostgreSQL's own data is ever moved. Configuration files, certificates, logs and
+//! `standby.signal` stay in place.
 
 use super::copy::{flush_dir, make_dir};
 use super::error::{RejoinError, at};
@@ -10,49 +11,53 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Without it PostgreSQL takes a directory for none of its own: it leaves first, and comes last.
+/// PostgreSQL does not start in a directory without this file, so the file is moved out first and moved in last.
 const FIRST: &str = "PG_VERSION";
-/// Base backups and rewinds that another member takes from here leave out what begins so.
+/// The name of a work area inside the data directory. Base backups and rewinds that another member takes from this member skip
+/// names that begin with `pgsql_tmp`.
 const INSIDE: &str = "pgsql_tmp.pgfo";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Room {
-    /// The data directory, by its real name.
+    /// The canonical path of the data directory.
     data: PathBuf,
     path: PathBuf,
 }
 
 impl Room {
-    /// Makes the room: beside the data directory, or within it where that is a mount point, or nobody may write beside it.
+    /// Creates the work area next to the data directory. It is created inside the data directory instead if that is a mount
+    /// point, or if its parent is not writable.
     pub(super) fn make(data_dir: &Path) -> Result<Self, RejoinError> {
-        let data = data_dir.canonicalize().map_err(at("finding", data_dir))?;
+        let data = data_dir.canonicalize().map_err(at("could not resolve the path", data_dir))?;
         let beside = PathBuf::from(format!("{}.pgfo", data.display()));
         let here = |path: &Path| fs::metadata(path).map(|meta| meta.dev());
-        let mounts = Mounts::read().map_err(at("finding the mount points of", &data))?;
+        let mounts = Mounts::read().map_err(at("could not find the mount points in", &data))?;
         let fits = !mounts.is_point(&data)
             && !mounts.is_point(&beside)
             && make_dir(&beside).is_ok()
-            && here(&beside).and_then(|other| Ok(here(&data)? == other)).map_err(at("looking at", &data))?;
+            && here(&beside)
+                .and_then(|other| Ok(here(&data)? == other))
+                .map_err(at("could not examine", &data))?;
         if !fits {
-            // One that is not empty is another's.
+            // This fails for a directory that is not empty, which belongs to something else.
             let _left = fs::remove_dir(&beside);
         }
         let path = if fits { beside } else { data.join(INSIDE) };
-        make_dir(&path).map_err(at("making", &path))?;
+        make_dir(&path).map_err(at("could not create", &path))?;
         Ok(Self { data, path })
     }
 
-    /// Returns the room that holds work of an earlier run, if there is one.
+    /// Returns the work area that holds the unfinished work of an earlier run, if there is one.
     pub(super) fn existing(data_dir: &Path) -> Result<Option<Self>, RejoinError> {
-        let data = data_dir.canonicalize().map_err(at("finding", data_dir))?;
+        let data = data_dir.canonicalize().map_err(at("could not resolve the path", data_dir))?;
         let places = [PathBuf::from(format!("{}.pgfo", data.display())), data.join(INSIDE)];
         let mut rooms = places.into_iter().map(|path| Self { data: data.clone(), path });
         Ok(rooms.find(|room| room.work().exists()))
     }
 
-    /// Returns the room that an earlier run made.
+    /// Returns the work area that an earlier run created.
     pub(super) fn known(data_dir: &Path, path: PathBuf) -> Result<Self, RejoinError> {
-        Ok(Self { data: data_dir.canonicalize().map_err(at("finding", data_dir))?, path })
+        Ok(Self { data: data_dir.canonicalize().map_err(at("could not resolve the path", data_dir))?, path })
     }
 
     pub(super) fn data(&self) -> &Path {
@@ -63,32 +68,33 @@ impl Room {
         &self.path
     }
 
-    /// Where the data is rewound.
+    /// Returns the directory in which the data is rewound.
     pub(super) fn work(&self) -> PathBuf {
         self.path.join("work")
     }
 
-    /// Where a new base backup is made.
+    /// Returns the directory in which a new base backup is created.
     pub(super) fn new_data(&self) -> PathBuf {
         self.path.join("new")
     }
 
-    /// What tells how the data was before a rewind.
+    /// Returns the directory that records the state of the data before a rewind.
     pub(super) fn before(&self) -> PathBuf {
         self.path.join("before")
     }
 
-    /// What is kept of the old data for the operator.
+    /// Returns the directory with the old data that is kept for the operator.
     pub(super) fn kept(&self, stamp: &str) -> PathBuf {
         self.path.join(stamp)
     }
 
-    /// Moves PostgreSQL's data from one directory to another; repeated after an interruption, it goes on.
+    /// Moves PostgreSQL's data from one directory to another. After an interruption, a second call completes the move.
     pub(super) fn relocate(from: &Path, to: &Path) -> Result<(), RejoinError> {
         Self::relocate_if(from, to, || Ok(()))
     }
 
-    /// As [`Room::relocate`], if `free` says so once nobody can start PostgreSQL there any more.
+    /// Like [`Room::relocate`], but only if `free` succeeds. `free` is called once PostgreSQL can no longer be started in
+    /// `from`.
     pub(super) fn relocate_if(
         from: &Path,
         to: &Path,
@@ -97,49 +103,52 @@ impl Room {
         if !from.exists() {
             return Ok(());
         }
-        make_dir(to).map_err(at("making", to))?;
-        let mounts = Mounts::read().map_err(at("finding the mount points of", from))?;
-        let mut names = entries(from, is_data).map_err(at("reading", from))?;
-        // From the data directory it goes first, to it last: in between, nobody can start either.
+        make_dir(to).map_err(at("could not create", to))?;
+        let mounts = Mounts::read().map_err(at("could not find the mount points in", from))?;
+        let mut names = entries(from, is_data).map_err(at("could not read", from))?;
+        // `PG_VERSION` leaves the source first and arrives at the target last, so PostgreSQL cannot start in either directory
+        // in between.
         names.retain(|name| name != FIRST);
         let arrives = to.join(FIRST);
         let leaves = from.join(FIRST);
         let held = arrives.with_extension("moved");
         if leaves.exists() {
-            fs::rename(&leaves, &held).map_err(at("moving", &leaves))?;
+            fs::rename(&leaves, &held).map_err(at("could not move", &leaves))?;
             if let Err(why) = free() {
-                fs::rename(&held, &leaves).map_err(at("moving", &held))?;
+                fs::rename(&held, &leaves).map_err(at("could not move", &held))?;
                 return Err(why);
             }
-            flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("flushing", from))?;
+            flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("could not fsync", from))?;
         }
         for name in names {
-            mounts.transfer(&from.join(&name), &to.join(&name)).map_err(at("moving", &from.join(&name)))?;
+            mounts
+                .transfer(&from.join(&name), &to.join(&name))
+                .map_err(at("could not move", &from.join(&name)))?;
         }
-        flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("flushing", to))?;
+        flush_dir(from).and_then(|()| flush_dir(to)).map_err(at("could not fsync", to))?;
         if held.exists() {
-            fs::rename(&held, &arrives).map_err(at("moving", &held))?;
-            flush_dir(to).map_err(at("flushing", to))?;
+            fs::rename(&held, &arrives).map_err(at("could not move", &held))?;
+            flush_dir(to).map_err(at("could not fsync", to))?;
         }
         Ok(())
     }
 
-    /// Moves each other directory named `pg_…` into the data directory, unless that has its own. An extension may keep its files in
-    /// one, and release 0.2 moved all of them into the room.
+    /// Moves every other directory named `pg_…` into the data directory, unless the data directory already has one with that
+    /// name. An extension may keep its files in such a directory, and release 0.2 moved all of them into the work area.
     pub(super) fn take_over_missing(&self, from: &Path) -> Result<(), RejoinError> {
         let is_other = |name: &str| name.starts_with("pg_") && !name.contains('.') && !is_data(name);
-        for name in entries(from, is_other).map_err(at("reading", from))? {
+        for name in entries(from, is_other).map_err(at("could not read", from))? {
             let place = self.data.join(&name);
             if fs::symlink_metadata(&place).is_err() {
-                fs::rename(from.join(&name), &place).map_err(at("writing", &place))?;
+                fs::rename(from.join(&name), &place).map_err(at("could not write", &place))?;
             }
         }
         Ok(())
     }
 }
 
-/// Returns the names of what is PostgreSQL's data in a data directory; none if that is not there. The mount points that data has
-/// left behind do not count.
+/// Returns the entries of a data directory that are PostgreSQL's data. The result is empty if the directory does not exist.
+/// Mount points that were left empty when the data was moved do not count.
 pub(super) fn data_in(dir: &Path) -> io::Result<Vec<String>> {
     let names = entries(dir, is_data)?;
     if names.is_empty() || names.iter().any(|name| name == FIRST) {
@@ -162,7 +171,8 @@ fn entries(dir: &Path, wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>>
     Ok(names)
 }
 
-/// Returns whether an entry of a data directory is part of the data. Any other, such as `pg_log`, belongs to the member.
+/// Returns whether an entry of a data directory is part of the data. Every other entry, such as `pg_log`, belongs to the
+/// member.
 pub(super) fn is_data(name: &str) -> bool {
     const DATA: &str = "base global pg_commit_ts pg_dynshmem pg_logical pg_multixact pg_notify pg_replslot pg_serial \
         pg_snapshots pg_stat pg_stat_tmp pg_subtrans pg_tblspc pg_twophase pg_wal pg_xact pg_tde \
@@ -191,7 +201,7 @@ mod tests {
         assert!(data.join("standby.signal").exists() && data.join("pg_hba.conf").exists());
         let there = room.work().join("pg_wal").canonicalize().unwrap();
         assert_eq!(there, outer.path().join("wal").canonicalize().unwrap());
-        // As after a kill in between.
+        // Simulate a kill in the middle of the move.
         fs::rename(room.work().join("base"), data.join("base")).unwrap();
         fs::rename(room.work().join("PG_VERSION"), data.join("PG_VERSION.moved")).unwrap();
         assert!(!data.join("PG_VERSION").exists());

@@ -1,5 +1,5 @@
-//! Does what a plan says, step by step. Each step can be repeated, and what would keep PostgreSQL from starting is noted before it
-//! happens: the next run goes on from there.
+//! Carries out a plan step by step. Every step can be repeated. A step that would prevent PostgreSQL from starting is recorded
+//! before it runs, so that the next run can resume from there.
 
 use super::archive::{Archive, setting};
 use super::controldata::ControlData;
@@ -23,15 +23,15 @@ use crate::restore_command::{is_of_other_file, limited_to};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// What a PostgreSQL that was just stopped may still take to be gone.
+/// How long the processes of a PostgreSQL instance that was just stopped may take to exit.
 const GONE_MAX: Duration = Duration::from_secs(10);
 
-/// What was done.
+/// The result of a rejoin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     pub method: Method,
     pub loss: Option<Loss>,
-    /// Where what is left of the old data lies.
+    /// The directory that holds the kept parts of the old data.
     pub kept: Option<PathBuf>,
     /// The commands that open the old data, if all of it was kept.
     pub open_by: Option<String>,
@@ -42,14 +42,14 @@ fn nobody_works_in(data_dir: &Path) -> Result<(), RejoinError> {
         Sweep::Gone { .. } => Ok(()),
         Sweep::Remains { left, .. } => {
             let who: Vec<_> = left.iter().map(|p| format!("{} (process {})", p.name, p.pid)).collect();
-            let what = format!("{} works in {}", who.join(", "), data_dir.display());
-            Err(RejoinError::Refused(format!("{what}: end it first")))
+            let what = format!("found {} running in {}", who.join(", "), data_dir.display());
+            Err(RejoinError::Refused(format!("{what}: stop each such process first")))
         }
         Sweep::Unknown(why) => Err(RejoinError::Failed(why.to_string())),
     }
 }
 
-/// One run.
+/// One run of a rejoin.
 struct Run<'r> {
     job: &'r Job,
     tools: &'r Tools,
@@ -59,8 +59,8 @@ struct Run<'r> {
     tell: &'r mut dyn FnMut(News),
 }
 
-/// Makes the data that of a standby of the new primary, or goes on where an earlier run ended. PostgreSQL must be stopped, and the
-/// lock keeps it so. `looked` is what was found before it was stopped.
+/// Turns the data into a standby of the new primary, or resumes an earlier run. PostgreSQL must be stopped, and the lock keeps
+/// it stopped. `looked` holds the results of planning, from before PostgreSQL was stopped.
 pub fn run(
     job: &Job,
     looked: Option<&Looked>,
@@ -71,14 +71,17 @@ pub fn run(
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
     let names = looked.map(|looked| looked.names.clone()).unwrap_or_default();
-    let unfinished = State::load(&job.state_dir).map_err(at("reading the state in", &job.state_dir))?;
+    let unfinished =
+        State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, tell };
     let done = match unfinished {
         None => run.begin(),
         Some(state) => run.go_on(state),
     }?;
     if let Err(why) = super::timelines::adopt_those_of_primary(&tools, job, &run.primary) {
-        (run.tell)(News::Note(format!("the standby may follow any timeline in the WAL archive: {why}")));
+        (run.tell)(News::Note(format!(
+            "could not restrict the WAL archive to the primary's timelines, so the standby may follow any timeline in it: {why}"
+        )));
     }
     Ok(done)
 }
@@ -91,8 +94,8 @@ impl Run<'_> {
     fn begin(&mut self) -> Result<Done, RejoinError> {
         let job = self.job;
         let data = &job.data_dir;
-        // From here on whoever starts it gets a standby.
-        seal::seal(data).map_err(at("sealing", data))?;
+        // From this point on, PostgreSQL can only start as a standby.
+        seal::seal(data).map_err(at("could not create standby.signal in", data))?;
         self.keep_abandoned_work()?;
         match plan::without_looking(self.tools, job, &self.primary)? {
             Some((Method::BaseBackup, _)) => return self.rebuild(None, None),
@@ -101,7 +104,9 @@ impl Run<'_> {
         }
         let (found, diverged) = match self.examine() {
             Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
-                (self.tell)(News::Note(format!("the old data is kept without a report: {why}")));
+                (self.tell)(News::Note(format!(
+                    "the old data is kept, but no loss report could be written: {why}"
+                )));
                 return self.rebuild(None, None);
             }
             examined => examined?,
@@ -112,12 +117,14 @@ impl Run<'_> {
         match (found.method, diverged) {
             (Method::Nothing | Method::Follow, _) => self.follow(&found, diverged, protected),
             (Method::Rewind, Some(diverged)) => self.rewind(&found, diverged, protected),
-            (Method::Rewind, None) => Err(RejoinError::Failed("nothing is past the fork".to_owned())),
+            (Method::Rewind, None) => {
+                Err(RejoinError::Failed("there is no WAL after the fork point to rewind".to_owned()))
+            }
             (Method::BaseBackup, _) => self.rebuild(diverged, None),
         }
     }
 
-    /// Lets the data recover, compares it with the primary's, and reads the WAL that only it has.
+    /// Runs crash recovery if necessary, compares the data with the primary's, and reads the WAL that only this member has.
     fn examine(&mut self) -> Result<(Found, Option<Diverged>), RejoinError> {
         let job = self.job;
         let control = ControlData::read(self.tools, &job.data_dir)?;
@@ -137,23 +144,24 @@ impl Run<'_> {
         Ok((found, diverged))
     }
 
-    /// The state of an interrupted rewind may have been moved away with the event log. Its data is kept like any old data.
+    /// Keeps the data of an interrupted rewind whose state is missing, like any other old data. The state may have been moved
+    /// away together with the event log.
     fn keep_abandoned_work(&mut self) -> Result<(), RejoinError> {
         let Some(room) = Room::existing(&self.job.data_dir)? else { return Ok(()) };
-        if !data_in(&room.work()).map_err(at("reading", &room.work()))?.is_empty() {
+        if !data_in(&room.work()).map_err(at("could not read", &room.work()))?.is_empty() {
             let place = room.kept(&format!("{}-abandoned", stamp()));
-            std::fs::rename(room.work(), &place).map_err(at("moving", &room.work()))?;
+            std::fs::rename(room.work(), &place).map_err(at("could not move", &room.work()))?;
             (self.tell)(News::Note(format!("the data of an earlier rejoin is kept in {}", place.display())));
         }
         Ok(())
     }
 
-    /// Checks the prerequisites; returns the bytes that the work needs on the file system of the room.
+    /// Checks the prerequisites. Returns the number of bytes that the operation needs on the file system of the work area.
     fn check(&self, method: Method, data: &Path, rewind_bytes: u64) -> Result<u64, RejoinError> {
         prerequisites::check(self.tools, self.job, &self.primary, &Work { method, data, rewind_bytes })
     }
 
-    /// Copies all data into `kept`, and leaves `needed` bytes free. R4: protected data is not changed without that copy.
+    /// Copies all data into `kept`, leaving `needed` bytes free. R4: protected data is never changed without that copy.
     fn keep_copy(
         &mut self,
         (room, kept): (&Room, &Path),
@@ -165,11 +173,13 @@ impl Run<'_> {
             return kept::make_openable(kept, &own.control);
         }
         if let Some(diverged) = protected {
-            copy::remove(kept).map_err(at("removing", kept))?;
-            let why = format!("{} has no room for a copy", room.path().display());
+            copy::remove(kept).map_err(at("could not remove", kept))?;
+            let why = format!("{} does not have enough free space for a copy", room.path().display());
             return Err(discard::waits(self.job, &diverged.found, &why));
         }
-        (self.tell)(News::Note("there is no room for a copy of the old data: its WAL is kept".to_owned()));
+        (self.tell)(News::Note(
+            "there is not enough free space for a copy of the old data, so only its WAL is kept".to_owned(),
+        ));
         Ok(())
     }
 
@@ -183,8 +193,8 @@ impl Run<'_> {
         })
     }
 
-    /// Data that was rewound or copied, and has not started since, has to start as it is: its first start needs WAL that only the
-    /// primary may have.
+    /// Points data that was rewound or copied, and has not been started since, at the primary without examining it. Its first
+    /// start needs WAL that may exist only on the primary.
     fn point_fresh(&mut self) -> Result<Done, RejoinError> {
         self.step(Step::PutBack);
         let (timeline, _) = self.primary.position()?;
@@ -192,7 +202,8 @@ impl Run<'_> {
         Ok(Done { method: Method::Follow, loss: None, kept: None, open_by: None })
     }
 
-    /// Nothing that was replayed is undone. WAL past the fork that was only received is moved into the room.
+    /// Points the data at the primary without undoing anything that was replayed. WAL after the fork point that was received
+    /// but not replayed is moved into the work area.
     fn follow(
         &mut self,
         found: &Found,
@@ -212,12 +223,13 @@ impl Run<'_> {
             }
             let into = kept.join("wal");
             let (wal, segment) = (self.job.data_dir.join("pg_wal"), found.own.control.segment_bytes);
-            copy::make_dir(&into).map_err(at("making", &into))?;
-            for (name, _, number) in saved::wal_files(&wal, segment).map_err(at("reading", &wal))? {
+            copy::make_dir(&into).map_err(at("could not create", &into))?;
+            for (name, _, number) in saved::wal_files(&wal, segment).map_err(at("could not read", &wal))? {
                 if number >= fork.0 / segment {
                     copy::file(&wal.join(&name), &into.join(&name))
-                        .map_err(at("saving", &wal.join(&name)))?;
-                    std::fs::remove_file(wal.join(&name)).map_err(at("removing", &wal.join(&name)))?;
+                        .map_err(at("could not save", &wal.join(&name)))?;
+                    std::fs::remove_file(wal.join(&name))
+                        .map_err(at("could not remove", &wal.join(&name)))?;
                 }
             }
             left = Some(kept);
@@ -232,7 +244,7 @@ impl Run<'_> {
 
     fn rewind(&mut self, found: &Found, diverged: &Diverged, protected: bool) -> Result<Done, RejoinError> {
         let job = self.job;
-        // Without it the member's logs can't be protected.
+        // Fail early if the log directory is unknown, because the member's logs could not be protected.
         logs::directory(self.tools, &job.data_dir)?;
         self.step(Step::Checkpoint);
         self.primary.checkpoint()?;
@@ -240,8 +252,8 @@ impl Run<'_> {
             Some(archive) => Some(archive.clone()),
             None => Archive::find(self.tools, &job.data_dir, &job.state_dir)?,
         };
-        // An old primary that started as a standby has removed what is older than its last checkpoint, and a rewind begins before
-        // the fork.
+        // A rewind begins before the fork point, but a former primary that was started as a standby has removed the WAL before
+        // its last checkpoint.
         let fetch = |file: &str, into: &Path| {
             let archived = archive.as_ref().is_some_and(|archive| archive.fetch(self.tools, file, into));
             if archived { Ok(true) } else { self.primary.fetch_wal(file, into) }
@@ -249,7 +261,7 @@ impl Run<'_> {
         saved::name_by_checkpoint(&job.data_dir, &found.own)?;
         let trial = rewind::trial(self.tools, job, &job.data_dir, &fetch);
         let tried = trial.and_then(|trial| {
-            let unseen = || RejoinError::Failed("pg_rewind sees no difference".to_owned());
+            let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
             Ok((trial, trial.checkpoint.ok_or_else(unseen)?))
         });
         let (trial, checkpoint) = match tried {
@@ -277,39 +289,41 @@ impl Run<'_> {
         saved::save_wal(&job.data_dir, &kept.join("wal"), redo.0 / segment, segment)?;
         self.tell_loss(diverged, &kept)?;
         saved::note(&job.data_dir, &room)?;
-        copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
+        copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
         let state = State { phase: Phase::Rewinding, ..state };
         state.save(&job.state_dir)?;
         self.rewind_in_room(&room, &state)
     }
 
-    /// Moves the data out of its directory. A start that was allowed just before this rejoin began may only come now.
+    /// Moves the data out of the data directory. A PostgreSQL start that was allowed just before this rejoin began may still be
+    /// about to happen.
     fn vacate(&self, room: &Room, to: &Path) -> Result<(), RejoinError> {
         if room.data().join("PG_VERSION").exists() {
             match logs::directory(self.tools, room.data()) {
                 Ok(dir) => logs::set_aside(room, &dir)?,
-                // After a base backup the old data stays, with any logs in it.
+                // After a base backup the old data is kept, including any logs in it.
                 Err(_) if to != room.work() => {}
                 Err(why) => return Err(why),
             }
         }
         let vacated = Room::relocate_if(room.data(), to, || nobody_works_in(room.data()));
         if matches!(vacated, Err(RejoinError::Refused(_))) {
-            // All is where it was.
+            // The data has not been moved.
             logs::put_back(room)?;
             State::forget(&self.job.state_dir)?;
         }
         vacated
     }
 
-    /// Reads what is lost while all of it is there, and writes that down.
+    /// Determines what is lost while the old data is still intact, and writes the report.
     fn tell_loss(&mut self, diverged: &Diverged, kept: &Path) -> Result<(), RejoinError> {
         self.step(Step::TellLoss);
         let reading = &diverged.reading;
         self.primary.learn_names(self.job, reading.common(), &mut self.names);
         let mut removed = Removed::named(self.tools, &self.job.primary_connector, reading);
         let unnamed = !reading.tables.keys().all(|table| self.names.contains_key(table));
-        // Only the old data knows the tables that were made or dropped past the fork. A start would replay WAL that it only received.
+        // Only the old data knows the tables that were created or dropped after the fork point. It is not started if that
+        // would replay WAL that was only received.
         if (unnamed || removed.has_tables()) && diverged.replayed {
             let (tools, names) = (self.tools, &mut self.names);
             let asked = settle::run_alone(tools, self.job, |old| {
@@ -318,7 +332,7 @@ impl Run<'_> {
             });
             match asked {
                 Err(why) if self.job.allowed.always_rebuild => {
-                    (self.tell)(News::Note(format!("some tables stay unnamed: {why}")));
+                    (self.tell)(News::Note(format!("could not determine the names of some tables: {why}")));
                 }
                 asked => asked?,
             }
@@ -337,7 +351,8 @@ impl Run<'_> {
         let theirs = self.primary.history(timeline)?;
         let line = control.timeline.max(control.replayed_timeline);
         let fork = histories::fork(&history_in(&work, line)?, &theirs).and_then(|fork| fork.at);
-        let fork = fork.ok_or_else(|| RejoinError::Failed("the histories don't part any more".to_owned()));
+        let fork =
+            fork.ok_or_else(|| RejoinError::Failed("the timeline histories no longer diverge".to_owned()));
         // The source of an interrupted run may have failed, and its successor may lack the WAL.
         plan::same_system(job, &self.primary, &control)?;
         if let Ok(fork) = &fork
@@ -347,12 +362,12 @@ impl Run<'_> {
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
         }
         self.step(Step::Rewind);
-        // Another primary may lead since the run that was interrupted.
+        // The primary may have changed since the interrupted run.
         self.primary.checkpoint()?;
         for (oid, location) in self.primary.tablespaces()? {
-            // One that the new primary made since has the same place here.
+            // A tablespace that the new primary created after the fork point uses the same directory on this host.
             if std::fs::symlink_metadata(work.join("pg_tblspc").join(oid)).is_err() {
-                copy::make_dir(Path::new(&location)).map_err(at("making", Path::new(&location)))?;
+                copy::make_dir(Path::new(&location)).map_err(at("could not create", Path::new(&location)))?;
             }
         }
         self.lock.share(true)?;
@@ -369,7 +384,7 @@ impl Run<'_> {
         Ok(done)
     }
 
-    /// A rewind did not work: everything is copied, if that is allowed.
+    /// Takes a base backup after a failed rewind, if that is allowed.
     fn rebuild_instead(
         &mut self,
         diverged: Option<&Diverged>,
@@ -380,14 +395,16 @@ impl Run<'_> {
             if state.is_none() {
                 allowed(Method::BaseBackup, &why.to_string(), self.job, self.job.allowed)?;
             }
-            let remedy = "run `pgfo rejoin` again, or with --rebuild";
-            return Err(RejoinError::Failed(format!("{why}; the data can't be started as it is: {remedy}")));
+            let remedy = "run `pgfo rejoin` again, or run it with --rebuild";
+            return Err(RejoinError::Failed(format!(
+                "{why}; PostgreSQL cannot start with the data in its current state: {remedy}"
+            )));
         }
-        (self.tell)(News::Note(format!("{why}; a new base backup is taken instead")));
+        (self.tell)(News::Note(format!("{why}; taking a new base backup instead")));
         self.rebuild(diverged, state)
     }
 
-    /// Takes a base backup into the room, and changes nothing else until it is whole.
+    /// Takes a base backup into the work area. Nothing else is changed until the backup is complete.
     fn rebuild(&mut self, diverged: Option<&Diverged>, state: Option<&State>) -> Result<Done, RejoinError> {
         let job = self.job;
         let room = match state {
@@ -396,12 +413,12 @@ impl Run<'_> {
         };
         let stamp = state.map_or_else(|| unused_stamp(&room), |state| state.stamp.clone());
         let kept = room.kept(&stamp);
-        // What an earlier attempt copied takes room.
-        copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
+        // Free the space used by the copy of an earlier attempt.
+        copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
         let old = if state.is_some() { room.work() } else { job.data_dir.clone() };
         self.check(Method::BaseBackup, &old, 0)?;
         if state.is_some() && !kept::is_openable(&kept) {
-            let note = "a rewind had begun to change the old data, so what is kept of it may be inconsistent";
+            let note = "a rewind had already begun to change the old data, so the old data that is kept may be inconsistent";
             (self.tell)(News::Note(note.to_owned()));
         }
         if let Some(diverged) = diverged {
@@ -419,17 +436,17 @@ impl Run<'_> {
     }
 
     fn move_aside(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
-        // A copy from before a failed rewind must stay as it is.
+        // A copy that was made before a failed rewind must stay unchanged.
         let has_copy = kept::is_openable(&room.kept(&state.stamp));
         let old = room.kept(&state.stamp).join(if has_copy { "partly-rewound" } else { "data" });
         self.vacate(room, &old)?;
         Room::relocate(&room.work(), &old)?;
-        if data_in(&old).map_err(at("reading", &old))?.is_empty() {
-            copy::remove(&old).map_err(at("removing", &old))?;
-            // Where nothing was, nothing is kept; a report of what was lost stays.
+        if data_in(&old).map_err(at("could not read", &old))?.is_empty() {
+            copy::remove(&old).map_err(at("could not remove", &old))?;
+            // If there was no old data, remove the empty directory. A loss report in it is kept.
             let _kept = std::fs::remove_dir(room.kept(&state.stamp));
         } else if !has_copy && let Ok(control) = ControlData::read(self.tools, &old) {
-            // What was half rewound may not be readable any more.
+            // Partly rewound data may no longer be readable.
             kept::make_openable(&room.kept(&state.stamp), &control)?;
         }
         let state = State { phase: Phase::PuttingBack, ..state.clone() };
@@ -442,14 +459,14 @@ impl Run<'_> {
         let data = room.data();
         let signal = data.join(seal::SEAL_FILE);
         if !signal.exists() {
-            copy::write(&signal, b"").map_err(at("writing", &signal))?;
+            copy::write(&signal, b"").map_err(at("could not write", &signal))?;
         }
         let from = if room.new_data().exists() { room.new_data() } else { room.work() };
         let (timeline, now) = self.primary.position()?;
         let theirs = self.primary.history(timeline)?;
         let archive = match begins_at(&from) {
             Some(begin) => {
-                // A move that was interrupted may have taken the control file along.
+                // An interrupted move may already have moved the control file.
                 let control =
                     ControlData::read(self.tools, &from).or_else(|_| ControlData::read(self.tools, data));
                 let segment = control?.segment_bytes;
@@ -469,12 +486,13 @@ impl Run<'_> {
         logs::put_back(room)?;
         State::forget(&self.job.state_dir)?;
         for left in [room.new_data(), room.work(), room.before()] {
-            copy::remove(&left).map_err(at("removing", &left))?;
+            copy::remove(&left).map_err(at("could not remove", &left))?;
         }
         self.done(method, room.kept(&state.stamp))
     }
 
-    /// A data directory that was lost had the configuration in it, unless that is found elsewhere: the primary's takes its place.
+    /// Copies the primary's configuration files if this member has none. They are lost together with the data directory, unless
+    /// they are stored elsewhere.
     fn bring_configuration(&self, from: &Path) -> Result<(), RejoinError> {
         let data = &self.job.data_dir;
         if setting(self.tools, data, "port", None).is_ok() {
@@ -483,38 +501,41 @@ impl Run<'_> {
         for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {
             let (file, place) = (from.join(name), data.join(name));
             if file.exists() && !place.exists() {
-                copy::file(&file, &place).map_err(at("writing", &place))?;
+                copy::file(&file, &place).map_err(at("could not write", &place))?;
             }
         }
         Ok(())
     }
 
-    /// Goes on with what an earlier run began.
+    /// Resumes an earlier run.
     fn go_on(&mut self, state: State) -> Result<Done, RejoinError> {
         let room = Room::known(&self.job.data_dir, state.room.clone())?;
         match state.phase {
             Phase::Saving => {
-                // A complete copy may be the only one by now, if the operator has replaced the data since.
+                // Keep a complete copy. It may be the only one left if the operator has replaced the data since.
                 let half = room.kept(&state.stamp);
                 if !kept::is_openable(&half) {
-                    copy::remove(&half).map_err(at("removing", &half))?;
+                    copy::remove(&half).map_err(at("could not remove", &half))?;
                 }
                 State::forget(&self.job.state_dir)?;
                 self.begin()
             }
             Phase::PuttingBack if nowhere(&self.job.data_dir, &room) => {
-                (self.tell)(News::Note("somebody removed its data meanwhile: it begins anew".to_owned()));
+                (self.tell)(News::Note(
+                    "the data was removed in the meantime, so the rejoin starts over".to_owned(),
+                ));
                 State::forget(&self.job.state_dir)?;
                 self.begin()
             }
             Phase::Rewinding | Phase::PuttingBack if twice(&self.job.data_dir, &room) => {
                 Err(RejoinError::Refused(format!(
-                    "an earlier rejoin was interrupted, its data lies in {}, and {} has other data by now: move one of them away",
+                    "an earlier rejoin was interrupted and left its data in {}, but {} now contains other data: move \
+                     one of the two away",
                     room.work().display(),
                     self.job.data_dir.display()
                 )))
             }
-            // R4: the verdict was about the fork of another primary.
+            // R4: the verdict applied to the fork point of a different primary.
             Phase::Rewinding
                 if self.job.allowed.limit.is_some()
                     && state.primary != self.job.primary
@@ -532,7 +553,7 @@ impl Run<'_> {
                     return self.rebuild(None, Some(&state));
                 }
                 // A base backup that was to replace a failed rewind may be incomplete.
-                copy::remove(&room.new_data()).map_err(at("removing", &room.new_data()))?;
+                copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
                 match saved::begin_anew(&room, &room.kept(&state.stamp).join("wal")) {
                     Ok(()) => {
                         self.check(Method::Rewind, &room.work(), 0)?;
@@ -553,7 +574,8 @@ impl Run<'_> {
         }
     }
 
-    /// An earlier run prepared this data, and the primary may have removed the WAL since that it needs.
+    /// Checks that data prepared by an earlier run can still follow. The primary may have removed the WAL that the data needs
+    /// since then.
     fn check_resumed(&mut self, done: Done) -> Result<Done, RejoinError> {
         let job = self.job;
         if !job.allowed.always_rebuild || done.method == Method::BaseBackup {
@@ -561,19 +583,20 @@ impl Run<'_> {
                 return Ok(done);
             };
             allowed(Method::BaseBackup, &why, job, job.allowed)?;
-            (self.tell)(News::Note(format!("{why}; a new base backup is taken instead")));
+            (self.tell)(News::Note(format!("{why}; taking a new base backup instead")));
         }
-        // The first run kept what the member had before.
+        // Report the member's original data, which the first run kept.
         let rebuilt = self.rebuild(None, None)?;
         Ok(if done.kept.is_some() { Done { method: rebuilt.method, ..done } } else { rebuilt })
     }
 
-    /// Writes the settings of a standby of the new primary.
+    /// Writes the settings that make the data a standby of the new primary.
     fn point(&mut self, theirs: &History, archive: Option<&Archive>) -> Result<(), RejoinError> {
         let job = self.job;
         let data = &job.data_dir;
         let former = settings::get(data, "primary_conninfo")?.unwrap_or_default();
-        // Its own name, since `synchronous_standby_names` may list it. Where it never ran, Debian has named it as any other.
+        // Keep the standby's current name, because `synchronous_standby_names` may list it. If PostgreSQL never ran here,
+        // `cluster_name` is only Debian's generic default.
         let named = || setting(self.tools, data, "cluster_name", None).ok().filter(|name| !name.is_empty());
         let own_name = || if data.join("postmaster.opts").exists() { named() } else { None };
         let name =
@@ -585,8 +608,10 @@ impl Run<'_> {
             Some(NO_SLOT) => changes.push(("primary_slot_name", None)),
             Some(slot) => {
                 if let Err(why) = self.primary.make_slot(slot, false) {
-                    // Its daemon sees to it that the standby streams all the same.
-                    (self.tell)(News::Note(format!("the replication slot {slot} is missing there: {why}")));
+                    // The daemon makes sure that the standby streams even without the slot.
+                    (self.tell)(News::Note(format!(
+                        "could not create the replication slot {slot} on the primary: {why}"
+                    )));
                 }
             }
             None => {}
@@ -602,12 +627,12 @@ impl Run<'_> {
     }
 }
 
-/// Names what is kept by the time.
+/// Returns a timestamp, which is used as the directory name for the kept data.
 fn stamp() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "")
 }
 
-/// Two runs within one second must not share what they keep.
+/// Returns an unused timestamp, so that two runs within one second do not share a directory.
 fn unused_stamp(room: &Room) -> String {
     let mut stamp = stamp();
     while room.kept(&stamp).exists() {
@@ -617,11 +642,11 @@ fn unused_stamp(room: &Room) -> String {
 }
 
 fn has_data(dir: &Path) -> bool {
-    // A directory that can't be read may hold anything.
+    // A directory that cannot be read may contain anything.
     data_in(dir).map_or(true, |names| names.iter().any(|name| name == "base"))
 }
 
-/// Whether somebody put other data into the data directory while its own lies in the room.
+/// Returns whether other data was put into the data directory while the original data is in the work area.
 fn twice(data_dir: &Path, room: &Room) -> bool {
     data_dir.join("PG_VERSION").exists() && (has_data(&room.work()) || has_data(&room.new_data()))
 }

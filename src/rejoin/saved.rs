@@ -1,6 +1,6 @@
-//! What is saved before data is rewound: the WAL from the last common checkpoint on, for the operator and for the standby that comes
-//! out of it; and how the data was, so that a rewind that was cut short can begin anew. A list of files and their sizes is enough for
-//! that: what the first one changed in place, the next one copies again.
+//! Saves two things before a rewind. The first is the WAL since the last common checkpoint, which both the operator and the
+//! rewound standby need. The second is the state of the data, so that an interrupted rewind can start over. A list of files and
+//! their sizes is enough for that, because the next rewind copies again every block that the first one changed in place.
 
 use super::copy;
 use super::error::{RejoinError, at};
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 const CONTROL: &str = "global/pg_control";
 const FILES: &str = "files";
 
-/// Returns the WAL files in a directory, by name.
+/// Returns the WAL files in a directory, sorted by name.
 pub(super) fn wal_files(dir: &Path, segment_bytes: u64) -> io::Result<Vec<(String, Timeline, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -31,113 +31,121 @@ pub(super) fn wal_files(dir: &Path, segment_bytes: u64) -> io::Result<Vec<(Strin
     Ok(found)
 }
 
-/// Saves the WAL from segment `first` on, with the histories that belong to it; returns its size.
+/// Saves the WAL starting at segment `first`, together with the timeline history files. Returns the total size.
 pub(super) fn save_wal(data: &Path, into: &Path, first: u64, segment_bytes: u64) -> Result<u64, RejoinError> {
     let wal = data.join("pg_wal");
-    copy::make_dir(into).map_err(at("making", into))?;
+    copy::make_dir(into).map_err(at("could not create", into))?;
     let mut names: Vec<String> = wal_files(&wal, segment_bytes)
-        .map_err(at("reading", &wal))?
+        .map_err(at("could not read", &wal))?
         .into_iter()
         .filter(|(_, _, number)| *number >= first)
         .map(|(name, ..)| name)
         .collect();
-    for entry in fs::read_dir(&wal).map_err(at("reading", &wal))? {
-        let entry = entry.map_err(at("reading", &wal))?;
+    for entry in fs::read_dir(&wal).map_err(at("could not read", &wal))? {
+        let entry = entry.map_err(at("could not read", &wal))?;
         names.extend(entry.file_name().into_string().ok().filter(|name| name.ends_with(".history")));
     }
     let mut size = 0;
     for name in names {
-        size += copy::file(&wal.join(&name), &into.join(&name)).map_err(at("saving", &wal.join(&name)))?;
+        size += copy::file(&wal.join(&name), &into.join(&name))
+            .map_err(at("could not save", &wal.join(&name)))?;
     }
-    copy::flush_dir(into).map_err(at("flushing", into))?;
+    copy::flush_dir(into).map_err(at("could not fsync", into))?;
     Ok(size)
 }
 
-/// Puts each saved WAL file back that is missing, of segments before `end`: the new primary may not have them any more.
+/// Restores each saved WAL file before segment `end` that is missing from the data. The new primary may no longer have these
+/// files.
 pub(super) fn fill_wal(saved: &Path, data: &Path, end: u64, segment_bytes: u64) -> Result<(), RejoinError> {
     let wal = data.join("pg_wal");
-    for (name, _, number) in wal_files(saved, segment_bytes).map_err(at("reading", saved))? {
+    for (name, _, number) in wal_files(saved, segment_bytes).map_err(at("could not read", saved))? {
         let place = wal.join(&name);
         if number < end && !place.exists() {
-            copy::file(&saved.join(&name), &place).map_err(at("writing", &place))?;
+            copy::file(&saved.join(&name), &place).map_err(at("could not write", &place))?;
         }
     }
-    copy::flush_dir(&wal).map_err(at("flushing", &wal))
+    copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }
 
-/// Lets `pg_rewind` find all WAL of a standby that changed to a later line since its last checkpoint: before PostgreSQL 16 it reads
-/// the files of that checkpoint's line alone. The later line's begin with the same WAL, so they bear the earlier one's name, too.
+/// Lets `pg_rewind` find all WAL of a standby that switched to a later timeline after its last checkpoint. Before PostgreSQL
+/// 16, `pg_rewind` reads only the files of that checkpoint's timeline. The files of the later timeline begin with the same WAL,
+/// so they are also copied to the names of the earlier timeline.
 pub(super) fn name_by_checkpoint(data: &Path, own: &Own) -> Result<(), RejoinError> {
     let (wal, control) = (data.join("pg_wal"), &own.control);
-    // Those after its end hold nothing yet.
+    // The segments after the end of the member's WAL contain nothing yet.
     let last = own.end.0 / control.segment_bytes;
     let later = |(_, line, number): &(String, Timeline, u64)| {
         *line > control.timeline && *line <= control.replayed_timeline && *number <= last
     };
-    let files = wal_files(&wal, control.segment_bytes).map_err(at("reading", &wal))?;
-    // By name, the last of a number is of the latest line.
+    let files = wal_files(&wal, control.segment_bytes).map_err(at("could not read", &wal))?;
+    // The files are sorted by name, so the last file for each segment belongs to the latest timeline.
     let newest: BTreeMap<u64, String> =
         files.into_iter().filter(later).map(|(name, _, number)| (number, name)).collect();
-    // PostgreSQL removes a file of this name when it starts.
+    // PostgreSQL removes a file with this name when it starts.
     let part = wal.join("xlogtemp.pgfo");
     for (number, name) in newest {
         let begin = Lsn(number * control.segment_bytes);
         let named = wal.join(file_name(control.timeline, begin, control.segment_bytes));
         let copied = copy::file(&wal.join(name), &part).and_then(|_| fs::rename(&part, &named));
-        copied.or_else(|e| if_there(fs::remove_file(&part)).and(Err(e))).map_err(at("writing", &named))?;
+        copied
+            .or_else(|e| if_there(fs::remove_file(&part)).and(Err(e)))
+            .map_err(at("could not write", &named))?;
     }
-    copy::flush_dir(&wal).map_err(at("flushing", &wal))
+    copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }
 
-/// Notes how the data is.
+/// Records the state of the data: the file list with sizes, and the control file.
 pub(super) fn note(data: &Path, room: &Room) -> Result<(), RejoinError> {
     let before = room.before();
-    copy::make_dir(&before).map_err(at("making", &before))?;
+    copy::make_dir(&before).map_err(at("could not create", &before))?;
     let mut list = String::new();
-    for (path, size) in files(data).map_err(at("listing the files of", data))? {
-        // Writing to a string can't fail.
+    for (path, size) in files(data).map_err(at("could not list the files in", data))? {
+        // Writing to a string cannot fail.
         let _written = writeln!(list, "{size} {path}");
     }
-    copy::file(&data.join(CONTROL), &before.join("pg_control")).map_err(at("saving", &data.join(CONTROL)))?;
-    copy::write(&before.join(FILES), list.as_bytes()).map_err(at("writing", &before.join(FILES)))
+    copy::file(&data.join(CONTROL), &before.join("pg_control"))
+        .map_err(at("could not save", &data.join(CONTROL)))?;
+    copy::write(&before.join(FILES), list.as_bytes()).map_err(at("could not write", &before.join(FILES)))
 }
 
-/// Brings data that a rewind has begun to change back to where the next one can begin: what that added is gone, and what it took
-/// away of WAL and control file is there again.
+/// Prepares partly rewound data for another rewind. Everything that the interrupted rewind added is removed, and the WAL and
+/// the control file are restored.
 pub(super) fn begin_anew(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
     let (work, before) = (room.work(), room.before());
-    let list = fs::read_to_string(before.join(FILES)).map_err(at("reading", &before.join(FILES)))?;
+    let list = fs::read_to_string(before.join(FILES)).map_err(at("could not read", &before.join(FILES)))?;
     let known: BTreeMap<&str, u64> = list
         .lines()
         .filter_map(|line| line.split_once(' ').and_then(|(n, p)| Some((p, n.parse().ok()?))))
         .collect();
-    for (path, size) in files(&work).map_err(at("listing the files of", &work))? {
+    for (path, size) in files(&work).map_err(at("could not list the files in", &work))? {
         let file = work.join(&path);
         match known.get(path.as_str()) {
-            None => fs::remove_file(&file).map_err(at("removing", &file))?,
+            None => fs::remove_file(&file).map_err(at("could not remove", &file))?,
             Some(before) if *before < size => {
                 let shortened = fs::OpenOptions::new().write(true).open(&file);
-                shortened.and_then(|f| f.set_len(*before)).map_err(at("shortening", &file))?;
+                shortened.and_then(|f| f.set_len(*before)).map_err(at("could not truncate", &file))?;
             }
             Some(_) => {}
         }
     }
     let wal = work.join("pg_wal");
-    for entry in fs::read_dir(saved_wal).map_err(at("reading", saved_wal))? {
-        let name = entry.map_err(at("reading", saved_wal))?.file_name();
-        copy::file(&saved_wal.join(&name), &wal.join(&name)).map_err(at("writing", &wal.join(&name)))?;
+    for entry in fs::read_dir(saved_wal).map_err(at("could not read", saved_wal))? {
+        let name = entry.map_err(at("could not read", saved_wal))?.file_name();
+        copy::file(&saved_wal.join(&name), &wal.join(&name))
+            .map_err(at("could not write", &wal.join(&name)))?;
     }
     copy::file(&before.join("pg_control"), &work.join(CONTROL))
-        .map_err(at("writing", &work.join(CONTROL)))?;
+        .map_err(at("could not write", &work.join(CONTROL)))?;
     Ok(())
 }
 
-/// Returns all files of the data with their sizes, those of tablespaces included, relative to its directory.
+/// Returns all files of the data with their sizes, including the files in tablespaces. The paths are relative to the data
+/// directory.
 pub(super) fn files(data: &Path) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     let mut left: Vec<PathBuf> = data_in(data)?.into_iter().map(PathBuf::from).collect();
     while let Some(path) = left.pop() {
-        // A tablespace that is not mounted: whoever copies it says so.
+        // Skip a tablespace that is not mounted. The code that copies it reports the error.
         let Some(meta) = if_there(fs::metadata(data.join(&path)))? else { continue };
         if !meta.is_dir() {
             found.push((path.to_string_lossy().into_owned(), meta.len()));

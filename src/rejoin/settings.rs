@@ -1,4 +1,5 @@
-//! The settings of a standby in `postgresql.auto.conf`: whom it follows, and what it may have from the archive meanwhile.
+//! Reads and writes a standby's settings in `postgresql.auto.conf`: its upstream server, and what it may restore from the
+//! archive in the meantime.
 
 use super::error::{RejoinError, at};
 use crate::guard::{setting, unquoted};
@@ -7,14 +8,14 @@ use std::path::Path;
 
 const AUTO_CONF: &str = "postgresql.auto.conf";
 
-/// Returns the last value that the file has for a setting.
+/// Returns the last value of a setting in the file.
 pub(super) fn get(data_dir: &Path, name: &str) -> Result<Option<String>, RejoinError> {
     let text = read(data_dir)?;
     let mut values = text.lines().map(|line| setting(line.as_bytes())).filter(|(key, _)| is(key, name));
     Ok(values.next_back().and_then(|(_, value)| unquoted(value)))
 }
 
-/// Writes settings, in the place of all lines that it has for them; `None` leaves them out.
+/// Writes settings, replacing all existing lines for them. A value of `None` removes the setting.
 pub fn set(data_dir: &Path, settings: &[(&str, Option<&str>)]) -> Result<(), RejoinError> {
     let before = read(data_dir)?;
     let others = before.lines().filter(|line| {
@@ -29,7 +30,7 @@ pub fn set(data_dir: &Path, settings: &[(&str, Option<&str>)]) -> Result<(), Rej
         }
     }
     let path = data_dir.join(AUTO_CONF);
-    super::copy::write(&path, text.as_bytes()).map_err(at("writing", &path))
+    super::copy::write(&path, text.as_bytes()).map_err(at("could not write", &path))
 }
 
 fn is(key: &[u8], name: &str) -> bool {
@@ -38,7 +39,7 @@ fn is(key: &[u8], name: &str) -> bool {
 
 fn read(data_dir: &Path) -> Result<String, RejoinError> {
     let path = data_dir.join(AUTO_CONF);
-    let text = if_there(std::fs::read_to_string(&path)).map_err(at("reading", &path))?;
+    let text = if_there(std::fs::read_to_string(&path)).map_err(at("could not read", &path))?;
     Ok(text.unwrap_or_default())
 }
 

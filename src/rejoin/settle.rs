@@ -1,6 +1,7 @@
-//! Runs the old PostgreSQL once more, by itself: one that was killed recovers, and is stopped in order, since a rewind takes no other;
-//! and it knows the names of its tables. It stays sealed all the while, which the single-user mode that `pg_rewind` would use does not
-//! allow, and only this user can connect to it.
+//! Runs the old PostgreSQL instance once more, in isolation. An instance that was killed goes through crash recovery and is
+//! then shut down cleanly, which `pg_rewind` requires. The instance also provides the names of its tables. It stays sealed
+//! throughout, which is not possible in the single-user mode that `pg_rewind` would use. Only the current user can connect to
+//! it.
 
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
@@ -21,7 +22,8 @@ const RECOVERY_MAX_S: &str = "86400";
 const LOG: &str = "rejoin.postgres.log";
 const PORT: &str = "5432";
 
-/// Starts the sealed data of a job, has it asked, and stops it in order. Its socket and its log lie where the state is noted.
+/// Starts PostgreSQL on the job's sealed data, calls `ask`, and shuts it down cleanly. Its socket and its log are in the state
+/// directory.
 pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) -> Result<(), RejoinError> {
     let (data_dir, state_dir) = (&job.data_dir, &job.state_dir);
     let control = ControlData::read(tools, data_dir)?;
@@ -29,7 +31,7 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         tools.wait(async { StartOptions::find(tools.bin_dir(), data_dir, Instant::now() + ASK_MAX).await });
     let mut options = found.map_err(|e| RejoinError::Failed(e.to_string()))?.for_pg_ctl();
     let (sockets, clients) = (state_dir.display().to_string(), state_dir.join(ALONE));
-    copy::write(&clients, b"local all all trust\n").map_err(at("writing", &clients))?;
+    copy::write(&clients, b"local all all trust\n").map_err(at("could not write", &clients))?;
     let clients = clients.display().to_string();
     let alone = [
         ("listen_addresses", ""),
@@ -41,7 +43,7 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         ("primary_conninfo", ""),
         ("primary_slot_name", ""),
         ("restore_command", ""),
-        // The newest one may be the new primary's, which this data can't follow.
+        // The latest timeline may be the new primary's, which this data cannot follow.
         ("recovery_target_timeline", "current"),
         ("logging_collector", "off"),
     ];
@@ -52,13 +54,14 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     let (data, log) = (data_dir.display().to_string(), state_dir.join(LOG));
     let log_name = log.display().to_string();
     let start = ["start", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-l", &log_name, "-o", &options];
-    keep_last_start(data_dir).map_err(at("keeping how it was started in", data_dir))?;
+    keep_last_start(data_dir).map_err(at("could not save the last start options in", data_dir))?;
     let started = tools.run("pg_ctl", &start, &[], &mut |_| {}, &mut |_| {});
-    let restored = || restore_last_start(data_dir).map_err(at("restoring how it was started in", data_dir));
+    let restored =
+        || restore_last_start(data_dir).map_err(at("could not restore the last start options in", data_dir));
     let words = || last_words(&std::fs::read_to_string(&log).unwrap_or_default());
     if started.end != CommandEnd::Exited(0) {
         restored()?;
-        let why = format!("the old data does not recover: {}; see {log_name}", words());
+        let why = format!("recovery of the old data failed: {}; see {log_name}", words());
         return Err(RejoinError::Failed(why));
     }
     let (user, database) = (quoted(job.local.conninfo().user()), quoted(job.local.conninfo().dbname()));
@@ -72,19 +75,23 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     asked.map_err(|why| RejoinError::Failed(why.to_string()))?;
     match ControlData::read(tools, data_dir)?.is_settled() {
         true => Ok(()),
-        false => Err(RejoinError::Failed(format!("the old data did not shut down in order: {}", words()))),
+        false => Err(RejoinError::Failed(format!(
+            "PostgreSQL did not shut down cleanly on the old data: {}",
+            words()
+        ))),
     }
 }
 
-/// Starts the data, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped as it is.
+/// Starts PostgreSQL, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped at
+/// its current position.
 pub(super) fn replay_all(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
     let checkpoint = ControlData::read(tools, &job.data_dir)?.checkpoint;
     let end = crate::postgres::end_of_wal(&job.data_dir, checkpoint)
-        .map_err(at("reading the WAL of", &job.data_dir))?;
+        .map_err(at("could not read the WAL in", &job.data_dir))?;
     let mut replayed = Ok(());
     run_alone(tools, job, |connector| replayed = await_replay(tools, connector, end))?;
     replayed
-        .map_err(|why| RejoinError::Failed(format!("the replay of the old data could not be watched: {why}")))
+        .map_err(|why| RejoinError::Failed(format!("could not monitor WAL replay on the old data: {why}")))
 }
 
 fn await_replay(tools: &Tools, connector: &Connector, end: Option<Lsn>) -> Result<(), String> {
@@ -101,7 +108,7 @@ fn await_replay(tools: &Tools, connector: &Connector, end: Option<Lsn>) -> Resul
     Ok(())
 }
 
-/// Returns a value as a connection string takes it.
+/// Quotes a value for a connection string.
 fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
 }

@@ -1,5 +1,6 @@
-//! How far a rejoin got, durably, and whether one is under way. Whoever would start PostgreSQL asks here. The lock says that one is
-//! under way: the programs that a rejoin runs hold it, too, so that nobody starts beside one that outlived its rejoin.
+//! Durably records the progress of a rejoin, and shows whether a rejoin is in progress. Code that starts PostgreSQL checks this
+//! first. The lock indicates a rejoin in progress. The programs that a rejoin runs also hold the lock, so that PostgreSQL is
+//! not started while a program that outlived its rejoin is still running.
 
 use super::copy;
 use super::error::{RejoinError, at};
@@ -19,27 +20,27 @@ use std::path::{Path, PathBuf};
 const LOCK: &str = "rejoin.lock";
 const STATE: &str = "rejoin.json";
 
-/// What has become of the data so far.
+/// The current state of the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Phase {
-    /// The data is as it was; what would be kept of it is not complete yet.
+    /// The data is unchanged. The parts to keep are still being saved.
     Saving,
-    /// The data lies in the room, and is rewound there.
+    /// The data is in the work area and is being rewound.
     Rewinding,
-    /// New data is whole; the old one goes aside.
+    /// The new data is complete. The old data is being moved aside.
     MovingAside,
-    /// The data is whole, and goes back to its place.
+    /// The data is complete and is being moved into the data directory.
     PuttingBack,
 }
 
-/// What is noted of a rejoin that has begun to change the data.
+/// The stored state of a rejoin that has begun to change the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) phase: Phase,
-    /// Where the data lies meanwhile.
+    /// The work area, which holds the data during the rejoin.
     pub(super) room: PathBuf,
-    /// Names what is kept of the old data.
+    /// The name of the directory for the kept parts of the old data.
     pub(super) stamp: String,
     pub(super) primary: String,
 }
@@ -50,39 +51,39 @@ impl State {
         Ok(Some(serde_json::from_slice(&text)?))
     }
 
-    /// Writes and flushes it.
+    /// Writes and flushes the state.
     pub(super) fn save(&self, state_dir: &Path) -> Result<(), RejoinError> {
         let path = state_dir.join(STATE);
-        let text = serde_json::to_vec_pretty(self).map_err(at("writing", &path))?;
-        copy::write(&path, &text).map_err(at("writing", &path))
+        let text = serde_json::to_vec_pretty(self).map_err(at("could not write", &path))?;
+        copy::write(&path, &text).map_err(at("could not write", &path))
     }
 
-    /// The data is whole, and in its place.
+    /// Removes the state, once the data is complete and back in the data directory.
     pub(super) fn forget(state_dir: &Path) -> Result<(), RejoinError> {
         let path = state_dir.join(STATE);
-        copy::remove_file(&path).map_err(at("removing", &path))?;
-        copy::flush_dir(state_dir).map_err(at("flushing", state_dir))
+        copy::remove_file(&path).map_err(at("could not remove", &path))?;
+        copy::flush_dir(state_dir).map_err(at("could not fsync", state_dir))
     }
 }
 
 /// Whether PostgreSQL may start, as far as a rejoin is concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Nothing speaks against it.
+    /// No rejoin prevents the start.
     Free,
-    /// A rejoin works on the data.
+    /// A rejoin is working on the data.
     UnderWay,
-    /// One that ended too early left data that can't be started.
+    /// An interrupted rejoin left data on which PostgreSQL cannot start.
     Interrupted {
-        /// What it was doing.
+        /// The step that was interrupted.
         doing: &'static str,
     },
 }
 
-/// Looks whether a rejoin is under way, or was interrupted.
+/// Checks whether a rejoin is in progress or was interrupted.
 ///
 /// # Errors
-/// When that can't be told: PostgreSQL must then not start.
+/// Returns an error if the state cannot be determined. PostgreSQL must not start in that case.
 pub fn standing(state_dir: &Path) -> io::Result<Standing> {
     let Some(file) = open_lock(state_dir)? else { return Ok(Standing::Free) };
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
@@ -91,19 +92,19 @@ pub fn standing(state_dir: &Path) -> io::Result<Standing> {
     }
     Ok(match State::load(state_dir)?.map(|state| state.phase) {
         None | Some(Phase::Saving) => Standing::Free,
-        Some(Phase::Rewinding) => Standing::Interrupted { doing: "rewinding it" },
+        Some(Phase::Rewinding) => Standing::Interrupted { doing: "rewinding the data" },
         Some(Phase::MovingAside | Phase::PuttingBack) => {
-            Standing::Interrupted { doing: "putting it in its place" }
+            Standing::Interrupted { doing: "moving the data into place" }
         }
     })
 }
 
-/// Returns where an interrupted rejoin is noted.
+/// Returns the path of the file that records an interrupted rejoin.
 pub fn noted_in(state_dir: &Path) -> PathBuf {
     state_dir.join(STATE)
 }
 
-/// Waits until no rejoin is under way.
+/// Waits until no rejoin is in progress.
 pub fn wait_for_end(state_dir: &Path) -> io::Result<()> {
     let Some(file) = open_lock(state_dir)? else { return Ok(()) };
     Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockShared))?)
@@ -113,46 +114,48 @@ fn open_lock(state_dir: &Path) -> io::Result<Option<File>> {
     if_there(File::open(state_dir.join(LOCK)))
 }
 
-/// Held while a rejoin is under way.
+/// The lock that is held while a rejoin is in progress.
 #[derive(Debug)]
 pub struct Lock(File);
 
 impl Lock {
-    /// Takes it. What a rejoin that was killed left running is ended first.
+    /// Acquires the lock. Programs that a killed rejoin left running are terminated first.
     pub fn take(state_dir: &Path) -> Result<Self, RejoinError> {
         let path = state_dir.join(LOCK);
         let open = || {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path)
         };
-        let mut file = open().map_err(at("opening", &path))?;
+        let mut file = open().map_err(at("could not open", &path))?;
         if rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             let mut text = String::new();
-            file.read_to_string(&mut text).map_err(at("reading", &path))?;
-            let holders = holders(&file).map_err(at("looking who holds", &path))?;
+            file.read_to_string(&mut text).map_err(at("could not read", &path))?;
+            let holders = holders(&file).map_err(at("could not find the processes that hold", &path))?;
             let owner = text.trim().parse().ok().map(ProcessId);
             if let Some(pid) = owner.filter(|pid| holders.contains(pid)) {
                 return Err(RejoinError::Refused(format!(
-                    "a rejoin is under way already, as process {pid} of that member: `pgfo status` shows how far it is"
+                    "a rejoin is already in progress on that member (process {pid}): `pgfo status` shows its progress"
                 )));
             }
             for pid in holders {
-                end_leftover(pid).map_err(at("ending what an earlier rejoin left running, by", &path))?;
+                end_leftover(pid)
+                    .map_err(at("could not stop the processes of an earlier rejoin that hold", &path))?;
             }
-            // Whoever only looked holds it for an instant.
+            // A process that only checks the lock holds it very briefly.
             rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockExclusive))
-                .map_err(at("locking", &path))?;
+                .map_err(at("could not lock", &path))?;
         }
-        file.set_len(0).map_err(at("writing", &path))?;
-        let mut start = open().map_err(at("opening", &path))?;
-        writeln!(start, "{}", std::process::id()).map_err(at("writing", &path))?;
+        file.set_len(0).map_err(at("could not write", &path))?;
+        let mut start = open().map_err(at("could not open", &path))?;
+        writeln!(start, "{}", std::process::id()).map_err(at("could not write", &path))?;
         Ok(Self(file))
     }
 
-    /// Has the programs that are started from now on hold it, too, or not: a PostgreSQL must not.
+    /// Sets whether programs started from now on inherit the lock. PostgreSQL must not inherit it.
     pub(super) fn share(&self, shared: bool) -> Result<(), RejoinError> {
         let flags = if shared { FdFlags::empty() } else { FdFlags::CLOEXEC };
-        fcntl_setfd(&self.0, flags).map_err(|e| RejoinError::Failed(format!("sharing the lock: {e}")))
+        fcntl_setfd(&self.0, flags)
+            .map_err(|e| RejoinError::Failed(format!("could not share the rejoin lock: {e}")))
     }
 }
 
@@ -162,7 +165,7 @@ fn holders(file: &File) -> io::Result<Vec<ProcessId>> {
     let mut found = Vec::new();
     for pid in procs::pids() {
         let pid = pid?;
-        // Another user's hide theirs; a rejoin and all that it runs are this user's.
+        // The open files of other users' processes are not visible. A rejoin and all of its programs run as this user.
         let Ok(open) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
         let is_it = |fd: std::fs::DirEntry| {
             std::fs::metadata(fd.path()).is_ok_and(|m| (m.dev(), m.ino()) == (wanted.dev(), wanted.ino()))
@@ -174,7 +177,8 @@ fn holders(file: &File) -> io::Result<Vec<ProcessId>> {
     Ok(found)
 }
 
-/// Kills a program that a rejoin ran, and waits for its end. A `pgfo` that waits for the lock is none.
+/// Kills a program that a rejoin started, and waits for it to exit. A `pgfo` process that is waiting for the lock is left
+/// alone.
 fn end_leftover(pid: ProcessId) -> io::Result<()> {
     let Some(process) = procs::open(pid)? else { return Ok(()) };
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
@@ -206,7 +210,7 @@ mod tests {
         };
         state.save(dir.path()).unwrap();
         drop(lock);
-        assert_eq!(standing(dir.path()).unwrap(), Standing::Interrupted { doing: "rewinding it" });
+        assert_eq!(standing(dir.path()).unwrap(), Standing::Interrupted { doing: "rewinding the data" });
         assert_eq!(State::load(dir.path()).unwrap(), Some(state));
         State::forget(dir.path()).unwrap();
         assert_eq!(standing(dir.path()).unwrap(), Standing::Free);

@@ -1,4 +1,4 @@
-//! Sees a standby stream from its new primary: only that ends a rejoin.
+//! Waits for a standby to stream from its new primary. A rejoin is complete only at that point.
 
 use super::Job;
 use super::error::RejoinError;
@@ -10,8 +10,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const LOOK: &str = "SELECT coalesce(w.status, 'nothing'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
     pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
 
-/// Waits until the local standby streams the primary's timeline, and has replayed what that wrote; returns that timeline, or what was
-/// seen last.
+/// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
+/// timeline, or the last observed state after a timeout.
 pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
@@ -30,7 +30,7 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
                 }
                 let at = row.get(3).map_or("", String::as_str);
                 format!(
-                    "its WAL receiver does {}; replayed up to {at}",
+                    "its WAL receiver reports {}; WAL was replayed up to {at}",
                     row.first().map_or("", String::as_str)
                 )
             }

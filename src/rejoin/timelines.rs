@@ -1,6 +1,6 @@
-//! Keeps a standby that is about to start off archive timelines that the cluster never had (E13). At its start PostgreSQL follows the
-//! newest timeline whose history file it finds in the archive or in `pg_wal`. The daemon puts the operator's `restore_command` back
-//! once the standby streams.
+//! Prevents a starting standby from following archived timelines that the cluster never had (E13). At startup, PostgreSQL
+//! follows the newest timeline whose history file it finds in the archive or in `pg_wal`. The daemon restores the operator's
+//! `restore_command` once the standby is streaming.
 
 use super::archive::Archive;
 use super::controldata::ControlData;
@@ -20,7 +20,8 @@ const ASK_MAX: Duration = Duration::from_secs(10);
 const RESTORE_COMMAND: &str = "restore_command";
 const HISTORY_BYTES_MAX: u64 = 1 << 20;
 
-/// After a rejoin or a clone: gives the data the primary's history files, and limits the archive to the primary's timelines.
+/// Copies the primary's history files into the data, and limits the archive to the primary's timelines. This runs after a
+/// rejoin or a clone.
 pub(super) fn adopt_those_of_primary(
     tools: &Tools,
     job: &Job,
@@ -28,13 +29,14 @@ pub(super) fn adopt_those_of_primary(
 ) -> Result<(), RejoinError> {
     let (data, (newest, _)) = (&job.data_dir, primary.position()?);
     let archive = Archive::find(tools, data, &job.state_dir)?;
-    // PostgreSQL counts upwards from the data's timeline, and stops at the first number without a history file.
+    // PostgreSQL counts upward from the data's timeline, and stops at the first ID without a history file.
     for timeline in (first_timeline(tools, data)?.0.max(2)..=newest.0).map(Timeline) {
         let name = history_name(timeline);
         let path = data.join("pg_wal").join(&name);
         match (primary.read_wal(&name, 0, HISTORY_BYTES_MAX)?, &archive) {
-            (Some(text), _) => copy::write(&path, &text).map_err(at("writing", &path))?,
-            // Without the file PostgreSQL stays on the timeline before it, and the rejoin reports that it does not stream.
+            (Some(text), _) => copy::write(&path, &text).map_err(at("could not write", &path))?,
+            // Without the file, PostgreSQL stays on the previous timeline, and the rejoin reports that the standby is not
+            // streaming.
             (None, Some(archive)) if !path.exists() => _ = archive.fetch(tools, &name, &path),
             (None, _) => {}
         }
@@ -44,12 +46,12 @@ pub(super) fn adopt_those_of_primary(
         if !path.exists() {
             break;
         }
-        copy::remove_file(&path).map_err(at("removing", &path))?;
+        copy::remove_file(&path).map_err(at("could not remove", &path))?;
     }
     let Some(archive) = archive else { return Ok(()) };
     let mut lines: Vec<_> = primary.history(newest)?.iter().map(|line| line.timeline).collect();
     if newest.0 > 1 {
-        // Under the primary's number the archive may have another server's timeline.
+        // The archive may contain another server's timeline under the primary's timeline ID.
         let archived = tools.wait(archived_history(data, archive.command(), newest));
         if archived.is_ok_and(|archived| archived.is_some() && archived != local_history(data, newest)) {
             lines.pop();
@@ -63,18 +65,19 @@ pub(super) fn adopt_those_of_primary(
 /// Returns the timeline on which recovery begins.
 fn first_timeline(tools: &Tools, data: &Path) -> Result<Timeline, RejoinError> {
     let path = data.join(FRESH);
-    let label = crate::os::if_there(std::fs::read_to_string(&path)).map_err(at("reading", &path))?;
+    let label = crate::os::if_there(std::fs::read_to_string(&path)).map_err(at("could not read", &path))?;
     let of_label =
         |label: String| label.lines().find_map(|line| line.strip_prefix("START TIMELINE: ")?.parse().ok());
     let control = ControlData::read(tools, data)?.timeline;
     Ok(label.and_then(of_label).map_or(control, |number| control.min(Timeline(number))))
 }
 
-/// Before any other start of a standby: closes the archive until the daemon has seen which timeline the primary is on. A backup
-/// that is not consistent yet is left alone, because it may need the archive to accept connections at all.
+/// Disables the archive until the daemon has determined the primary's timeline. This runs before every other start of a
+/// standby. A backup that is not consistent yet is left unchanged, because it may need the archive before it can accept
+/// connections.
 ///
 /// # Errors
-/// When the data or the configuration can't be read or changed.
+/// Returns an error if the data or the configuration cannot be read or changed.
 pub fn close_archive_for_start(bin_dir: &Path, data: &Path) -> Result<(), RejoinError> {
     if data.join(FRESH).exists() || data.join("recovery.signal").exists() {
         return Ok(());
@@ -87,16 +90,16 @@ pub fn close_archive_for_start(bin_dir: &Path, data: &Path) -> Result<(), Rejoin
     let found = tools.wait(async { StartOptions::find(bin_dir, data, Instant::now() + ASK_MAX).await });
     let file = found.map_err(|why| RejoinError::Failed(why.to_string()))?.config_file;
     let file = format!("config_file={}", file.unwrap_or_else(|| data.join("postgresql.conf")).display());
-    // `postgres` lets root ask for a setting only if -C comes first.
+    // `postgres` allows root to query a setting only if -C is the first option.
     let command =
         tools.text("postgres", &["-C", RESTORE_COMMAND, "-D", &data.display().to_string(), "-c", &file])?;
     if crate::restore_command::is_limited(&command) {
         return Ok(());
     }
     let keep = control.timeline.max(control.replayed_timeline);
-    remove_unused_histories(data, keep).map_err(at("removing timeline history files in", data))?;
+    remove_unused_histories(data, keep).map_err(at("could not remove timeline history files in", data))?;
     if command.trim().is_empty() || is_pgfos(&command) {
         return Ok(());
     }
-    crate::guard::shut_archive(data).map_err(at("changing restore_command in", data))
+    crate::guard::shut_archive(data).map_err(at("could not change restore_command in", data))
 }

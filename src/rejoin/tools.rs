@@ -1,4 +1,4 @@
-//! Runs PostgreSQL's own programs, and asks servers, from code that blocks.
+//! Runs PostgreSQL's programs and queries servers from blocking code.
 
 use super::error::RejoinError;
 use crate::postgres::{CommandEnd, CommandReport, Connector, Link, run_watched, shell_quote};
@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-/// A terabyte over a slow line takes days.
+/// Timeout for one program. Copying a terabyte over a slow link takes days.
 const LASTS_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-/// One question to a server.
+/// Timeout for one connection attempt or query.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
-/// The programs of one PostgreSQL.
+/// The programs of one PostgreSQL installation.
 #[derive(Debug)]
 pub(super) struct Tools {
     runtime: Runtime,
@@ -22,7 +22,8 @@ pub(super) struct Tools {
 impl Tools {
     pub(super) fn new(bin_dir: &Path) -> Result<Self, RejoinError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|e| RejoinError::Failed(format!("starting a runtime: {e}")))?;
+        let runtime =
+            runtime.map_err(|e| RejoinError::Failed(format!("could not start the async runtime: {e}")))?;
         Ok(Self { runtime, bin_dir: bin_dir.to_path_buf() })
     }
 
@@ -34,7 +35,7 @@ impl Tools {
         self.runtime.block_on(future)
     }
 
-    /// Runs a program to its end, whose messages are not translated.
+    /// Runs a program to completion, with untranslated messages.
     pub(super) fn run(
         &self,
         program: &str,
@@ -52,14 +53,14 @@ impl Tools {
         self.wait(async { run_watched(&line, &env, Instant::now() + LASTS_MAX, output, said).await })
     }
 
-    /// Runs a line of a shell to its end.
+    /// Runs a shell command to completion.
     pub(super) fn shell(&self, line: &str) -> CommandReport {
         self.wait(async {
             run_watched(line, &[], Instant::now() + LASTS_MAX, &mut |_| {}, &mut |_| {}).await
         })
     }
 
-    /// Runs a program that only tells something, and returns that.
+    /// Runs a program that only prints information, and returns its output.
     pub(super) fn text(&self, program: &str, arguments: &[&str]) -> Result<String, RejoinError> {
         let mut text = Vec::new();
         let report =
@@ -81,20 +82,20 @@ impl Tools {
     }
 }
 
-/// Returns the program's own words if it failed.
+/// Returns an error with the program's own message if the program failed.
 pub(super) fn succeeded(program: &str, report: &CommandReport) -> Result<(), RejoinError> {
     let how = match report.end {
         CommandEnd::Exited(0) => return Ok(()),
-        CommandEnd::Exited(code) => format!("exited with {code}"),
+        CommandEnd::Exited(code) => format!("exited with exit code {code}"),
         CommandEnd::Signalled(signal) => format!("was killed by signal {signal}"),
-        CommandEnd::TimedOut => "did not end".to_owned(),
+        CommandEnd::TimedOut => "timed out".to_owned(),
         CommandEnd::NotStarted(code) => format!("could not be started (system error {code})"),
     };
     let said = last_words(&report.output_tail);
     Err(RejoinError::Failed(format!("{program} {how}{}{said}", if said.is_empty() { "" } else { ": " })))
 }
 
-/// Returns the last errors that a program wrote, or its last line.
+/// Returns the error lines in a program's output, or the last line if there are none.
 pub(super) fn last_words(output: &str) -> String {
     let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let is_error =

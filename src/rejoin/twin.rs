@@ -1,6 +1,7 @@
-//! Whether a timeline that both sides have by number and beginning is one and the same. Two promotions may have chosen one number,
-//! even at one position: then `pg_rewind` says that no rewind is required, and two histories go on as one. Their first records bear
-//! the time of the promotion, so the WAL itself tells.
+//! Checks whether a timeline with the same ID and start position on both servers is really the same timeline. Two promotions
+//! may choose the same ID, even at the same position. `pg_rewind` then reports that no rewind is required, and two different
+//! histories are treated as one. The first records of a timeline contain the time of the promotion, so comparing the WAL
+//! reveals the difference.
 
 use super::error::{RejoinError, at};
 use super::histories::{Line, file_name};
@@ -11,12 +12,13 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// So much of a segment is compared: many records.
+/// The number of bytes of a segment that are compared. They cover many records.
 const COMPARED_BYTES: u64 = 16 * 1024;
-/// So many segments are looked for that both sides still have.
+/// Maximum number of segments tried in the search for one that both servers still have.
 const TRIES_MAX: usize = 64;
 
-/// Returns whether a line holds the same on both sides up to `until`; `None` if no WAL is left that both have.
+/// Returns whether a timeline has the same contents on both servers up to `until`, or `None` if they no longer have any of its
+/// WAL in common.
 pub(super) fn is_same(
     primary: &Primary<'_>,
     data_dir: &Path,
@@ -24,12 +26,12 @@ pub(super) fn is_same(
     until: Lsn,
     segment_bytes: u64,
 ) -> Result<Option<bool>, RejoinError> {
-    // The first line is the system identifier's own.
+    // The first timeline is identified by the system identifier.
     if line.begin == Lsn(0) {
         return Ok(Some(true));
     }
     let wal = data_dir.join("pg_wal");
-    let own = wal_files(&wal, segment_bytes).map_err(at("reading", &wal))?;
+    let own = wal_files(&wal, segment_bytes).map_err(at("could not read", &wal))?;
     let numbers =
         own.iter().filter(|(_, timeline, _)| *timeline == line.timeline).map(|(.., number)| *number);
     for number in numbers.take(TRIES_MAX) {
@@ -45,7 +47,9 @@ pub(super) fn is_same(
         let Some(theirs) = primary.read_wal(&file, offset, bytes)? else { continue };
         let mut ours = vec![0; usize::try_from(bytes).unwrap_or_default()];
         let path = wal.join(&file);
-        File::open(&path).and_then(|f| f.read_exact_at(&mut ours, offset)).map_err(at("reading", &path))?;
+        File::open(&path)
+            .and_then(|f| f.read_exact_at(&mut ours, offset))
+            .map_err(at("could not read", &path))?;
         return Ok(Some(ours == theirs));
     }
     Ok(None)

@@ -1,5 +1,5 @@
-//! Owns the cutting of an incident out of a log that is read as evidence. It must never write to the
-//! log, nor begin a file with a state that was not folded from it.
+//! Extracts an incident from a log that is read as evidence. This module must never write to the log, or begin a file with a
+//! state that was not folded from that log.
 
 use super::state::{Place, open_state, seal_state};
 use super::watcher::{IncidentWatcher, Window};
@@ -10,34 +10,34 @@ use pgfo_replay::Seq;
 use std::io::Write;
 use std::path::Path;
 
-/// A stretch of a log.
+/// A range of records in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The first record wanted; the batch that holds it is the first.
+    /// The first record wanted. The output starts with the batch that contains it.
     pub first: Seq,
     pub last: Seq,
 }
 
-/// Why nothing was cut.
+/// The reason why nothing was extracted.
 #[derive(Debug, thiserror::Error)]
 pub enum CutError {
-    /// The log can't be read.
+    /// The log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The log is damaged before the end of what was wanted.
+    /// The log is damaged before the end of the requested range.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The state to begin with can't be had.
-    #[error("the log can't be cut: {0}")]
+    /// The initial state cannot be determined.
+    #[error("could not extract records from the event log: {0}")]
     Beginning(String),
-    /// The file can't be written.
+    /// The file cannot be written.
     #[error(transparent)]
     Export(#[from] ExportError),
-    #[error("the file can't be written: {0}")]
+    #[error("could not write the file: {0}")]
     Io(#[from] std::io::Error),
 }
 
-/// Folds a log that is read from its beginning, batch by batch.
+/// Folds a log from its beginning, batch by batch.
 struct Folding {
     states: Option<States>,
 }
@@ -52,8 +52,10 @@ impl Folding {
         let Some(first) = batch.first() else { return Ok(()) };
         if self.states.is_none() {
             let Event::Observed(Observation::ProcessStarted(start)) = &first.event else {
-                let why =
-                    format!("record {} is no process start, and no checkpoint stands before it", first.seq);
+                let why = format!(
+                    "record {} is not a daemon start, and there is no checkpoint before it",
+                    first.seq
+                );
                 return Err(CutError::Beginning(why));
             };
             self.states = Some(States::new(&start.settings));
@@ -65,7 +67,8 @@ impl Folding {
     }
 }
 
-/// Returns the incidents in a log, the oldest first, the one it ends in included, and where it is damaged.
+/// Returns the incidents in a log, oldest first, including one that is still open at the end of the log. Also returns the
+/// damage, if any.
 pub fn windows(path: &Path) -> Result<(Vec<Window>, Option<Damage>), CutError> {
     let reader = LogReader::<Event>::open(path)?;
     let begun = reader.checkpoint().map(open_state).transpose().map_err(CutError::Beginning)?;
@@ -87,7 +90,7 @@ pub fn windows(path: &Path) -> Result<(Vec<Window>, Option<Damage>), CutError> {
         }
         batch.push(record);
     }
-    // Damage may have cut the last batch, and a file without its end would replay as a divergence.
+    // Damage may have truncated the last batch, and a file with an incomplete batch would replay as a divergence.
     if damage.is_none() {
         found.extend(watcher.see(&batch));
     }
@@ -95,12 +98,12 @@ pub fn windows(path: &Path) -> Result<(Vec<Window>, Option<Damage>), CutError> {
     Ok((found, damage))
 }
 
-/// Writes a stretch of a log as a file that can be audited by itself. `place` says where a record lies.
+/// Writes a range of a log as a file that can be audited on its own.
 ///
 /// # Errors
-/// [`CutError`]; what was written lacks its end then.
+/// Returns [`CutError`] on failure. The partial output then lacks its end.
 pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, CutError> {
-    // Once to find where the batch begins that holds the first record, and the state before it.
+    // First pass: find the start of the batch that contains the first record, and the state before that batch.
     let mut reader = LogReader::<Event>::open(path)?;
     let mut folding = Folding::begin(&reader)?;
     let origin = reader.origin();
@@ -119,7 +122,7 @@ pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, Cu
         }
         let Some((seq, hash)) = reader.position() else { break };
         place = Some(Place { seq, hash, boot: record.boot, wall: record.wall });
-        // The batch that holds the first record is wanted from its beginning: the state stays before it.
+        // The batch that contains the first record is exported from its beginning, so the state must stay before that batch.
         batch.push(record);
         if seq >= span.first {
             break;
@@ -128,10 +131,12 @@ pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, Cu
     drop(reader);
     let mut reader = LogReader::<Event>::open(path)?;
     let Some(before) = before.filter(|before| before.seq.next() > reader.first()) else {
-        // It begins with the log.
+        // The range starts at the beginning of the log.
         return Ok(reader.export_to(Some(span.last), None, out)?);
     };
-    let states = folding.states.ok_or_else(|| CutError::Beginning("nothing was folded".to_owned()))?;
+    let states = folding.states.ok_or_else(|| {
+        CutError::Beginning("no state could be recovered before the first record".to_owned())
+    })?;
     let checkpoint = seal_state(&states, before, origin).map_err(CutError::Beginning)?;
     while reader.position().is_some_and(|(seq, _)| seq < before.seq) {
         match reader.next() {

@@ -1,5 +1,5 @@
-//! Owns how long records are kept: which block the log may begin with, and that it begins there. It
-//! must never let a record go that no checkpoint stands for.
+//! The retention of records: chooses the block with which the log may begin, and cuts the log there. A record must never be
+//! removed unless a checkpoint covers it.
 
 use super::recover::{Unrecoverable, states_at};
 use super::state::seal_state;
@@ -9,35 +9,36 @@ use crate::log::{Block, Damage, EventLog, UpkeepError};
 use pgfo_replay::{Seq, WallNanos};
 use std::time::Duration;
 
-/// The share of the store's size that the stored batches and blocks may take: one in this many bytes.
-/// sled frees what was removed by rewriting, and never gives room back to the file system.
+/// The stored batches and blocks may take this fraction (one in N) of the store's size limit. sled frees removed data by
+/// rewriting, and never returns space to the file system.
 pub const STORE_SHARE: u64 = 4;
-/// What is kept in any case, as a share of the store's size: evidence is not given up for what sled leaves
-/// unused.
+/// The fraction (one in N) of the store's size limit that is always retained. Evidence is not sacrificed for space that sled
+/// leaves unused.
 const STORE_SHARE_MIN: u64 = 16;
-/// Blocks removed at one time: bounds the write.
+/// The maximum number of blocks removed at once, which limits the size of the write.
 const BLOCKS_MAX: usize = 16_384;
 
 /// How long records and incidents are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Older records go.
+    /// Records older than this are removed.
     pub age_max: Nanos,
-    /// The oldest go, so that the log's store stays below this many bytes.
+    /// The oldest records are removed to keep the log's store below this many bytes.
     pub size_bytes_max: u64,
-    /// What is kept of incidents.
+    /// The limits for incident files.
     pub incidents: IncidentLimits,
 }
 
-/// How many incidents are kept, whatever their age.
+/// The limits for incident files, regardless of their age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IncidentLimits {
     pub count_max: u32,
-    /// Bytes of all together.
+    /// The maximum total size, in bytes.
     pub size_bytes_max: u64,
 }
 
-/// Returns the first record to keep, the beginning of a block and at most `newest`; `None`: all is kept.
+/// Returns the first record to keep, which is the start of a block and at most `newest`. Returns `None` if all records are
+/// kept.
 pub fn cut_point(
     blocks: impl Iterator<Item = Result<Block, Damage>>,
     value_bytes: u64,
@@ -57,7 +58,7 @@ pub fn cut_point(
             break;
         }
         if let Some(before) = before {
-            // All before this block is older than its first record.
+            // Everything before this block is older than the block's first record.
             if block.wall.0 > oldest && before <= bytes_max {
                 break;
             }
@@ -69,8 +70,8 @@ pub fn cut_point(
     Ok(cut)
 }
 
-/// Returns how many bytes the batches and blocks may take. A store that is too large all the same, for
-/// what sled does not use again, is relieved of a quarter at a time.
+/// Returns how many bytes the batches and blocks may take. If the store is still too large because sled does not reuse space, a
+/// quarter of the data is removed at a time.
 const fn bytes_max(limits: &Limits, value_bytes: u64, disk_bytes: u64) -> u64 {
     let (least, most) = (limits.size_bytes_max / STORE_SHARE_MIN, limits.size_bytes_max / STORE_SHARE);
     if disk_bytes <= limits.size_bytes_max {
@@ -86,24 +87,24 @@ const fn bytes_max(limits: &Limits, value_bytes: u64, disk_bytes: u64) -> u64 {
     }
 }
 
-/// Why old records could not go. The log is as it was.
+/// The reason why old records could not be removed. The log is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RetainError {
-    /// A block can't be read.
+    /// A block cannot be read.
     #[error("{0}")]
     Damaged(#[from] Damage),
-    /// The state to begin with can't be had.
+    /// The new initial state cannot be recovered.
     #[error("{0}")]
     Unrecoverable(#[from] Unrecoverable),
-    /// The state can't be written.
+    /// The state cannot be written.
     #[error("{0}")]
     Beginning(String),
     #[error("{0}")]
     Log(#[from] UpkeepError),
 }
 
-/// Removes what is older or larger than the limits, up to the durable checkpoint of record `kept` at the
-/// most; returns the record that the log begins with now, if it is another. Blocks.
+/// Removes the records that exceed the age or size limit, at most up to the durable checkpoint of record `kept`. Returns the
+/// log's new first record, if it changed. This function blocks.
 pub fn retain(
     log: &EventLog<Event>,
     settings: &Settings,
@@ -127,7 +128,7 @@ pub fn retain(
     Ok(Some(first))
 }
 
-/// The pace at which old records are looked for.
+/// The interval between checks for old records.
 pub(super) const RETAIN_PACE: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
@@ -136,7 +137,7 @@ mod tests {
 
     const DAY: i64 = 86_400_000_000_000;
 
-    /// One block of 100 records and 1000 bytes a day.
+    /// Returns one block per day, each with 100 records and 1000 bytes.
     fn blocks(days: u64) -> impl Iterator<Item = Result<Block, Damage>> {
         (0..days).map(|day| {
             Ok(Block {
@@ -156,10 +157,10 @@ mod tests {
     #[test]
     fn age_and_size_each_bound_the_log() {
         assert_eq!(cut(30, 1 << 30, 10, u64::MAX), None);
-        // The blocks of days 0 to 4 hold nothing younger than five days; that of day 5 does.
+        // The blocks of days 0 to 4 hold nothing younger than five days, but the block of day 5 does.
         assert_eq!(cut(5, 1 << 30, 10, u64::MAX), Some(501));
         assert_eq!(cut(30, 6000, 10, u64::MAX), Some(401));
-        // The last block stays, and so does what no checkpoint stands for.
+        // The last block is kept, and so are the records that no checkpoint covers.
         assert_eq!(cut(1, 1, 100, u64::MAX), Some(901));
         assert_eq!(cut(1, 1, 100, 250), Some(201));
         assert_eq!(cut(1, 1, 100, 50), None);
@@ -172,6 +173,6 @@ mod tests {
         assert_eq!(bytes_max(&limits, 3_000, 16_000), 4_000);
         assert_eq!(bytes_max(&limits, 3_200, 16_001), 2_400);
         assert_eq!(bytes_max(&limits, 9_000, 16_001), 4_000);
-        assert_eq!(bytes_max(&limits, 1_200, 16_001), 1_000, "a sixteenth stays");
+        assert_eq!(bytes_max(&limits, 1_200, 16_001), 1_000, "a sixteenth is always retained");
     }
 }

@@ -1,5 +1,5 @@
-//! Owns the files of incidents: their names, their directory, how many there may be. It must never leave
-//! half a file under a final name, nor remove what it did not write.
+//! The incident files: their names, their directory and their limits. This module must never leave a partial file under a final
+//! name, or remove a file that it did not write.
 
 use super::expiry::IncidentLimits;
 use super::watcher::Window;
@@ -13,17 +13,17 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The directory of incidents, in the log's.
+/// The name of the incident directory within the log's directory.
 pub const INCIDENTS_DIR: &str = "incidents";
 const ENDING: &str = "pgfo";
 const PREFIX: &str = "incident";
 
-/// What a file's name says: when the first suspicion was, the term, how it ended.
+/// The contents of a file name: the time of the first suspicion, the term and the outcome.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IncidentName {
     /// `20260131T120000Z`, in UTC.
     pub time: String,
-    /// The term that was won, or tried for.
+    /// The term that was won or attempted.
     pub term: Term,
     pub outcome: Outcome,
 }
@@ -38,7 +38,7 @@ impl IncidentName {
         format!("{PREFIX}-{}-t{}-{}.{ENDING}", self.time, self.term, self.outcome.word())
     }
 
-    /// Returns what a file's name says, if it is one of an incident.
+    /// Parses a file name. Returns `None` if it is not the name of an incident file.
     pub fn parse(file_name: &str) -> Option<Self> {
         let stem = file_name.strip_suffix(ENDING)?.strip_suffix('.')?;
         let mut parts = stem.split('-');
@@ -55,7 +55,7 @@ fn compact(wall: WallNanos) -> String {
     text.chars().filter(|c| !matches!(c, '-' | ':')).collect()
 }
 
-/// A file of an incident.
+/// An incident file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IncidentFile {
     pub name: IncidentName,
@@ -63,7 +63,7 @@ pub struct IncidentFile {
     pub bytes: u64,
 }
 
-/// Returns the incidents in a directory, the oldest first; none if there is no directory.
+/// Returns the incident files in a directory, oldest first, or an empty list if the directory does not exist.
 pub fn list(dir: &Path) -> io::Result<Vec<IncidentFile>> {
     let Some(entries) = if_there(std::fs::read_dir(dir))? else { return Ok(Vec::new()) };
     let mut found = Vec::new();
@@ -77,11 +77,11 @@ pub fn list(dir: &Path) -> io::Result<Vec<IncidentFile>> {
     Ok(found)
 }
 
-/// Writes a file by `fill`, durable and whole, or not at all; one that is there already is left as it is
-/// and counts as written. Returns its path, and whether it is new.
+/// Writes a file with `fill`, atomically and durably. An existing file is left unchanged and counts as written. Returns the
+/// file's path, and whether the file is new.
 ///
 /// # Errors
-/// Those of `fill` and of the system; nothing is left then under the final name.
+/// Returns the errors of `fill` and of the system. No file is then left under the final name.
 pub fn write<X: From<io::Error>>(
     dir: &Path,
     name: &str,
@@ -107,14 +107,14 @@ pub fn write<X: From<io::Error>>(
     match written {
         Ok(()) => Ok((path, true)),
         Err(error) => {
-            // The draft is written over at the next attempt, if it can't be removed now.
+            // If the draft cannot be removed now, the next attempt overwrites it.
             let _ = std::fs::remove_file(&draft);
             Err(error)
         }
     }
 }
 
-/// Removes the oldest incidents until the limits hold, but never the newest; returns the removed.
+/// Removes the oldest incident files until the limits are met, but never the newest. Returns the removed files.
 pub fn bound(dir: &Path, limits: &IncidentLimits) -> io::Result<Vec<IncidentFile>> {
     let mut files = list(dir)?;
     let mut removed = Vec::new();
@@ -162,7 +162,7 @@ mod tests {
         for second in 1..=5 {
             assert!(put(second, 10).unwrap().1);
         }
-        assert!(!put(5, 99).unwrap().1, "what is there is left as it is");
+        assert!(!put(5, 99).unwrap().1, "an existing file is left unchanged");
         std::fs::write(dir.join("note.txt"), "mine").unwrap();
         let failed = write::<io::Error>(&dir, "incident-x", |_| Err(io::Error::other("full")));
         assert!(failed.is_err());

@@ -1,6 +1,6 @@
-//! Owns the thread that follows the log behind the daemon's loop: it folds what is on the disk, writes
-//! incidents and checkpoints, and lets old records go. It must never hold up the loop, and tells each
-//! failure: what it could not do, it tries again.
+//! The keeper thread, which follows the log in the background. It folds the flushed records, writes incident files and
+//! checkpoints, and removes old records. It must never block the daemon's loop. It logs each failure and retries the failed
+//! work.
 
 use super::expiry::{Limits, RETAIN_PACE, RetainError, retain};
 use super::incident::{self, IncidentName};
@@ -21,22 +21,22 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How far the keeper may be behind the log: an incident is written this much after its end at the latest.
+/// How far the keeper may lag behind the log. An incident file is written at most this long after the incident ends.
 const PACE: Duration = Duration::from_secs(5);
-/// A checkpoint is made after this many records: what a start has to fold, about half an hour's.
+/// A checkpoint is written after this many records, which is about half an hour. This limits how much a start has to fold.
 const CHECKPOINT_RECORDS: u64 = 20_000;
-/// Fewer records than this need no checkpoint at the end.
+/// At shutdown, no checkpoint is written for fewer records than this.
 const LAST_RECORDS_MIN: u64 = 1_000;
-/// Incidents that could not be written and are tried again; older ones are given up, and told.
+/// The maximum number of incidents that wait for another write attempt. Older ones are dropped with a warning.
 const PENDING_MAX: usize = 16;
 
-/// What the keeper works with.
+/// The keeper's configuration.
 pub struct KeeperConfig {
     pub log: Arc<EventLog<Event>>,
-    /// The settings a log without records begins with.
+    /// The initial settings for a log without records.
     pub settings: Settings,
     pub incidents: PathBuf,
-    /// How long all is kept.
+    /// The retention limits.
     pub limits: Limits,
     pub logger: Logger,
 }
@@ -56,31 +56,32 @@ impl Keeper {
         let thread = std::thread::Builder::new().name("pgfo-keep".to_string()).spawn(move || {
             let logger = config.logger.clone();
             if catch_unwind(AssertUnwindSafe(|| run(config, &told, &saying))).is_err() {
-                saying.send_replace(Some("the thread that does it failed".to_owned()));
+                saying.send_replace(Some("the maintenance thread failed".to_owned()));
                 crit!(
                     logger,
-                    "the keeper failed: no more checkpoints and incidents until the daemon starts again"
+                    "the event log maintenance thread failed; no checkpoints or incident files will be written until \
+                     the daemon is restarted"
                 );
             }
         })?;
         Ok(Self { limits, thread, trouble })
     }
 
-    /// Returns what keeps it from its work, as it changes.
+    /// Returns a channel with the problem, if any, that currently blocks the keeper's work.
     pub fn trouble(&self) -> watch::Receiver<Option<String>> {
         self.trouble.clone()
     }
 
-    /// Gives the keeper other limits, from its next round on.
+    /// Sets new limits, which apply from the keeper's next round.
     pub fn set_limits(&self, limits: Limits) {
-        // A full or closed channel: limits that were just set are about to be taken, or nobody is left.
+        // If the channel is full, limits that were just set are about to be applied. If it is closed, the thread has ended.
         let _ = self.limits.try_send(limits);
     }
 
-    /// Lets it take what is in the log now, and waits for its end. Blocks.
+    /// Lets the keeper process the current contents of the log, and waits for it to end. This function blocks.
     pub fn stop(self) {
         drop(self.limits);
-        // A panic was caught and told inside.
+        // A panic has already been caught and logged inside the thread.
         let _ = self.thread.join();
     }
 }
@@ -115,31 +116,31 @@ fn run(config: KeeperConfig, told: &Receiver<Limits>, saying: &watch::Sender<Opt
     }
 }
 
-/// How far the log was followed.
+/// The keeper's position in the log, and its state.
 struct Following {
     config: KeeperConfig,
     origin: Incarnation,
     states: States,
     place: Place,
     watcher: IncidentWatcher,
-    /// The newest checkpoint that is on the disk.
+    /// The newest checkpoint that is on disk.
     kept: Seq,
     pending: Vec<Window>,
     retained: Option<Instant>,
-    /// The last trouble that was told: the same is not told each round.
+    /// The last problem that was logged, so that it is not logged again in every round.
     trouble: Option<String>,
 }
 
 impl Following {
     fn begin(config: KeeperConfig) -> Result<Self, String> {
         let origin = config.log.origin();
-        // From the newest checkpoint on, so that an incident before a crash is seen after it.
+        // Start from the newest checkpoint, so that an incident from before a crash is still found after the restart.
         let newest = config.log.checkpoints().ok().and_then(|found| found.first().map(|c| c.seq));
         let at = newest.unwrap_or(Seq(0));
         let begun = match states_at(&config.log, &config.settings, at) {
             Ok(begun) => begun,
             Err(why) => {
-                crit!(config.logger, "no checkpoints and incidents: the log can't be followed"; "why" => %why);
+                crit!(config.logger, "could not read the event log; no checkpoints or incident files will be written"; "why" => %why);
                 return Err(why.to_string());
             }
         };
@@ -168,13 +169,13 @@ impl Following {
             Ok(()) => self.trouble = None,
             Err(why) if self.trouble.as_ref() == Some(&why) => {}
             Err(why) => {
-                warn!(self.config.logger, "the log's upkeep failed; it is tried again"; "why" => &why);
+                warn!(self.config.logger, "event log maintenance failed and will be retried"; "why" => &why);
                 self.trouble = Some(why);
             }
         }
     }
 
-    /// Folds what reached the disk since the last round.
+    /// Folds the records that reached the disk since the last round.
     fn follow(&mut self) -> Result<(), String> {
         let flushed = self.config.log.stats().flushed;
         if flushed <= self.place.seq {
@@ -192,7 +193,7 @@ impl Following {
     fn write_incidents(&mut self) -> Result<(), String> {
         while self.pending.len() > PENDING_MAX {
             let given_up = self.pending.remove(0);
-            warn!(self.config.logger, "an incident was not written"; "name" => IncidentName::of(&given_up).file_name());
+            warn!(self.config.logger, "could not write an incident file; giving up on it"; "name" => IncidentName::of(&given_up).file_name());
         }
         while let Some(window) = self.pending.first().copied() {
             self.write_incident(&window)?;
@@ -210,19 +211,19 @@ impl Following {
             None
         } else {
             let begun = states_at(log, settings, before).map_err(|why| why.to_string())?;
-            let place = begun.place.ok_or("the log is empty before the incident")?;
+            let place = begun.place.ok_or("the event log has no records before the incident")?;
             Some(seal_state(&begun.states, place, self.origin)?)
         };
         let written = incident::write::<ExportError>(incidents, &name, |out| {
             log.export_to(first, Some(window.last), checkpoint.as_ref(), out).map(|_| ())
         });
-        let (path, new) = written.map_err(|why| format!("incident {name}: {why}"))?;
+        let (path, new) = written.map_err(|why| format!("could not write incident file {name}: {why}"))?;
         if new {
             info!(logger, "incident written"; "file" => %path.display(), "outcome" => window.outcome.word(),
                 "records" => window.last.0 + 1 - first.0);
         }
-        for gone in
-            incident::bound(incidents, &limits.incidents).map_err(|why| format!("old incidents: {why}"))?
+        for gone in incident::bound(incidents, &limits.incidents)
+            .map_err(|why| format!("could not remove old incident files: {why}"))?
         {
             info!(logger, "old incident removed"; "file" => %gone.path.display());
         }
@@ -232,18 +233,21 @@ impl Following {
     fn keep_checkpoint(&mut self, last: bool) -> Result<(), String> {
         let records = self.place.seq.0 - self.kept.0.min(self.place.seq.0);
         let due = records >= CHECKPOINT_RECORDS || (last && records >= LAST_RECORDS_MIN);
-        // An attempt under way must be seen from its beginning by who follows the log after a crash.
+        // Write no checkpoint during an incident. After a crash, the keeper must see an open incident from its beginning.
         if !due || !self.watcher.is_idle() || !self.pending.is_empty() {
             return Ok(());
         }
         let checkpoint = seal_state(&self.states, self.place, self.origin)?;
-        self.config.log.keep_checkpoint(&checkpoint).map_err(|why| format!("checkpoint: {why}"))?;
+        self.config
+            .log
+            .keep_checkpoint(&checkpoint)
+            .map_err(|why| format!("could not write a checkpoint: {why}"))?;
         self.kept = self.place.seq;
-        debug!(self.config.logger, "checkpoint kept"; "record" => self.place.seq.0);
+        debug!(self.config.logger, "event log checkpoint written"; "record" => self.place.seq.0);
         Ok(())
     }
 
-    /// Lets old records go, behind a checkpoint that is on the disk.
+    /// Removes old records that a checkpoint on disk covers.
     fn retain(&mut self) -> Result<(), String> {
         if self.retained.is_some_and(|at| at.elapsed() < RETAIN_PACE) {
             return Ok(());
@@ -254,7 +258,7 @@ impl Following {
             Ok(None) => {}
             Ok(Some(first)) => info!(logger, "old records removed"; "begins" => first.0, "began" => began.0),
             Err(RetainError::Log(UpkeepError::Busy)) => return Ok(()),
-            Err(why) => return Err(format!("old records: {why}")),
+            Err(why) => return Err(format!("could not remove old records: {why}")),
         }
         self.retained = Some(Instant::now());
         Ok(())

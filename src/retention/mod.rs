@@ -1,8 +1,8 @@
-//! What is kept of a log beyond its records, and how long: checkpoints, incidents, retention.
+//! Checkpoints, incident files and retention for the event log.
 //!
-//! Owns the state that a checkpoint holds, recovery from it, the watch for incidents, their files, and
-//! the thread that does all this beside the daemon's loop. It decides nothing about failover, and must
-//! never change what a fold of the whole log would recover.
+//! This module owns the state that a checkpoint holds, recovery from a checkpoint, the detection of incidents, their files, and
+//! the thread that does this work alongside the daemon's loop. It makes no failover decisions, and must never change the state
+//! that a fold of the whole log would recover.
 
 mod cut;
 mod expiry;

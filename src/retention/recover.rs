@@ -1,5 +1,5 @@
-//! Owns recovery: the state of a member at some record of its log, from the newest checkpoint that can
-//! be used, else from the log's beginning. It folds `evolve` only, and never guesses a beginning.
+//! Recovers the state of a member at a given record of its log, from the newest usable checkpoint or else from the beginning of
+//! the log. Recovery only folds with `evolve`, and never guesses an initial state.
 
 use super::state::{Place, open_state};
 use crate::core::{CORE_REVISION, States};
@@ -10,44 +10,47 @@ use crate::log::{
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use std::path::Path;
 
-/// A state, and where it comes from.
+/// A recovered state and its origin.
 #[derive(Debug)]
 pub struct Recovered {
     pub states: States,
-    /// The record up to which it is folded; `None`: there is none.
+    /// The record up to which the state is folded, or `None` if there is no record.
     pub place: Option<Place>,
-    /// The checkpoint's record, if it was begun from one.
+    /// The record of the checkpoint, if recovery started from one.
     pub from: Option<Seq>,
-    /// Records folded after it.
+    /// The number of records folded after that checkpoint.
     pub folded: u64,
     /// Checkpoints that could not be used, with the reason.
     pub unused: Vec<(Seq, String)>,
 }
 
-/// Why no state can be recovered.
+/// The reason why no state can be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum Unrecoverable {
-    /// A record can't be read.
-    #[error("the log is damaged: {0}")]
+    /// A record cannot be read.
+    #[error("the event log is damaged: {0}")]
     Damaged(#[from] Damage),
-    /// The store can't be read.
-    #[error("the log can't be read: {0}")]
+    /// The store cannot be read.
+    #[error("could not read the event log: {0}")]
     Store(String),
-    /// The oldest records are gone, and no checkpoint stands for them.
-    #[error("the log begins with record {first}, and no checkpoint before it can be used{}", reasons(unused))]
+    /// The oldest records are gone, and no checkpoint covers them.
+    #[error(
+        "the event log begins at record {first}, and there is no usable checkpoint before that record{}",
+        reasons(unused)
+    )]
     Beginning {
         first: Seq,
-        /// The checkpoints, and why not.
+        /// The checkpoints, each with the reason why it is unusable.
         unused: Vec<(Seq, String)>,
     },
 }
 
 fn reasons(unused: &[(Seq, String)]) -> String {
-    unused.iter().map(|(seq, why)| format!("; that of {seq}: {why}")).collect()
+    unused.iter().map(|(seq, why)| format!("; checkpoint of record {seq}: {why}")).collect()
 }
 
-/// Folds records, which begin with a whole batch, up to `until`; returns the last one's place and how
-/// many there were.
+/// Folds `records`, which must start at a batch boundary, up to `until`. Returns the position of the last record and the number
+/// of records.
 pub fn fold_all(
     states: &mut States,
     records: &mut Records<Event>,
@@ -92,7 +95,7 @@ pub fn recover(log: &EventLog<Event>, settings: &Settings) -> Result<Recovered, 
     states_at(log, settings, Seq(u64::MAX - 1))
 }
 
-/// Recovers the state after record `at`, the last of a batch; `Seq(0)`: before the first.
+/// Recovers the state after record `at`, which is the last record of a batch. `Seq(0)` means the state before the first record.
 pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<Recovered, Unrecoverable> {
     let first = log.stats().first;
     let mut unused = Vec::new();
@@ -125,15 +128,16 @@ fn usable(
     checkpoint: &Checkpoint,
     first: Seq,
 ) -> Result<(States, Records<Event>), String> {
-    // Another revision may fold a mended way; while the whole log is there, that is what counts.
+    // Another revision may fold differently, for example after a bug fix. As long as the whole log exists, the log takes
+    // precedence.
     if checkpoint.core_revision != CORE_REVISION && first == Seq(1) {
-        return Err(format!("core revision {} made it", checkpoint.core_revision));
+        return Err(format!("it was written by core revision {}", checkpoint.core_revision));
     }
     Ok((open_state(checkpoint)?, log.records_after(checkpoint)?))
 }
 
-/// Opens a member's log and recovers from it. A log that has lost its oldest records, and the state
-/// that stood for them, is put aside like a damaged one: the member may have forgotten.
+/// Opens a member's log and recovers the state from it. A log that has lost both its oldest records and the checkpoint that
+/// covered them is moved aside like a damaged log, because the member may have forgotten votes or promises.
 pub fn open_log(
     dir: &Path,
     options: LogOptions,
@@ -153,21 +157,21 @@ pub fn open_log(
     Ok((opened, recovered))
 }
 
-/// Why a member's log can't be used.
+/// The reason why a member's log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenLogError {
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Nothing can be recovered from it.
+    /// No state can be recovered from the log.
     #[error("{0}")]
     Unrecoverable(Unrecoverable),
-    /// It could not be closed to be put aside.
+    /// The log could not be closed before moving it aside.
     #[error("{0}")]
     Close(String),
 }
 
 impl Recovered {
-    /// Returns the place of a state that may be one of an empty log.
+    /// Returns the position of the state, or the position before the first record if the log is empty.
     pub fn place_or_begin(&self, origin: Incarnation) -> Place {
         self.place.unwrap_or(Place {
             seq: Seq(0),

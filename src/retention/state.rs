@@ -1,21 +1,20 @@
-//! Owns how the roles' state is written into a checkpoint. It must never hand out a state that is not
-//! exactly the one that was written.
+//! Writes the roles' state into a checkpoint and reads it back. This module must never return a state that differs from the one
+//! that was written.
 //!
-//! The state is JSON inside the sealed checkpoint: it names every field, so that a state of another
-//! layout is seen to be one, where a dense encoding would be read as something else. What was read is
-//! written again and compared, byte by byte, before it is believed.
+//! The state is JSON inside the sealed checkpoint. JSON names every field, so a state with another layout is recognized as
+//! such, whereas a compact encoding would be misread. A state that was read is serialized again and compared byte for byte
+//! before it is trusted.
 
 use crate::core::{CORE_REVISION, States};
 use crate::events::Incarnation;
 use crate::log::{Checkpoint, Hash};
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 
-/// The layout of the state; bumped with each change of a field of a role or of the view. A release
-/// that bumps it keeps a way to read the layout before, because a log that lost its oldest records
-/// has no other beginning.
+/// The layout version of the state. Increment it whenever a field of a role or of the view changes. A release that increments
+/// it must still read the previous layout, because a log whose oldest records were removed has no other initial state.
 ///
-/// A new field that is left out while it has its default needs no bump: what was written before it was
-/// known is read, and written again, as it was.
+/// A new field that is omitted while it has its default value needs no increment: a state written before the field existed is
+/// read and serialized again unchanged.
 pub const LAYOUT: u16 = 1;
 
 /// The record up to which a state is folded.
@@ -30,10 +29,10 @@ pub struct Place {
 /// Returns the checkpoint of a state.
 ///
 /// # Errors
-/// In words; no state of a sane cluster has any.
+/// Returns a message if the state cannot be serialized, which does not happen for a valid cluster.
 pub fn seal_state(states: &States, at: Place, origin: Incarnation) -> Result<Checkpoint, String> {
     let state = serde_json::to_vec(states).map_err(|error| error.to_string())?;
-    // The revision that wrote the records, not this one: an audit judges by it.
+    // Use the revision that wrote the records, not the current one, because an audit is based on it.
     let core_revision = states.start.as_ref().map_or(CORE_REVISION, |start| start.core_revision);
     let Place { seq, hash, boot, wall } = at;
     Ok(Checkpoint { layout: LAYOUT, core_revision, origin, seq, hash, boot, wall, state })
@@ -42,13 +41,19 @@ pub fn seal_state(states: &States, at: Place, origin: Incarnation) -> Result<Che
 /// Returns the state that a checkpoint holds.
 pub fn open_state(checkpoint: &Checkpoint) -> Result<States, String> {
     if checkpoint.layout != LAYOUT {
-        return Err(format!("its layout is {}, this release reads {LAYOUT}", checkpoint.layout));
+        return Err(format!(
+            "the checkpoint has layout version {}, but this release reads version {LAYOUT}",
+            checkpoint.layout
+        ));
     }
     let states: States = serde_json::from_slice(&checkpoint.state)
-        .map_err(|error| format!("its layout is another: {error}"))?;
+        .map_err(|error| format!("the checkpoint has a different layout: {error}"))?;
     let again = serde_json::to_vec(&states).map_err(|error| error.to_string())?;
     if again != checkpoint.state {
-        return Err("its layout is another: it holds more, or less, than this release knows".to_owned());
+        return Err(
+            "the checkpoint has a different layout: its fields are not the ones that this release knows"
+                .to_owned(),
+        );
     }
     Ok(states)
 }

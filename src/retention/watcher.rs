@@ -1,5 +1,5 @@
-//! Owns the watch for incidents: which stretch of one member's log becomes the file of one. What an incident is, the detector
-//! says. A pure fold over the records: no clock, no I/O.
+//! Determines which range of one member's log becomes the file of an incident. The detector defines what an incident is. This
+//! is a pure fold over the records, without a clock or I/O.
 
 use crate::core::States;
 use crate::detection::{Case, Detector, Outcome, Reading, Shown, What, is_drawn_on};
@@ -7,46 +7,47 @@ use crate::events::{Event, Observation, Record, Term};
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What came before the first sign belongs to the incident, this long.
+/// This much time before the first symptom belongs to the incident.
 pub const LEAD_NANOS: i64 = 30_000_000_000;
-/// What comes after the end belongs to it, too: that the others follow.
+/// This much time after the end also belongs to the incident, so that the file shows the other members following the new
+/// primary.
 pub const SETTLE_NANOS: i64 = 10_000_000_000;
-/// An incident without an end is told after this long; that somebody takes over later is told by another file.
+/// An incident that has not ended is reported after this time. A later takeover is reported in another file.
 const GIVE_UP_NANOS: i64 = 600_000_000_000;
-/// Batches remembered for the lead: a busy member's half minute.
+/// The maximum number of batches remembered for the time before the first symptom: half a minute of a busy member.
 const LEAD_BATCHES_MAX: usize = 8192;
-/// Records of one incident: a bound for its file, far above any election.
+/// The maximum number of records in one incident. It limits the file's size, and is far above what any election needs.
 const RECORDS_MAX: u64 = 200_000;
-/// Incidents remembered: a former primary that comes back belongs to that in which it was replaced.
+/// The number of incidents remembered. The return of a former primary belongs to the incident in which it was replaced.
 const REMEMBERED_MAX: usize = 16;
 
-/// The stretch of a log that belongs to one incident.
+/// The range of a log that belongs to one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The first record, the beginning of a batch.
     pub first: Seq,
     /// The last record, the end of a batch.
     pub last: Seq,
-    /// The first sign that was not taken back.
+    /// The first symptom that was not retracted.
     pub began: Seq,
     pub at: WallNanos,
-    /// The term that was won, or tried for.
+    /// The term that was won or attempted.
     pub term: Term,
     pub outcome: Outcome,
 }
 
-/// A stretch that is not complete.
+/// The range of an incident that is still open.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     incident: usize,
     first: Seq,
-    /// The first sign.
+    /// The first symptom.
     began: (Seq, WallNanos),
-    /// The first that was not taken back, if there is one.
+    /// The first symptom that was not retracted, if there is one.
     stands: Option<(Seq, WallNanos)>,
-    /// Since when it is waited for an end.
+    /// The time from which the watcher has been waiting for the end.
     since: i64,
-    /// When another had taken over; more is taken in until all has settled.
+    /// When another member took over. Records are included until the cluster has settled.
     won: Option<i64>,
 }
 
@@ -55,31 +56,31 @@ struct Stretch {
 pub struct IncidentWatcher {
     reading: Reading,
     detector: Detector,
-    /// Nanoseconds since the first record, whatever the wall clock was told.
+    /// Nanoseconds since the first record, regardless of changes to the wall clock.
     now: i64,
     stamp: Option<(BootNanos, WallNanos)>,
     recent: VecDeque<(Seq, i64)>,
     last: Seq,
-    /// In order of their beginning.
+    /// The open incidents, in the order in which they began.
     open: Vec<Stretch>,
-    /// How the incidents had ended that are complete.
+    /// The outcomes of the completed incidents.
     complete: BTreeMap<usize, Outcome>,
 }
 
 impl IncidentWatcher {
-    /// Begins with a log, or behind the record at which the members' state was this.
+    /// Starts at the beginning of a log, or after the record at which the state was `begun`.
     pub fn new(begun: Option<&States>) -> Self {
         let view = begun.map(|states| &states.view);
         let reading = view.map(|view| Reading::behind(&view.settings, view.announced()));
         Self { reading: reading.unwrap_or_default(), ..Self::default() }
     }
 
-    /// Returns whether nothing is under way, and nothing that was seen is needed any more.
+    /// Returns whether no incident is open, so that no earlier record is needed any more.
     pub fn is_idle(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Takes in one whole batch; returns the incidents that are complete before it.
+    /// Processes one whole batch, and returns the incidents that were complete before it.
     pub fn see(&mut self, batch: &[Record]) -> Vec<Window> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Vec::new() };
         self.go_on(first);
@@ -98,14 +99,14 @@ impl IncidentWatcher {
         complete
     }
 
-    /// Returns the incidents that the log ends in, as far as they go; for a log that is over.
+    /// Returns the incidents that are still open, as far as they go. Call this at the end of a finished log.
     pub fn finish(mut self) -> Vec<Window> {
         self.take_complete(None)
     }
 
     fn go_on(&mut self, first: &Record) {
         let passed = self.stamp.map_or(0, |(boot, wall)| match first.boot < boot {
-            // Another boot has another clock.
+            // The boot-time clock restarts after a reboot, so use the wall clock.
             true => first.wall.0.saturating_sub(wall.0).max(0),
             false => i64::try_from(first.boot.nanos_since(boot)).unwrap_or(i64::MAX),
         });
@@ -122,12 +123,13 @@ impl IncidentWatcher {
         }
     }
 
-    /// Takes what a batch shows into the stretch of its incident.
+    /// Adds an event of a batch to the range of its incident.
     fn take(&mut self, incident: usize, what: What, first: &Record) {
         let case = &self.detector.cases[&incident];
         let began = (first.seq, first.wall);
         let at = self.open.iter().position(|stretch| stretch.incident == incident).or_else(|| {
-            // What is told later of one that was complete is news only if it came to more than that.
+            // A later event of a completed incident opens a new range only if it changes the outcome to something more
+            // significant.
             let is_known = |before: &Outcome| [*before, Outcome::Refused].contains(&case.outcome());
             let is_news = !self.complete.get(&incident).is_some_and(is_known);
             let first = self.recent.front().map_or(first.seq, |(seq, _)| *seq);
@@ -155,7 +157,8 @@ impl IncidentWatcher {
             || self.next_after(stretch).is_some()
     }
 
-    /// The first sign that the new primary fails, too, if it is more than a suspicion: there the incident before ends.
+    /// Returns the first symptom of a failure of the new primary, if it is more than a suspicion. The previous incident ends
+    /// there.
     fn next_after(&self, stretch: &Stretch) -> Option<Seq> {
         stretch.won?;
         let is_next = |other: &&Stretch| {
@@ -164,7 +167,8 @@ impl IncidentWatcher {
         self.open.iter().find(is_next).map(|next| next.began.0)
     }
 
-    /// Takes out what is complete before the next record; all, if there is none.
+    /// Removes and returns the incidents that are complete before the record `next`, or all incidents if there is no next
+    /// record.
     fn take_complete(&mut self, next: Option<Seq>) -> Vec<Window> {
         let mut complete = Vec::new();
         let mut open = Vec::new();

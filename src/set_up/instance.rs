@@ -1,4 +1,5 @@
-//! The PostgreSQLs that run on this host, found by their processes, and asked as their owner: no password is needed for that.
+//! Finds the PostgreSQL instances on this host by their processes, and queries them as their operating system user, which needs
+//! no password.
 
 use super::files::Owner;
 use crate::os::{cwd_inode, names_postgres};
@@ -10,31 +11,31 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-/// What `psql` puts between values and between rows: no name has them.
+/// The field and record separators for `psql`. No name contains them.
 const VALUE_ENDS: char = '\x1f';
 const ROW_ENDS: char = '\x1e';
 
-/// One that runs.
+/// A running PostgreSQL instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     pub pid: i32,
     pub data_dir: PathBuf,
-    /// Where `pg_ctl` and the others are.
+    /// The directory that contains `pg_ctl` and the other programs.
     pub bin_dir: PathBuf,
-    /// Where its socket is.
+    /// The directory of the instance's Unix socket.
     pub socket_dir: PathBuf,
     pub port: u16,
     pub owner: Owner,
-    /// The service manager's unit that runs it.
+    /// The systemd unit that runs the instance.
     pub unit: Option<String>,
 }
 
-/// Returns those that this host runs itself; one in a container is its container's.
+/// Returns the instances that run directly on this host. Instances in containers are excluded.
 pub fn running() -> anyhow::Result<Vec<Instance>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").context("looking for PostgreSQL")? {
+    for entry in fs::read_dir("/proc").context("could not search for running PostgreSQL instances")? {
         let pid = entry.ok().and_then(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        // One that ends meanwhile is not there.
+        // A process that exits during the search is skipped.
         found.extend(pid.and_then(postmaster));
     }
     found.sort_by(|one, other| one.data_dir.cmp(&other.data_dir));
@@ -69,8 +70,8 @@ fn postmaster(pid: i32) -> Option<Instance> {
 }
 
 impl Instance {
-    /// Runs SQL as its superuser, and returns the rows of the only query that answers with some. It comes by standard input:
-    /// everybody can read arguments.
+    /// Runs SQL as the instance's superuser, and returns the rows of the one statement that returns any. The SQL is passed on
+    /// standard input, because command-line arguments are visible to all users.
     pub fn ask(&self, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
         let psql = self.bin_dir.join("psql");
         let mut command = self.owner.command(&psql);
@@ -82,7 +83,7 @@ impl Instance {
         }
         command.env("PGAPPNAME", "pgfo").env("PGCONNECT_TIMEOUT", "10").env("LC_ALL", "C").current_dir("/");
         command.env("PGCLIENTENCODING", "UTF8");
-        let asking = || format!("asking the PostgreSQL in {}", self.data_dir.display());
+        let asking = || format!("could not query the PostgreSQL instance in {}", self.data_dir.display());
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = piped.spawn().with_context(asking)?;
         if let Some(mut stdin) = child.stdin.take() {
@@ -96,20 +97,20 @@ impl Instance {
         Ok(rows(&String::from_utf8_lossy(&output.stdout)))
     }
 
-    /// Returns its connection string for the daemon, which runs as its owner.
+    /// Returns the connection string for the daemon, which runs as the instance's owner.
     pub fn conninfo(&self, user: &str) -> String {
         let port = self.port.to_string();
         let socket = self.socket_dir.to_string_lossy();
         ConnInfo::of_parameters([("host", &*socket), ("port", &port), ("user", user), ("dbname", "postgres")])
     }
 
-    /// Names it for people.
+    /// Describes the instance for messages.
     pub fn says(&self) -> String {
         format!("{} (port {})", self.data_dir.display(), self.port)
     }
 }
 
-/// Returns the one that is meant, by its data directory where several run.
+/// Selects the instance with the given data directory, or the only running instance if no directory is given.
 pub fn chosen(found: &[Instance], data_dir: Option<&Path>) -> Result<Option<Instance>, String> {
     if let Some(dir) = data_dir {
         let real = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
@@ -120,7 +121,8 @@ pub fn chosen(found: &[Instance], data_dir: Option<&Path>) -> Result<Option<Inst
         [only] => Ok(Some(only.clone())),
         several => {
             let all: Vec<String> = several.iter().map(Instance::says).collect();
-            let why = "several PostgreSQLs run here; choose one by --data-directory";
+            let why =
+                "several PostgreSQL instances are running on this host; choose one with --data-directory";
             Err(format!("{why}: {}", all.join(", ")))
         }
     }

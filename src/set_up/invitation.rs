@@ -1,4 +1,5 @@
-//! The invitation of one new member: all that its host needs, in one file. It holds a private key, so only its owner may read it.
+//! The invitation for one new member: a single file with everything that its host needs. The file contains a private key, so
+//! only its owner may read it.
 
 use crate::events::MemberList;
 use crate::text::decode;
@@ -7,37 +8,38 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The file's form. Whoever reads a newer one says so.
+/// The version of the file format. A reader rejects a newer version with an error.
 const VERSION: u32 = 1;
-/// Larger than one for 250 members.
+/// Maximum file size. It is larger than an invitation for 250 members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub pgfo_invitation: u32,
-    /// For whoever finds the file.
+    /// An explanation for a person who finds the file.
     pub about: String,
     pub cluster: String,
     pub member: String,
-    /// When it ends, RFC 3339.
+    /// The expiry time, in RFC 3339 format.
     pub expires: String,
-    /// The members in force, the new one among them.
+    /// The current member list, including the new member.
     pub members: MemberList,
-    /// The authority's certificate, the member's own, and its key, PEM.
+    /// The CA certificate, the member's certificate and the member's key, in PEM format.
     pub ca: String,
     pub certificate: String,
     pub key: String,
-    /// Of the database role.
+    /// The password of the database role.
     pub password: String,
-    /// `pg_hba.conf` of the inviting host: a new standby has to let the same clients in. Empty: it has none.
+    /// The `pg_hba.conf` of the inviting host, because a new standby must accept the same clients. It is empty if that host has
+    /// none.
     pub clients: String,
-    /// From where members may log in to PostgreSQL.
+    /// The networks from which members may connect to PostgreSQL.
     pub networks: Vec<String>,
-    /// What its configuration files set.
+    /// The settings in the inviting host's PostgreSQL configuration files.
     pub settings: BTreeMap<String, String>,
 }
 
-/// What is told when somebody prints one by mistake.
+/// Omits the secrets, in case an invitation is printed by mistake.
 impl std::fmt::Debug for Invitation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "invitation of {} to {}", self.member, self.cluster)
@@ -50,7 +52,8 @@ impl Invitation {
         Self {
             pgfo_invitation: VERSION,
             about: format!(
-                "For the host of {member} alone: copy it there, and run `pgfo join FILE`. It holds a private key."
+                "This invitation is only for the host of {member}: copy it there, and run `pgfo join FILE`. It \
+                 contains a private key."
             ),
             cluster: cluster.to_owned(),
             member: member.to_owned(),
@@ -66,41 +69,50 @@ impl Invitation {
         }
     }
 
-    /// Reads one that is valid still.
+    /// Reads an invitation and checks that it is still valid.
     ///
     /// # Errors
-    /// In words, with the remedy.
+    /// Returns a message that includes the remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
-        let again = "make a new one by `pgfo invite`, and copy the whole file";
-        let size = std::fs::metadata(path).map_err(|e| format!("{file}: {e}"))?.len();
+        let again = "create a new invitation with `pgfo invite`, and copy the whole file";
+        let size = std::fs::metadata(path).map_err(|e| format!("could not read {file}: {e}"))?.len();
         if size > FILE_BYTES_MAX {
-            return Err(format!("{file} is no invitation: it is too large for one"));
+            return Err(format!("{file} is not an invitation: the file is too large"));
         }
-        let bytes = std::fs::read(path).map_err(|e| format!("{file}: {e}"))?;
+        let bytes = std::fs::read(path).map_err(|e| format!("could not read {file}: {e}"))?;
         if bytes.trim_ascii().is_empty() {
-            return Err(format!("{file} is empty: `pgfo invite` failed, and said why; {again}"));
+            return Err(format!(
+                "{file} is empty, which means that `pgfo invite` failed: see its error message; {again}"
+            ));
         }
-        let text = decode(&bytes).map_err(|why| format!("{file} is no invitation: {why}"))?;
+        let text = decode(&bytes).map_err(|why| format!("{file} is not an invitation: {why}"))?;
         let value: serde_json::Value = serde_json::from_str(&text)
-            .map_err(|e| format!("{file} is no whole invitation: {e}; {again}"))?;
+            .map_err(|e| format!("{file} is not a complete invitation: {e}; {again}"))?;
         match value["pgfo_invitation"].as_u64() {
             Some(version) if version == u64::from(VERSION) => {}
-            Some(_) => return Err(format!("{file} is of a newer release: install the same one here")),
-            None => return Err(format!("{file} is no invitation; {again}")),
+            Some(_) => {
+                return Err(format!(
+                    "{file} was created by a newer release of pgfo: install that release on this host"
+                ));
+            }
+            None => return Err(format!("{file} is not an invitation; {again}")),
         }
         let invitation: Self = serde_json::from_value(value)
-            .map_err(|e| format!("{file} is no whole invitation: {e}; {again}"))?;
+            .map_err(|e| format!("{file} is not a complete invitation: {e}; {again}"))?;
         let expires = humantime::parse_rfc3339_weak(&invitation.expires)
-            .map_err(|e| format!("{file}: expires {:?}: {e}; {again}", invitation.expires))?;
+            .map_err(|e| format!("{file}: invalid expiry time {:?}: {e}; {again}", invitation.expires))?;
         if SystemTime::now() >= expires {
             let Self { member, expires, .. } = &invitation;
             return Err(format!(
-                "the invitation of {member} expired at {expires}: make a new one by `pgfo invite {member}`"
+                "the invitation for {member} expired at {expires}: create a new one with `pgfo invite {member}`"
             ));
         }
         if !invitation.members.members.iter().any(|m| m.name == invitation.member && !m.removed) {
-            return Err(format!("{file}: {} is not among its members; {again}", invitation.member));
+            return Err(format!(
+                "{file}: {} is not in the invitation's member list; {again}",
+                invitation.member
+            ));
         }
         Ok(invitation)
     }
@@ -151,8 +163,8 @@ mod tests {
         let half = &text[..text.len() / 2];
         let cases = [
             (expired.as_str(), "expired at"),
-            (half, "no whole invitation"),
-            ("{}", "is no invitation"),
+            (half, "not a complete invitation"),
+            ("{}", "is not an invitation"),
             ("", "is empty"),
             ("{\"pgfo_invitation\": 2}", "newer release"),
             ("{\"pgfo_invitation\": 1}", "missing field"),

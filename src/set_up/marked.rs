@@ -1,19 +1,20 @@
-//! Lines of pgfo in files that are somebody else's, between two that say so: they can be renewed, and taken back. All other bytes stay.
+//! Manages pgfo's lines in files that pgfo does not own. The lines are enclosed in two marker lines, so that they can be
+//! replaced or removed. All other bytes are preserved.
 
-/// What they begin with.
+/// The marker that precedes pgfo's lines.
 const BEGIN: &str = "# Written by pgfo: `pgfo init --undo` takes these lines back.";
 const END: &str = "# End of what pgfo wrote.";
 
 /// Where the lines go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Before all others, where the first line that matches counts, as in `pg_hba.conf`.
+    /// Before all other lines, for files in which the first matching line wins, such as `pg_hba.conf`.
     Top,
-    /// After all others, where the last one counts, as in `postgresql.conf`.
+    /// After all other lines, for files in which the last line wins, such as `postgresql.conf`.
     Bottom,
 }
 
-/// Returns the text with these lines in the place of those that pgfo wrote before; without any if there are none.
+/// Returns the text with `lines` replacing the lines that pgfo wrote earlier. If `lines` is empty, pgfo's block is removed.
 pub fn renewed(text: &[u8], lines: &[String], place: Place) -> Vec<u8> {
     let others = match find(text) {
         Some((from, to)) => [&text[..from], &text[to..]].concat(),
@@ -32,14 +33,14 @@ pub fn renewed(text: &[u8], lines: &[String], place: Place) -> Vec<u8> {
     }
 }
 
-/// Returns the lines that pgfo wrote; none if there are none.
+/// Returns the lines that pgfo wrote, if any.
 pub fn lines(text: &[u8]) -> Vec<String> {
     let Some((from, to)) = find(text) else { return Vec::new() };
     let text = String::from_utf8_lossy(&text[from..to]);
     text.lines().skip(1).take_while(|line| line.trim_end() != END).map(str::to_owned).collect()
 }
 
-/// Where the first and the last of them lie. Editors may have changed how lines end.
+/// Returns the byte range of pgfo's block, including both markers. An editor may have changed the line endings.
 fn find(text: &[u8]) -> Option<(usize, usize)> {
     let mut from = None;
     let mut at = 0;
@@ -62,7 +63,7 @@ mod tests {
 
     #[test]
     fn lines_come_once_and_leave_no_trace() {
-        // Not UTF-8, and other ends of lines.
+        // The text is not UTF-8, and has CRLF line endings.
         let before = b"# L\xf6sung\r\nport = 5432\r\n".to_vec();
         for place in [Place::Top, Place::Bottom] {
             let one = renewed(&before, &["a = 1".to_owned()], place);
@@ -71,7 +72,7 @@ mod tests {
             assert_eq!(two.len(), renewed(&two, &lines(&two), place).len());
             assert_eq!(two.starts_with(BEGIN.as_bytes()), place == Place::Top);
             assert_eq!(renewed(&two, &[], place), before);
-            // Saved by an editor that ends lines as Windows does.
+            // Simulate an editor that saves with Windows line endings.
             let saved = String::from_utf8_lossy(&two).replace("\r\n", "\n").replace('\n', "\r\n");
             assert_eq!(lines(saved.as_bytes()), ["a = 2", "b = 3"]);
             assert!(!String::from_utf8_lossy(&renewed(saved.as_bytes(), &[], place)).contains("pgfo"));

@@ -1,5 +1,6 @@
-//! Sets up a host for a member: looks at the PostgreSQL that runs there, changes its configuration in lines that say whose they are,
-//! and keeps pgfo's own files. It also asks systemd which units start that PostgreSQL. It decides nothing about failover.
+//! Sets up a host for a member: examines the PostgreSQL instance that runs there, changes its configuration in lines marked as
+//! pgfo's, and manages pgfo's own files. It also asks systemd which units start that instance. This module makes no failover
+//! decisions.
 
 pub mod files;
 pub mod instance;

@@ -1,23 +1,23 @@
-//! The database role of members: the statements that docs/privileges.md has, and a password that nobody has to think of.
+//! The database role that members use: the statements from docs/privileges.md, and a generated password.
 
 use rand::seq::IndexedRandom as _;
 
 const PAGE: &str = include_str!("../../docs/privileges.md");
-/// The name that the page's statements have.
+/// The role name used in the statements on that page.
 pub const ROLE: &str = "pgfo";
-/// By it an undo knows that the role may go.
+/// The comment on the role. An undo drops the role only if it has this comment.
 pub const COMMENT: &str = "made by pgfo init";
 const LETTERS: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
-/// 185 bits.
+/// The password length, which gives 185 bits of entropy.
 const LENGTH: usize = 32;
 
-/// Returns a password that needs no quotes anywhere.
+/// Returns a random password that never needs quoting.
 pub fn new_password() -> String {
     let mut random = rand::rng();
     (0..LENGTH).filter_map(|_| LETTERS.choose(&mut random)).map(|letter| char::from(*letter)).collect()
 }
 
-/// Returns the statements that make the role and give it its rights, for people, too.
+/// Returns the statements that create the role and grant its privileges. They are also shown to the operator.
 pub fn statements(major: u32, exists: bool) -> Vec<String> {
     let mut lines: Vec<String> = if major < 15 {
         vec![
@@ -36,8 +36,8 @@ pub fn statements(major: u32, exists: bool) -> Vec<String> {
     lines
 }
 
-/// Returns what has PostgreSQL run them, in one transaction. The password comes as what the server would store: its own never reaches
-/// the server's log.
+/// Returns a script that runs the statements in one transaction. The password is sent as a SCRAM verifier, so the plain text
+/// never reaches the server log.
 pub fn script(major: u32, exists: bool, password: Option<&str>) -> String {
     let mut lines = vec!["BEGIN;".to_owned(), "SET LOCAL synchronous_commit = local;".to_owned()];
     lines.extend(statements(major, exists));

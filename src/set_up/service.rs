@@ -1,5 +1,5 @@
-//! A service as systemd has loaded it, from `systemctl show`, and whether it runs `pgfo guard` before it starts (L11).
-//! No unit file is read here: only systemd knows which files count, and in which order.
+//! Describes a service as systemd has loaded it, using `systemctl show`, and checks whether it runs `pgfo guard` before it
+//! starts (L11). This module does not read unit files, because only systemd knows which files apply, and in which order.
 
 use super::systemd;
 use std::fmt;
@@ -36,9 +36,9 @@ pub enum Unguarded {
     Missing,
     FailureIgnored,
     OtherConfiguration(PathBuf),
-    /// The files differ from what systemd has loaded, and the files count at the next boot.
+    /// The unit files differ from what systemd has loaded, and the files take effect at the next boot.
     NotReloaded,
-    /// The drop-in is below `/run`, which the next boot empties.
+    /// The drop-in is under `/run`, which is emptied at the next boot.
     UntilReboot,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Unguarded {
             Self::Missing => write!(f, "does not run `pgfo guard` before it starts PostgreSQL"),
             Self::FailureIgnored => write!(f, "starts PostgreSQL even if `pgfo guard` fails"),
             Self::OtherConfiguration(path) => {
-                write!(f, "runs `pgfo guard` with another configuration, {}", path.display())
+                write!(f, "runs `pgfo guard` with a different configuration file, {}", path.display())
             }
             Self::NotReloaded => {
                 write!(
@@ -57,7 +57,7 @@ impl fmt::Display for Unguarded {
                 )
             }
             Self::UntilReboot => {
-                write!(f, "runs `pgfo guard` only until the next reboot, by a drop-in below /run")
+                write!(f, "runs `pgfo guard` only until the next reboot, because its drop-in is under /run")
             }
         }
     }
@@ -89,7 +89,7 @@ pub fn parse(text: &str) -> Vec<Service> {
 }
 
 impl Service {
-    /// Returns a property, or an empty text if systemd did not show it.
+    /// Returns a property, or an empty string if systemd did not show it.
     pub fn property(&self, key: &str) -> &str {
         self.values(key).next().unwrap_or_default()
     }
@@ -115,7 +115,7 @@ impl Service {
         drop_ins.chain([self.property("FragmentPath")]).map(Path::new)
     }
 
-    /// Returns whether it runs pgfo's daemon.
+    /// Returns whether the service runs pgfo's daemon.
     pub fn is_pgfo_daemon(&self) -> bool {
         self.commands("ExecStart")
             .iter()
@@ -167,8 +167,8 @@ impl<'s> ServiceCommand<'s> {
         (at == 0 || WRAPPERS.contains(&file_name(self.words.first()?))).then(|| self.words.split_at(at + 1).1)
     }
 
-    /// Returns the configuration with which the command decides how PostgreSQL may start. Any other argument, such as
-    /// `--dry-run` or `|| true`, makes it another command.
+    /// Returns the configuration file that the command uses to decide how PostgreSQL may start. With any other argument, such
+    /// as `--dry-run` or `|| true`, the command does not count as the guard.
     fn guard_configuration(&self) -> Option<&'s Path> {
         let (["guard", options @ ..] | ["postgres", "start", options @ ..]) = self.pgfo_arguments()? else {
             return None;
@@ -187,7 +187,7 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// Returns whether two paths lead to one file or directory. Paths that cannot be examined are compared by name.
+/// Returns whether two paths refer to the same file or directory. Paths that cannot be examined are compared by name.
 pub fn same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
     match (identity(one), identity(other)) {

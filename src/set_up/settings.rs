@@ -1,4 +1,5 @@
-//! What PostgreSQL's configuration lacks of what members need, as lines for its files.
+//! Finds the settings that members need and that PostgreSQL's configuration lacks, and generates the lines for its
+//! configuration files.
 
 use super::instance::Instance;
 use super::marked::{self, Place};
@@ -9,7 +10,7 @@ use anyhow::{Context as _, bail};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Settings that a standby needs at least as high as its primary.
+/// The settings that must be at least as high on a standby as on its primary.
 pub const ALIKE: [&str; 5] = [
     "max_connections",
     "max_worker_processes",
@@ -18,17 +19,17 @@ pub const ALIKE: [&str; 5] = [
     "max_locks_per_transaction",
 ];
 const SENDERS_MIN: u64 = 10;
-/// For an old primary that comes back after a while.
+/// Minimum `wal_keep_size`, so that a former primary can rejoin after some time.
 const WAL_KEPT_MB_MIN: u64 = 1024;
 const GB: u64 = 1 << 30;
 
-/// One setting, as PostgreSQL has it now.
+/// The current state of one PostgreSQL setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Setting {
     pub value: String,
-    /// Whether a change takes effect at a start only.
+    /// Whether a change requires a restart.
     pub restart: bool,
-    /// Whose value no configuration file can override; empty: none.
+    /// The source of the value if configuration files cannot override it, and empty otherwise.
     pub fixed_by: String,
 }
 
@@ -43,20 +44,20 @@ pub struct Wanted {
     pub restart: bool,
 }
 
-/// What else it depends on.
+/// The other inputs that determine the required settings.
 #[derive(Clone, Debug, Default)]
 pub struct Wishes {
-    /// Where the others reach this host.
+    /// The address at which the other members reach this host.
     pub host: String,
-    /// How much room there is for WAL.
+    /// The free space for WAL.
     pub free_bytes: u64,
-    /// How much replication slots hold back already.
+    /// The amount of WAL that replication slots already retain.
     pub held_bytes: u64,
-    /// What the primary has of [`ALIKE`]; empty: this is the primary.
+    /// The primary's values of [`ALIKE`]. It is empty if this instance is the primary.
     pub primary: BTreeMap<String, u64>,
 }
 
-/// Where its files are, and what it is.
+/// The properties of a PostgreSQL instance, and the locations of its configuration files.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
     pub major: u32,
@@ -64,9 +65,9 @@ pub struct Server {
     pub system_id: String,
     pub config_file: PathBuf,
     pub hba_file: PathBuf,
-    /// Its superuser, by whose name its owner gets in.
+    /// The superuser role as which the instance's operating system user connects.
     pub superuser: String,
-    /// Databases and tables that somebody made.
+    /// The number of user-created databases and tables.
     pub made: u64,
     pub settings: Settings,
 }
@@ -78,11 +79,13 @@ const SETTINGS: &str = "SELECT name, setting, context = 'postmaster', \
  CASE WHEN source = 'command line' THEN 'its command line' WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN 'ALTER SYSTEM' END \
  FROM pg_settings";
 
-/// Looks at one that runs.
+/// Examines a running instance.
 pub fn look(instance: &Instance) -> anyhow::Result<Server> {
     let mut rows = instance.ask(LOOK)?;
-    let [major, in_recovery, system_id, config_file, hba_file, superuser, made] =
-        rows.pop().and_then(|row| <[String; 7]>::try_from(row).ok()).context("PostgreSQL gave no answer")?;
+    let [major, in_recovery, system_id, config_file, hba_file, superuser, made] = rows
+        .pop()
+        .and_then(|row| <[String; 7]>::try_from(row).ok())
+        .context("PostgreSQL returned no result")?;
     let mut settings = Settings::new();
     for row in instance.ask(SETTINGS)? {
         if let Ok([name, value, restart, fixed_by]) = <[String; 4]>::try_from(row) {
@@ -90,18 +93,18 @@ pub fn look(instance: &Instance) -> anyhow::Result<Server> {
         }
     }
     Ok(Server {
-        major: major.parse().context("PostgreSQL's version")?,
+        major: major.parse().context("could not parse the PostgreSQL version")?,
         in_recovery: in_recovery == "t",
         system_id,
         config_file: config_file.into(),
         hba_file: hba_file.into(),
         superuser,
-        made: made.parse().context("counting databases and tables")?,
+        made: made.parse().context("could not count the databases and tables")?,
         settings,
     })
 }
 
-/// Returns what has to change.
+/// Returns the settings that must change.
 pub fn wanted(has: &Settings, wishes: &Wishes) -> Vec<Wanted> {
     let value = |name: &str| has.get(name).map_or("", |setting| setting.value.as_str());
     let number = |name: &str| value(name).parse::<i64>().unwrap_or(0);
@@ -112,7 +115,7 @@ pub fn wanted(has: &Settings, wishes: &Wishes) -> Vec<Wanted> {
     let on = |name: &str| (value(name) == "off").then(|| "on".to_owned());
     let listens = |address: &str| ["*", "0.0.0.0", "::", &wishes.host].contains(&address.trim());
     let rewinds = value("wal_log_hints") == "on" || value("data_checksums") == "on";
-    // Half of what is free now: a standby that stays away must not fill the disk.
+    // Allow half of the current free space, so that an absent standby cannot fill the disk.
     let kept = ((wishes.free_bytes / 2 + wishes.held_bytes) / GB).max(1);
     let lacks = [
         ("listen_addresses", (!value("listen_addresses").split(',').any(listens)).then(|| "'*'".to_owned())),
@@ -140,27 +143,27 @@ pub fn wanted(has: &Settings, wishes: &Wishes) -> Vec<Wanted> {
     wanted.collect()
 }
 
-/// What changes in PostgreSQL's files.
+/// The changes to PostgreSQL's configuration files.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     pub config_file: PathBuf,
     pub settings: Vec<Wanted>,
     pub hba_file: PathBuf,
-    /// New lines that let the members in; none if they are there.
+    /// The new `pg_hba.conf` lines that allow the members to connect. It is empty if the lines already exist.
     pub clients: Vec<String>,
 }
 
-/// Returns how much WAL the slot that is furthest behind holds back.
+/// Returns the amount of WAL that is retained by the slot that is furthest behind.
 pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
     let sql = "SELECT coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)), 0)::bigint FROM pg_replication_slots";
     let answer = instance.ask(sql)?.into_iter().flatten().next().unwrap_or_default();
-    answer.parse().context("what replication slots hold back")
+    answer.parse().context("could not determine how much WAL the replication slots retain")
 }
 
-/// Finds what changes, for the role to log in from these networks.
+/// Determines the changes, including those that allow the role to connect from `networks`.
 ///
 /// # Errors
-/// If the files can't override a setting.
+/// Returns an error if a setting must change but the configuration files cannot override it.
 pub fn changes(server: &Server, wishes: &Wishes, networks: &[String]) -> anyhow::Result<Changes> {
     let settings = wanted(&server.settings, wishes);
     let fixed = settings.iter().filter_map(|wanted| {
@@ -168,12 +171,15 @@ pub fn changes(server: &Server, wishes: &Wishes, networks: &[String]) -> anyhow:
         let remedy = match by.as_str() {
             "" => return None,
             "ALTER SYSTEM" if wanted.restart => {
-                format!("run ALTER SYSTEM RESET {}, and restart PostgreSQL", wanted.name)
+                format!("run ALTER SYSTEM RESET {}, then restart PostgreSQL", wanted.name)
             }
-            "ALTER SYSTEM" => format!("run ALTER SYSTEM RESET {}, and SELECT pg_reload_conf()", wanted.name),
-            _ => "take it out of the options that PostgreSQL is started with".to_owned(),
+            "ALTER SYSTEM" => format!("run ALTER SYSTEM RESET {}, then SELECT pg_reload_conf()", wanted.name),
+            _ => "remove it from the options that PostgreSQL is started with".to_owned(),
         };
-        Some(format!("{} is {:?} by {by}, and has to be {}: {remedy}", wanted.name, wanted.was, wanted.value))
+        Some(format!(
+            "PostgreSQL has {} set to {:?} by {by}, but it must be {}: {remedy}",
+            wanted.name, wanted.was, wanted.value
+        ))
     });
     let fixed: Vec<String> = fixed.collect();
     if !fixed.is_empty() {
@@ -215,11 +221,11 @@ impl Changes {
         self.settings.iter().map(line).collect()
     }
 
-    /// Writes them. What an earlier run wrote stays.
+    /// Writes the changes. Other settings that an earlier run wrote are preserved.
     pub fn write(&self) -> anyhow::Result<()> {
         if !self.settings.is_empty() {
             let there = std::fs::read(&self.config_file)
-                .with_context(|| format!("reading {}", self.config_file.display()))?;
+                .with_context(|| format!("could not read {}", self.config_file.display()))?;
             let name = |line: &String| line.split('=').next().unwrap_or_default().trim().to_owned();
             let new = self.lines();
             let replaced: Vec<String> = new.iter().map(name).collect();
@@ -239,36 +245,37 @@ const WRONG: &str = "SELECT format('pg_hba.conf, line %s: %s', line_number, erro
  UNION ALL SELECT format('%s, line %s: %s %s', sourcefile, sourceline, name, error) FROM pg_file_settings \
  WHERE error IS NOT NULL AND error <> 'setting could not be applied' AND error NOT LIKE '%without restarting%'";
 
-/// Looks whether PostgreSQL could start with its files as they are now: a restart would tell it too late.
+/// Checks whether PostgreSQL could start with its current configuration files. A restart would reveal a problem too late.
 pub fn wrong(instance: &Instance) -> anyhow::Result<Option<String>> {
     let rows: Vec<String> = instance.ask(WRONG)?.into_iter().flatten().collect();
     if !rows.is_empty() {
         return Ok(Some(rows.join("\n")));
     }
-    // The views cannot tell an invalid value from one that needs a restart, and they load no library.
+    // The views cannot distinguish an invalid value from one that needs a restart, and they do not load libraries.
     match check_start(&instance.bin_dir, &instance.data_dir, true) {
         StartCheck::Passed => Ok(None),
         StartCheck::Failed(why) => Ok(Some(why)),
-        StartCheck::Unknown(why) => bail!("the configuration of PostgreSQL could not be checked: {why}"),
+        StartCheck::Unknown(why) => bail!("could not check the PostgreSQL configuration: {why}"),
     }
 }
 
-/// What each host has as it is there, or what pgfo sees to itself.
+/// Queries the settings from the configuration files, except for those that are specific to a host or that pgfo sets itself.
 const OF_HOST: &str = r"SELECT name, current_setting(name) FROM pg_settings WHERE source = 'configuration file'
  AND name !~ '_(directory|directories|file)$' AND name !~ '^(lc_|log_|ssl|primary_)' AND name !~* 'timezone'
  AND name NOT IN ('port', 'cluster_name', 'DateStyle', 'listen_addresses', 'wal_keep_size', 'max_slot_wal_keep_size',
  'wal_log_hints', 'default_text_search_config', 'dynamic_shared_memory_type')";
 
-/// Returns what the configuration files set that another host may need as well.
+/// Returns the settings from the configuration files that another host may also need.
 pub fn set_in_files(instance: &Instance) -> anyhow::Result<BTreeMap<String, String>> {
     let rows = instance.ask(OF_HOST)?.into_iter();
     Ok(rows.filter_map(|row| <[String; 2]>::try_from(row).ok()).map(|[name, value]| (name, value)).collect())
 }
 
-/// Takes back what pgfo wrote. A standby keeps what it needs as high as its primary has it: it would not start without.
+/// Removes the lines that pgfo wrote. A standby keeps the settings that must be at least as high as on its primary, because it
+/// would not start without them.
 pub fn take_back(server: &Server) -> anyhow::Result<()> {
     let there = std::fs::read(&server.config_file)
-        .with_context(|| format!("reading {}", server.config_file.display()))?;
+        .with_context(|| format!("could not read {}", server.config_file.display()))?;
     let mut kept = marked::lines(&there);
     kept.retain(|line| server.in_recovery && ALIKE.iter().any(|name| line.starts_with(&format!("{name} "))));
     files::edit(&server.config_file, &kept, Place::Bottom)?;

@@ -1,4 +1,4 @@
-//! Asks the members' PostgreSQLs who leads, and what a new standby has to know of them.
+//! Queries the members' PostgreSQL instances to find the primary and the information that a new standby needs.
 
 use super::settings::ALIKE;
 use crate::postgres::{ConnInfo, Connector, Environment};
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// One answer.
+/// Timeout for querying one member.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// What a member's PostgreSQL said.
+/// The response of one member's PostgreSQL instance.
 #[derive(Clone, Debug)]
 pub struct Source {
     pub name: String,
@@ -18,23 +18,23 @@ pub struct Source {
     pub in_recovery: bool,
     pub major: u32,
     pub system_id: String,
-    /// What it has of [`ALIKE`].
+    /// The instance's values of [`ALIKE`].
     pub alike: BTreeMap<String, u64>,
-    /// Where its tablespaces are, but for those in the data directory.
+    /// The locations of the instance's tablespaces, except for those inside the data directory.
     pub tablespaces: Vec<PathBuf>,
-    /// From where somebody streams from it under the asker's name.
+    /// The address of a standby that already streams from this instance under the name of the querying member.
     pub namesake: Option<String>,
 }
 
-/// What all of them said.
+/// The responses of all members.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     pub heard: Vec<Source>,
-    /// Who did not answer, and why.
+    /// The members that did not respond, each with the reason.
     pub silent: Vec<String>,
 }
 
-/// Asks each of these members, by name and connection string, on behalf of the member `me`.
+/// Queries each member, given as name and connection string, on behalf of the member `me`.
 pub fn look(members: &[(String, String)], me: &str) -> anyhow::Result<Sources> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut sources = Sources::default();
@@ -65,7 +65,7 @@ async fn ask(name: &str, conninfo: &str, me: &str) -> Result<Source, String> {
     let Ok([in_recovery, major, system_id, alike, namesake, tablespaces]) =
         <[Option<String>; 6]>::try_from(row)
     else {
-        return Err("it gave no answer".to_owned());
+        return Err("the query returned no result".to_owned());
     };
     let pair = |pair: &str| {
         let (name, value) = pair.split_once('=')?;
@@ -84,10 +84,10 @@ async fn ask(name: &str, conninfo: &str, me: &str) -> Result<Source, String> {
 }
 
 impl Sources {
-    /// Returns the only one that leads.
+    /// Returns the primary, if there is exactly one.
     ///
     /// # Errors
-    /// In words, with what each said who can't be asked.
+    /// Returns a message, which includes the error for each unreachable member if no primary was found.
     pub fn primary(&self) -> Result<&Source, String> {
         let leaders: Vec<&Source> = self.heard.iter().filter(|source| !source.in_recovery).collect();
         match leaders.as_slice() {
@@ -98,16 +98,20 @@ impl Sources {
                 } else {
                     format!("; {}", self.silent.join("; "))
                 };
-                Err(format!("no member's PostgreSQL is a primary that could be copied{silent}"))
+                Err(format!("could not find a primary to copy from among the members{silent}"))
             }
             several => {
                 let names: Vec<&str> = several.iter().map(|source| source.name.as_str()).collect();
-                Err(format!("{} are primaries at once: see `pgfo status` there", names.join(" and ")))
+                Err(format!(
+                    "{} are primaries at the same time: run `pgfo status` on those hosts",
+                    names.join(" and ")
+                ))
             }
         }
     }
 
-    /// Returns whose data is copied: the one that is named, else a standby, which has less to do than the primary.
+    /// Returns the member to copy the data from. This is the member named in `from`, or else a standby, because a standby has
+    /// less load than the primary.
     pub fn copied(&self, from: Option<&str>) -> Result<&Source, String> {
         let Some(name) = from else {
             return self.heard.iter().find(|source| source.in_recovery).map_or_else(|| self.primary(), Ok);
@@ -116,7 +120,7 @@ impl Sources {
             let silent = self.silent.iter().find(|why| why.starts_with(&format!("{name}: ")));
             silent.cloned().unwrap_or_else(|| {
                 let names: Vec<&str> = self.heard.iter().map(|source| source.name.as_str()).collect();
-                format!("there is no {name} to copy from; there are: {}", names.join(", "))
+                format!("cannot copy from {name}; the available members are: {}", names.join(", "))
             })
         })
     }

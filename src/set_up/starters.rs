@@ -1,6 +1,6 @@
-//! Finds the systemd services that start the PostgreSQL of one data directory (L11): the service that owns the running postmaster,
-//! and each service whose command line starts that directory. systemd reports the command line, and PostgreSQL's own programs
-//! report the directory that it leads to.
+//! Finds the systemd services that start the PostgreSQL instance of one data directory (L11): the service that owns the running
+//! postmaster, and each service whose command line starts that directory. systemd reports the command line, and PostgreSQL's
+//! own programs resolve it to a directory.
 
 use super::files::{Owner, USER};
 use super::service::{self, Service, file_name, same_file};
@@ -14,12 +14,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Debian has one directory `VERSION/CLUSTER` below it for each instance of `postgresql@.service`.
+/// On Debian, this directory has one subdirectory `VERSION/CLUSTER` for each instance of `postgresql@.service`.
 const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
 /// A service's main process may run the postmaster through this many wrappers, such as `su` and a shell.
 const WRAPPERS_MAX: usize = 2;
 
-/// What started a running postmaster.
+/// The origin of a running postmaster.
 #[derive(Debug)]
 pub enum Origin {
     Service(Service),
@@ -27,15 +27,15 @@ pub enum Origin {
     Pgfo,
     /// A login session, a cron job or a container runtime started it.
     Other,
-    /// The postmaster has ended.
+    /// The postmaster has exited.
     Gone,
 }
 
-/// Returns what started a postmaster.
+/// Determines what started a postmaster.
 pub fn origin(pid: i32) -> anyhow::Result<Origin> {
     let unit = match unit_of(pid) {
         Err(why) if is_gone(&why) => return Ok(Origin::Gone),
-        unit => unit.with_context(|| format!("reading the control group of process {pid}"))?,
+        unit => unit.with_context(|| format!("could not read the control group of process {pid}"))?,
     };
     let service = service::show(unit.as_slice())?.pop();
     if service.as_ref().is_some_and(Service::is_pgfo_daemon) {
@@ -54,8 +54,9 @@ pub fn origin(pid: i32) -> anyhow::Result<Origin> {
     Ok(if is_marked || shares_service { Origin::Pgfo } else { Origin::Other })
 }
 
-/// A postmaster that was started by hand may remain in the control group of `ssh.service` or `cron.service`. Such a service does
-/// not start it again, and must get no drop-in. A transient service does not outlive the boot.
+/// Returns whether the service owns the postmaster. A postmaster that was started manually may remain in the control group of
+/// `ssh.service` or `cron.service`. Such a service does not start it again, and must not get a drop-in. A transient service
+/// does not survive a reboot.
 fn owns(service: &Service, pid: i32) -> bool {
     let parent = |child: &i32| name_and_parent(ProcessId(*child)).ok().flatten().map(|(_, parent)| parent.0);
     let mut ancestry = std::iter::successors(Some(pid), parent).take(WRAPPERS_MAX + 2);
@@ -66,7 +67,7 @@ fn owns(service: &Service, pid: i32) -> bool {
         }
 }
 
-/// The PostgreSQL of a member.
+/// The PostgreSQL instance of a member.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pub data_dir: PathBuf,
@@ -90,7 +91,7 @@ pub fn candidates(more: &[String]) -> anyhow::Result<Vec<Service>> {
     service::show(&names.chain(more.iter().cloned()).collect::<Vec<_>>())
 }
 
-/// systemd lists no instance of a template that is neither enabled nor running.
+/// Returns the names of Debian's instance units. systemd does not list a template instance that is neither enabled nor running.
 fn debian_instances() -> Vec<String> {
     let names = |dir: &Path| -> Vec<String> {
         // Other distributions have no such directory.
@@ -106,8 +107,8 @@ fn debian_instances() -> Vec<String> {
 }
 
 impl Cluster {
-    /// Returns whether a service starts this PostgreSQL or another one. `None` means that its command line does not show it: the
-    /// service runs a script, or no PostgreSQL at all.
+    /// Returns whether a service starts this PostgreSQL instance or a different one. `None` means that the command line does
+    /// not show which: the service runs a script, or does not run PostgreSQL at all.
     pub fn is_started_by(&self, service: &Service) -> Option<bool> {
         if service.property("Transient") == "yes" {
             return None;
@@ -137,7 +138,8 @@ impl Cluster {
         Some(prefixes.any(|dir| same_file(Path::new(dir), &self.data_dir)))
     }
 
-    /// Resolves the arguments of `postgres` or `pg_ctl`. Their directory may hold only the configuration, which `postgres -C` reads.
+    /// Resolves the arguments of `postgres` or `pg_ctl`. The directory in the arguments may contain only the configuration,
+    /// which `postgres -C` then reads.
     fn is_named_by(&self, arguments: &[&str], pgdata: Option<&str>) -> Option<bool> {
         if let Some(dir) = setting(arguments, "data_directory") {
             return is_known(dir).then(|| same_file(Path::new(dir), &self.data_dir));
@@ -167,7 +169,7 @@ impl Cluster {
     }
 }
 
-/// Returns whether the word at `at` is a program that starts PostgreSQL. Its user and directories are called `postgres`, too.
+/// Returns whether the word at `at` is a program that starts PostgreSQL. The word `postgres` can also be a user or a directory.
 fn starts_postgres(words: &[&str], at: usize) -> bool {
     let (before, rest) = words.split_at(at);
     let Some((word, arguments)) = rest.split_first() else { return false };
@@ -181,12 +183,13 @@ fn starts_postgres(words: &[&str], at: usize) -> bool {
     }
 }
 
-/// Returns whether a word is an absolute path without a variable, such as one from `EnvironmentFile=`, which systemd does not show.
+/// Returns whether a word is an absolute path without a variable. A variable may come from `EnvironmentFile=`, whose contents
+/// systemd does not show.
 fn is_known(path: &str) -> bool {
     path.starts_with('/') && !path.contains('$')
 }
 
-/// Replaces `$NAME` and `${NAME}` by the service's variables.
+/// Replaces `$NAME` and `${NAME}` with the service's variables.
 fn expand(word: &str, service: &Service) -> String {
     let Some((before, rest)) = word.split_once('$') else { return word.to_owned() };
     let (name, after) = match rest.strip_prefix('{') {
@@ -207,7 +210,7 @@ fn setting<'a>(arguments: &[&'a str], name: &str) -> Option<&'a str> {
     })
 }
 
-/// Returns what a program prints, or `None` if it cannot answer, as with a configuration that has errors.
+/// Returns the output of a program, or `None` if the program fails, for example because the configuration has errors.
 fn output(command: &mut Command) -> Option<String> {
     let output = command.current_dir("/").output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned())

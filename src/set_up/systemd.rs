@@ -1,10 +1,10 @@
-//! Asks the service manager, where there is one.
+//! Queries systemd, if the host uses it.
 
 use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::Command;
 
-/// Returns whether systemd runs this host.
+/// Returns whether this host is running systemd.
 pub fn is_there() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
@@ -14,7 +14,7 @@ pub fn runs_this_process() -> bool {
     std::env::var_os("INVOCATION_ID").is_some() && std::os::unix::process::parent_id() == 1
 }
 
-/// Runs `systemctl`; an error has its own words.
+/// Runs `systemctl`. An error includes its message.
 pub fn run(arguments: &[&str]) -> anyhow::Result<String> {
     // `systemctl show` may be given dozens of names.
     let said = || {

@@ -1,4 +1,5 @@
-//! A simulated standby streams what it lacks from another one, and is frozen again (E7). It decides nothing.
+//! Simulates a standby that streams missing WAL from another standby and is then frozen again (E7). This module makes no
+//! decisions.
 
 use super::dispatcher::POLL;
 use super::operation_slot::Turn;
@@ -8,7 +9,7 @@ use super::world::World;
 use crate::core::Nanos;
 use crate::events::{Actor, FollowOutcome, Lsn, MemberId, Observation, Term};
 
-/// How long it may take.
+/// The maximum duration of a catch-up.
 const CATCH_UP_MAX: Nanos = Nanos::from_millis(10_000);
 
 impl World {
@@ -36,7 +37,7 @@ impl World {
         let outcome = if p.lsn >= until {
             FollowOutcome::Streaming { timeline: timeline(self, p.branch), lsn: Some(p.lsn) }
         } else if late || !p.lives() {
-            FollowOutcome::Failed { why: "not caught up in time".to_owned() }
+            FollowOutcome::Failed { why: "the standby did not catch up in time".to_owned() }
         } else {
             let again = Happening::CatchUpPoll { turn, term, from, until, started };
             return self.for_daemon(id, POLL, again);

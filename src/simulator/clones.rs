@@ -1,5 +1,6 @@
-//! Clones of a simulated host (I5, I6). A clone runs the real roles on a copy of the member's log, and the members judge its
-//! connections by the real admission rules. Its disk and its fences take no time, and it has no running PostgreSQL.
+//! Simulates clones of a host (I5, I6). A clone runs the real roles on a copy of the member's log, and the members check its
+//! connections with the real admission rules. The clone's disk writes and fences take no time, and it has no running PostgreSQL
+//! instance.
 
 use super::fact::Fact;
 use super::queue::{Event, Happening, Run};
@@ -17,13 +18,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 const ORIGINAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 const CLONE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 50));
-/// How long a message of a clone takes.
+/// The network delay of a clone's messages.
 const LATENCY: Nanos = Nanos::from_millis(1);
 
 /// A running clone.
 pub(super) struct ClonedHost {
     member: MemberId,
-    /// Identifies its connections. It is counted down from the top, so that a clone does not change the numbers of other runs.
+    /// Identifies the clone's connections. The number counts down from the maximum, so that a clone does not change the numbers
+    /// of other runs.
     run: Run,
     process: ProcessIdentity,
     /// Where the members saw the original before it was cloned.
@@ -74,7 +76,7 @@ impl World {
         self.clone_beats(index);
     }
 
-    /// With each heartbeat, a clone tries to connect to the members that it has no connection to.
+    /// With each heartbeat, a clone tries to connect to the members that it is not connected to.
     pub(super) fn clone_beats(&mut self, index: usize) {
         let ClonedHost { member, run, until, next, .. } = self.clones[index];
         let ended = self.now() >= until;
@@ -113,7 +115,7 @@ impl World {
         let source = if same_address { ORIGINAL_IP } else { CLONE_IP };
         let claim = Claim { process: ProcessNonce(process.nonce), boot: process.boot_id, source };
         let found = match nonce {
-            // A clone with the original's address answers there for the members that can't reach the original.
+            // A clone with the original's address answers at that address for the members that cannot reach the original.
             _ if !reached && same_address => AtAddress::Process(claim.process),
             _ if !reached => AtAddress::Unreachable,
             Some(_) if now < original.daemon_frozen_until() => AtAddress::Silent,

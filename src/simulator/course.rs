@@ -1,7 +1,9 @@
-//! What a run came to, in a line: who took writes and from when, who was fenced, who refused what, and why nobody was elected.
-//! That is what a DBA notices and asks about. Tests keep the line of many runs, so that a change of a rule shows what it changes.
-//! They also keep how often each kind of decision was made, with a digest of all of them: a change that was to keep every decision as
-//! it is has kept the digest, and one that makes a difference to nobody but the members shows there.
+//! Summarizes a run in one line: which members accepted writes from when, and the reasons for fences, refusals and failed
+//! elections. These are the events that a DBA notices and asks about. Tests store this line for many runs, so that the effect
+//! of a changed rule is visible.
+//!
+//! Tests also store how often each kind of decision was made, and a digest of all decisions. A change that must preserve every
+//! decision leaves the digest unchanged. A change that is visible only to the members shows up in the digest.
 
 use super::time::SimNanos;
 use crate::events::{Decision, MemberId};
@@ -10,26 +12,26 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::hash::Hash;
 
-/// The course of a run.
+/// The summary of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Course {
-    /// Who accepts writes from an instant on.
+    /// The members that accept writes, and the time from which they do.
     writers: Vec<(SimNanos, Vec<MemberId>)>,
-    /// How often each reason was told.
+    /// How often each reason occurred.
     reasons: BTreeMap<String, u32>,
-    /// How often each kind of decision was made, the routine of heartbeats and renewals aside.
+    /// How often each kind of decision was made, excluding routine heartbeats and renewals.
     decisions: BTreeMap<String, u32>,
-    /// All decisions: who made them, when, and every word of them.
+    /// The digest of all decisions, including the member, the time and the full content of each.
     digest: TraceHash,
 }
 
 impl Course {
-    /// Every decision, routine or not, goes into the digest.
+    /// Adds a decision to the digest. Routine decisions are included.
     pub(super) fn digest(&mut self, at: SimNanos, by: MemberId, decision: &Decision) {
         (at.0, by.0, decision).hash(&mut self.digest);
     }
 
-    /// How often each kind of decision was made, and the digest of all.
+    /// Returns the digest of all decisions, and how often each kind of decision was made.
     pub fn decisions(&self) -> String {
         let kinds: Vec<String> = self.decisions.iter().map(|(kind, n)| format!("{kind} {n}")).collect();
         format!("{:016x} {}", self.digest.0, kinds.join(", "))
@@ -46,7 +48,7 @@ impl Course {
         let told = match decision {
             Decision::FenceOrdered { why, .. } => told("fenced", why),
             Decision::ElectionAbandoned { why, .. } => told("not elected", why),
-            Decision::CandidacyWithheld { why, .. } => told("did not stand", why),
+            Decision::CandidacyWithheld { why, .. } => told("did not run", why),
             Decision::VoteRefused { why, .. } => told("no vote", why),
             Decision::FreezeRefused { why, .. } => told("no freeze", why),
             Decision::LeaseRefused { why, .. } => told("no lease", why),
@@ -59,7 +61,7 @@ impl Course {
     }
 }
 
-/// The reason by its name, without what it says of this case.
+/// Returns `what` and the variant name of the reason, without the reason's fields.
 fn told(what: &str, why: &dyn Debug) -> String {
     format!("{what}: {}", name(why))
 }
@@ -74,7 +76,7 @@ impl Display for Course {
         for (at, writers) in &self.writers {
             write!(f, "{}.{:03} s", at.0 / 1_000_000_000, at.0 / 1_000_000 % 1_000)?;
             match &writers[..] {
-                [] => write!(f, " nobody")?,
+                [] => write!(f, " no primary")?,
                 _ => writers.iter().try_for_each(|m| write!(f, " m{}", m.0))?,
             }
             write!(f, ", ")?;

@@ -1,5 +1,5 @@
-//! The daemon of a simulated member: steps the roles, keeps the log, flushes, performs what is durable,
-//! crashes and recovers. The order of append, flush and effect is that of `actors::Sequencer`.
+//! Simulates the daemon of a member. The daemon steps the roles, appends to the log, flushes it, performs the effects of
+//! durable decisions, crashes and recovers. Append, flush and effect happen in the same order as in `actors::Sequencer`.
 
 use super::delays::GUARD_LOOKED_FOR;
 use super::draw::Domain;
@@ -25,16 +25,16 @@ use std::collections::VecDeque;
 use std::hash::Hasher;
 use std::sync::Arc;
 
-/// Wall clock at the beginning: nobody decides by it.
+/// The wall clock time at the start of a run. No decision depends on this value.
 const WALL_ORIGIN: i64 = 1_700_000_000_000_000_000;
 
-/// What the trace takes in of every record.
+/// Returns the value that each record contributes to the trace.
 fn trace_word(now: SimNanos, id: MemberId) -> u64 {
     now.0 ^ u64::from(id.0)
 }
 
-/// Whether a deed binds this member, so that its record must be on the disk before (S5). Told by what is
-/// done, not by what the decision is said to need.
+/// Returns whether an effect binds this member, so that its record must be on disk first (S5). The answer depends on the effect
+/// itself, not on the urgency that the core assigns to the decision.
 fn binds(effect: &Effect) -> bool {
     match effect {
         Effect::Send { message, .. } => matches!(
@@ -58,13 +58,14 @@ fn binds(effect: &Effect) -> bool {
 }
 
 impl World {
-    /// A member observes something.
+    /// Delivers an observation to a member.
     pub(super) fn observe(&mut self, id: MemberId, actor: Actor, observation: Observation) {
         self.observe_event(id, actor, LogEvent::Observed(observation));
     }
 
-    /// As [`Self::observe`], for what comes often: it is put where it is stepped at once. Whatever is moved twice within
-    /// a few nanoseconds, at another alignment, waits until the first move has reached the cache.
+    /// Like [`Self::observe`], for frequent events. The record is built directly in the batch that is stepped. If a value is
+    /// moved twice within a few nanoseconds at different alignments, the second move stalls until the first has reached the
+    /// cache.
     #[inline(always)]
     pub(super) fn observe_event(&mut self, id: MemberId, actor: Actor, event: LogEvent) {
         let (seq, boot, wall) = (Seq(0), BootNanos(0), WallNanos(0));
@@ -72,11 +73,12 @@ impl World {
         self.take_in(id);
     }
 
-    /// Steps a member's roles with the one observation that was put down, appends the batch, and does what may be done.
+    /// Steps a member's roles with the pending observation, appends the batch to the log, and performs the effects that need
+    /// not wait for a flush.
     fn take_in(&mut self, id: MemberId) {
         let now = self.now();
-        // The batch is read again and again while it is stepped: it is made in memory that is at hand, and
-        // moved behind the log, which is not, once it is whole.
+        // The batch is read repeatedly while it is stepped. It is therefore built in a scratch buffer that is in the CPU
+        // cache, and is moved to the end of the log, which is not cached, only when it is complete.
         let mut batch = std::mem::take(&mut self.scratch.batch);
         let node = &mut self.nodes[usize::from(id.0)];
         let lost = !node.losing.is_empty() && batch.iter().any(|record| self.loses(id, record));
@@ -107,14 +109,15 @@ impl World {
         let Some(daemon) = node.daemon.as_mut() else { return };
         let last = Seq(seq.0 + batch.len() as u64 - 1);
         if let Some(why) = daemon.roles.forbidden.take() {
-            // A daemon ends before it stores it; here what it comes to is looked at, too.
+            // A real daemon exits before it stores a forbidden decision. The simulator continues, so that the consequences are
+            // checked too.
             if self.told {
                 self.facts.push(Fact::Forbidden { member: id, why });
             }
         }
         self.batches += 1;
         if self.story.is_none() && matches!(&batch[..], [only] if is_usual(only)) {
-            // Nobody decided anything, and nothing of it is remarkable: it is only kept.
+            // No role made a decision and the record is routine, so the record only has to be stored.
             self.trace.write_u64(trace_word(now, id));
             node.log.records.append(&mut batch);
             self.scratch.batch = batch;
@@ -221,7 +224,7 @@ impl World {
         }
         match decision {
             Decision::RollbackDetected { remembered, .. } => {
-                // The actor that guards the log starts the daemon anew, with a new incarnation (M1).
+                // The actor that monitors the log restarts the daemon with a new incarnation (M1).
                 let head = *remembered;
                 let fresh = Incarnation(self.identity(id));
                 let node = self.node_mut(id);
@@ -235,8 +238,8 @@ impl World {
         }
     }
 
-    /// The next process begins with the members that are in force, even if its log is lost: a file names them (M6). One that names members
-    /// of a change that was lost is removed, and the daemon begins anew.
+    /// Updates the members file, so that the next process starts with the current members even if its log is lost (M6). If the
+    /// file lists the members of a change that was lost, the file is removed and the daemon restarts.
     fn change_members(&mut self, id: MemberId, listed: Option<&ListedRoster>) {
         let node = self.node_mut(id);
         if let Some(listed) = listed {
@@ -249,7 +252,7 @@ impl World {
         }
     }
 
-    /// Begins a flush, if one is wanted and none is under way.
+    /// Starts a flush if one is needed and none is in progress.
     #[inline]
     pub(super) fn flush(&mut self, id: MemberId) {
         let node = self.node(id);
@@ -278,7 +281,7 @@ impl World {
         self.queue.at(done, Event::Daemon(id, run, Happening::Flushed { upto: total }));
     }
 
-    /// A flush ended: what waited for it is done, in order.
+    /// Handles the end of a flush: performs the effects that waited for it, in order.
     pub(super) fn flushed(&mut self, id: MemberId, upto: Seq) {
         let mut ready = std::mem::take(&mut self.scratch.flushed);
         let node = self.node_mut(id);
@@ -308,7 +311,7 @@ impl World {
         self.flush(id);
     }
 
-    /// Hands the clock every deadline it does not know yet; each pair once.
+    /// Schedules every deadline that the clock does not know yet. Each pair of deadline and time is scheduled once.
     pub(super) fn arm_deadlines(&mut self, id: MemberId) {
         let node = &mut self.nodes[usize::from(id.0)];
         let Some(daemon) = node.daemon.as_mut() else { return };
@@ -338,7 +341,7 @@ impl World {
 
     // ---- crash and recovery -----------------------------------------------------------------
 
-    /// The daemon's process ends at once; whatever it had not flushed may be lost.
+    /// Kills the daemon's process. Records that were not flushed may be lost.
     pub(super) fn crash_daemon(&mut self, id: MemberId) {
         let number = self.fresh();
         let draw = self.draws.draw(Domain::Crash, &[u64::from(id.0), number]);
@@ -352,8 +355,8 @@ impl World {
         let kept = usize::try_from(draw.below(batches.len() as u64 + 1)).unwrap_or(0);
         let end = batches.get(kept).copied().unwrap_or(node.log.records.len());
         let run = daemon.run;
-        // What is kept is folded first, and what is lost on top of a copy: S10 is about all of it. A run that is
-        // only repeated was judged when it was first made.
+        // The surviving records are folded first, and the lost records are then folded on top of a copy, because S10 covers
+        // all records. A repeated run skips this check, which the first run has already made.
         let differs = judged.then(|| {
             let mut folded = node.log.fold(end, &node.settings);
             folded.fold(&node.log.records[end..]);
@@ -363,11 +366,11 @@ impl World {
         node.log.flushed = node.log.records.len();
         node.promoting = None;
         if node.settings.fencing == Fencing::Daemon {
-            // L10: what guards it ends with the daemon.
+            // L10: with this fencing mode, the guard ends together with the daemon.
             node.guard.restart(daemon.run);
         }
         self.fact(Fact::DaemonEnded { member: id, differs: differs.flatten() });
-        self.tell(|_| format!("m{} daemon ended", id.0));
+        self.tell(|_| format!("m{} daemon exited", id.0));
         for peer in self.scenario.ids().filter(|p| *p != id) {
             let known = self.node(peer).daemon.as_ref().and_then(|d| d.connected[usize::from(id.0)]);
             if known == Some(run) {
@@ -378,7 +381,7 @@ impl World {
         }
     }
 
-    /// systemd starts the daemon; it folds its log.
+    /// Starts the daemon as systemd would. The daemon rebuilds its state by folding its log.
     pub(super) fn start_daemon(&mut self, id: MemberId) {
         let now = self.now();
         let node = self.node(id);
@@ -386,7 +389,7 @@ impl World {
             return;
         }
         if node.guard.gone {
-            // It reaches its guard before it does anything else.
+            // The daemon connects to its guard before it does anything else.
             return self.queue.after(GUARD_LOOKED_FOR, Event::StartDaemon(id));
         }
         let run = self.fresh();
@@ -398,9 +401,9 @@ impl World {
             .kept
             .as_ref()
             .map_or(roles.view().roster.number == 0, |kept| roles.view().is_older_than(kept));
-        // As `settle` has it, in the daemon's `members.rs`.
+        // This mirrors `settle` in the daemon's `members.rs`.
         if !is_log_older {
-            // What was adopted and not flushed was not kept either.
+            // A list that was adopted but not flushed was not written to the file either.
             if let Some(before) = node.kept.take() {
                 node.settings.members = before.first;
             }
@@ -444,7 +447,7 @@ impl World {
         if let Some(kept) = kept {
             self.observe(id, Actor::Daemon, Observation::MembersKept(Arc::new(kept)));
         }
-        // What it knows once it has started, not what its log would have it know.
+        // Use the term that the daemon knows after it has started, not the term that its log implies.
         let term_seen = self.node(id).view().map_or(term_seen, crate::core::MemberView::term_seen);
         self.fact(Fact::DaemonStarted { member: id, term_seen });
         let node = self.node(id);
@@ -455,7 +458,7 @@ impl World {
                 true => Observation::PostmasterSeen { pid: 1, sealed },
                 false => Observation::PostmasterGone { sealed },
             };
-            // One that is not seen answers all the same: it is not gone.
+            // A postmaster whose process is not visible still answers, so it is not reported as gone.
             if sees || !lives {
                 self.observe(id, Actor::PostgresController, seen);
             }
@@ -476,7 +479,7 @@ impl World {
         }
     }
 
-    /// The connection to a peer is made, if both can.
+    /// Connects to a peer if both daemons run and can reach each other.
     pub(super) fn connect(&mut self, id: MemberId, peer: MemberId) {
         let (Some(mine), Some(theirs)) = (self.node(id).daemon_run(), self.node(peer).daemon_run()) else {
             return;
@@ -531,7 +534,7 @@ impl World {
         records.find(confirms).map_or(sent_by, |record| record.seq)
     }
 
-    /// Performs an effect of a member; a message is taken out of it.
+    /// Performs an effect of a member. A message is moved out of `effect`.
     pub(super) fn perform(&mut self, id: MemberId, sent_by: Seq, effect: &mut Effect) {
         if binds(effect) && self.justified_by(id, sent_by).0 > self.node(id).log.flushed as u64 {
             self.fact(Fact::EffectTooEarly { member: id, what: format!("{effect:?}") });
@@ -546,7 +549,7 @@ impl World {
                     daemon.watch.turn_to(winner);
                 }
             }
-            // A start anew is arranged where its decision is seen.
+            // The restart is scheduled where its decision is processed.
             Effect::StayRunning | Effect::StartAnew => {}
             Effect::ChangeMembers(ref listed) => self.change_members(id, listed.as_deref()),
             Effect::Start { .. } => self.start_again(id),

@@ -1,22 +1,22 @@
-//! Lengths of time of what no setting governs, as measured on PostgreSQL 15 or usual there.
+//! Durations that no setting controls. The values were measured on PostgreSQL 15 or are typical for it.
 
 use crate::core::Nanos;
 
-/// A guard looks again at a fence that left something behind.
+/// The delay before a guard retries a fence that left a process behind.
 pub(super) const FENCE_RETRY: Nanos = Nanos::from_millis(200);
-/// A guard that holds a deadline looks at the clocks this often at least.
+/// The maximum interval at which a guard that holds a deadline checks the clocks.
 pub(super) const GUARD_LOOKS: Nanos = Nanos::from_millis(200);
-/// A promotion that is slow takes this much longer.
+/// The additional time that a slow promotion takes.
 pub(super) const SLOW_PROMOTION: Nanos = Nanos::from_millis(3_000);
-/// A WAL receiver tries again.
+/// The delay before a WAL receiver tries to connect again.
 pub(super) const RECEIVER_RETRY: Nanos = Nanos::from_millis(2_000);
-/// A WAL receiver gives a silent source up (`wal_receiver_timeout`, shortened).
+/// The time after which a WAL receiver disconnects from a silent source (`wal_receiver_timeout`, shortened).
 pub(super) const RECEIVER_TIMEOUT: Nanos = Nanos::from_millis(10_000);
-/// A peer link gives a silent peer up.
+/// The time after which a peer link disconnects from a silent peer.
 pub(super) const LINK_IDLE: Nanos = Nanos::from_millis(3_000);
-/// systemd starts a killed guard again within so many microseconds.
+/// The range of delays, in microseconds, after which systemd restarts a killed guard.
 pub(super) const GUARD_RESTART: (u64, u64) = (100_000, 1_000_000);
-/// The daemon looks for a guard that it lost this often.
+/// The interval at which the daemon tries to reconnect to a guard that it has lost.
 pub(super) const GUARD_LOOKED_FOR: Nanos = Nanos::from_millis(50);
-/// It has found the next one so many microseconds after that is there.
+/// The range of delays, in microseconds, between the start of the new guard and the daemon's connection to it.
 pub(super) const GUARD_FOUND: (u64, u64) = (1_000, 550_000);

@@ -1,4 +1,4 @@
-//! A simulated automatic rejoin: it measures the diverged WAL, and obeys the core's verdict (R4). The operator deals with data
+//! Simulates an automatic rejoin, which measures the diverged WAL and obeys the core's verdict (R4). The operator handles data
 //! that the verdict protects.
 
 use super::fact::Fact;
@@ -11,7 +11,7 @@ use crate::events::{Lsn, MemberId, Observation};
 use pgfo_replay::WallNanos;
 use std::sync::Arc;
 
-/// A question that waits for the core's verdict.
+/// A measured divergence that waits for the core's verdict.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
     run: RunId,
@@ -20,13 +20,13 @@ pub struct Measured {
 }
 
 impl World {
-    /// Begins an automatic rejoin; returns false where the scenario has none, or where no WAL would be discarded.
+    /// Starts an automatic rejoin. Returns false if the scenario has no automatic rejoins, or if no WAL would be discarded.
     pub(super) fn rejoin_automatically(&mut self, id: MemberId, source: MemberId) -> bool {
         let Some(bytes) = self.scenario.rejoin_loss_max else { return false };
         let may = self.node(id).view().is_some_and(|view| view.settings.automatic && view.paused.is_none());
         let Some(found) = self.divergence(id, source).filter(|_| may) else { return false };
         let run = RunId(self.fresh());
-        // The operator steps in where the attempt before this one got no verdict.
+        // The operator takes over if the previous attempt got no verdict.
         let mut unanswered = None;
         self.at_postgres(id, |p| unanswered = p.measured.replace(Measured { run, source, found }));
         let limit = Some(Limit { bytes, span: Nanos(0) });
@@ -70,7 +70,7 @@ impl World {
         })
     }
 
-    /// Returns the last position that data which ends at `end` of `branch` shares with the history of `tip`.
+    /// Returns the last position that the history of `tip` shares with data that ends at `end` on `branch`.
     fn fork_between(&self, branch: BranchId, end: Lsn, tip: BranchId) -> Lsn {
         match (self.histories.shared(branch, tip), self.histories.get(branch).parent) {
             (Some(until), _) => until.min(end),

@@ -1,5 +1,5 @@
-//! The I/O actors of a simulated member: heartbeats, probes, messages, and what the daemon asks of its
-//! PostgreSQL. They decide nothing.
+//! Simulates the I/O actors of a member: heartbeats, probes, messages, and the daemon's operations on its PostgreSQL instance.
+//! These actors make no decisions.
 
 use super::delays::SLOW_PROMOTION;
 use super::draw::Domain;
@@ -20,17 +20,17 @@ use crate::events::{
 };
 use pgfo_replay::Seq;
 
-/// A message that meets a cut is sent again this often: TCP does so, until the connection is given up.
+/// How often a message is retransmitted over a cut link. TCP does the same until the connection times out.
 const TRIES_MAX: u8 = 20;
-/// Time between two of them.
+/// The interval between two retransmissions.
 const TRY_AGAIN: Nanos = Nanos::from_millis(200);
-/// Time between two looks at whether following has worked.
+/// The interval at which the daemon checks whether a standby follows its new upstream.
 pub(super) const POLL: Nanos = Nanos::from_millis(100);
-/// How long a WAL receiver may say "streaming" without getting on until it is called diverged.
+/// How long a WAL receiver may report "streaming" without making progress before the standby counts as diverged.
 const LOOPS_MAX: Nanos = Nanos::from_millis(1_000);
 
 impl World {
-    /// Something happens at a running daemon.
+    /// Handles an event at a running daemon.
     pub(super) fn happen(&mut self, id: MemberId, happening: Happening) {
         let hand = Actor::PostgresController;
         match happening {
@@ -81,7 +81,7 @@ impl World {
             Happening::CatchUpPoll { turn, term, from, until, started } => {
                 self.catch_up_poll(id, turn, (term, from, until), started);
             }
-            // Where none was seen, no end is told either.
+            // A daemon that never saw the postmaster does not report its exit either.
             Happening::PostmasterGone if self.node(id).sight != Sight::Whole => {}
             Happening::PostmasterGone => {
                 let sealed = self.node(id).postgres.as_ref().is_some_and(|p| p.signal);
@@ -92,7 +92,7 @@ impl World {
             Happening::Observed(actor, observation) => self.observe(id, actor, *observation),
             Happening::DaemonStops => {
                 self.crash_daemon(id);
-                // Whoever asked starts it again, also when it took longer to stop than he had thought.
+                // The operator who stopped the daemon starts it again, even if the stop took longer than expected.
                 let soon = self.now().plus(Nanos::from_millis(2_000));
                 self.queue.at(soon.max(self.node(id).daemon_down_until), Event::StartDaemon(id));
             }
@@ -179,7 +179,7 @@ impl World {
         let report = self.reports.take(report);
         let node = self.node(id);
         let thawed = node.daemon.as_ref().map_or(node.thawed_at, |d| d.thawed_at.max(node.thawed_at));
-        // D4: a prober that stood still while its probe was out says so.
+        // D4: a prober that was suspended during its probe reports the stall.
         let stalled = if thawed > started { now.since(started) } else { Nanos(0) };
         let took = now.since(started);
         if target == id {
@@ -198,7 +198,8 @@ impl World {
         }
     }
 
-    /// The prober tells whom the WAL receiver streams from, when that changes (`pg_stat_wal_receiver`).
+    /// Reports the member that the WAL receiver streams from whenever it changes, as the prober does from
+    /// `pg_stat_wal_receiver`.
     fn tell_sender(&mut self, id: MemberId) {
         let node = self.node_mut(id);
         let sender = node.postgres.as_ref().and_then(|p| p.receiver.map(|r| (p.run, r.source)));
@@ -210,7 +211,7 @@ impl World {
 
     // ---- messages ---------------------------------------------------------------------------
 
-    /// A message leaves; it is taken out of where it is.
+    /// Sends a message. The message is moved out of `message`.
     pub(super) fn send(&mut self, id: MemberId, to: MemberId, sent_by: Seq, message: &mut Message) {
         let run = self.node(id).daemon.as_ref().and_then(|d| d.connected[usize::from(to.0)]);
         let is_judged = matches!(
@@ -258,9 +259,10 @@ impl World {
         let turn = self.begin_turn(id, None);
         let unseen_until = self.node(id).freeze_unseen_until;
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
-        // Only a running PostgreSQL can be told; one that starts later starts its receiver as it was set up.
+        // Only a running instance receives the order. An instance that starts later starts its WAL receiver as it was
+        // configured.
         let told = p.process == Process::Up && now >= p.frozen.until;
-        // With replay paused, the receiver streams on for a while after the order.
+        // While replay is paused, the WAL receiver keeps streaming for some time after the order.
         p.freezes = told && now < unseen_until && p.receiver.is_some();
         p.held |= told && !p.freezes;
         let had = told && !p.freezes && p.receiver.take().is_some();
@@ -311,7 +313,7 @@ impl World {
                 self.observe(id, Actor::PostgresController, observed);
             }
             None => {
-                let outcome = Some(Box::new(unseen("no observation in time")));
+                let outcome = Some(Box::new(unseen("the check timed out")));
                 self.for_daemon(id, late, Happening::FreezeEnded { turn, term, outcome });
             }
         }
@@ -329,13 +331,13 @@ impl World {
         let fault = node.promotion_fault.filter(|(_, until)| now < *until).map(|(f, _)| f);
         let run = node.daemon_run().unwrap_or_default();
         let Some(p) = node.postgres.as_mut() else { return };
-        let unknown = || PromotionOutcome::Unknown { why: "no answer in time".to_owned() };
-        // What may have happened before is not told as failed.
+        let unknown = || PromotionOutcome::Unknown { why: "PostgreSQL did not answer in time".to_owned() };
+        // A repeated promotion may already have taken effect, so it is not reported as failed.
         let unless_repeated = |outcome| if repeated { unknown() } else { outcome };
         let failed = |why: &str| unless_repeated(PromotionOutcome::Failed { why: why.to_owned() });
         let ended = |outcome| Happening::PromotionEnded { turn, term, outcome: Box::new(outcome) };
         let promoted = Event::PostgresPromoted(id, p.run);
-        // Nobody is asked whether one may be promoted that is out of recovery.
+        // The promotion is not validated for an instance that has already left recovery.
         let writes = p.process == Process::Up && !p.in_recovery;
         if let Some(asked) = named.filter(|asked| p.lives() && !writes && *asked != p.started) {
             let outcome = unless_repeated(PromotionOutcome::Refused { asked, found: p.started });
@@ -345,11 +347,13 @@ impl World {
             Some(PromotionFault::Vetoed | PromotionFault::Failed | PromotionFault::DoneThenUnknown)
                 if writes => {}
             Some(PromotionFault::Vetoed) => {
-                let why = "validation said no".to_owned();
+                let why = "validation_command refused the promotion".to_owned();
                 let outcome = unless_repeated(PromotionOutcome::Vetoed { why });
                 return self.for_daemon(id, takes, ended(outcome));
             }
-            Some(PromotionFault::Failed) => return self.for_daemon(id, takes, ended(failed("it said no"))),
+            Some(PromotionFault::Failed) => {
+                return self.for_daemon(id, takes, ended(failed("PostgreSQL refused the promotion")));
+            }
             Some(PromotionFault::UnknownNotDone) => return self.for_daemon(id, later, ended(unknown())),
             Some(PromotionFault::UnknownDoneLater) => {
                 self.queue.after(Nanos(later.0 + takes.0), promoted);
@@ -374,7 +378,7 @@ impl World {
             None => {}
         }
         if p.process != Process::Up {
-            return self.for_daemon(id, takes, ended(failed("it does not run")));
+            return self.for_daemon(id, takes, ended(failed("PostgreSQL is not running")));
         }
         if !p.in_recovery {
             let branch = histories.get(p.branch);
@@ -387,7 +391,7 @@ impl World {
             return self.for_daemon(id, takes, ended(outcome));
         }
         if !node.guard.reached {
-            // E8: it is asked last before PostgreSQL is told.
+            // E8: the guard is checked last, just before PostgreSQL receives the order.
             return self.for_daemon(id, takes, ended(failed("no guard is connected")));
         }
         node.promoting = Some((term, run, turn));
@@ -418,9 +422,11 @@ impl World {
         let source = self.node(primary).postgres.as_ref();
         let outcome = match (p.receiver, p.process) {
             _ if p.upstream != Some(primary) || p.held => return,
-            (_, Process::Down) => Some(FollowOutcome::Failed { why: "it does not run".to_owned() }),
+            (_, Process::Down) => Some(FollowOutcome::Failed { why: "PostgreSQL is not running".to_owned() }),
             (Some(r), _) if r.source == primary && r.loops && elapsed > LOOPS_MAX => {
-                Some(FollowOutcome::Diverged { why: "streaming, but replay stands still".to_owned() })
+                Some(FollowOutcome::Diverged {
+                    why: "the standby reports streaming, but replay makes no progress".to_owned(),
+                })
             }
             (Some(r), _) if r.source == primary && !r.loops => {
                 source.filter(|s| s.branch == p.branch).map(|s| FollowOutcome::Streaming {
@@ -436,20 +442,21 @@ impl World {
                 self.for_daemon(id, Nanos(1_000), Happening::FollowEnded { turn, term, outcome });
             }
             None if elapsed > limit => {
-                let outcome = Box::new(FollowOutcome::Failed { why: "not streaming in time".to_owned() });
+                let outcome =
+                    Box::new(FollowOutcome::Failed { why: "streaming did not start in time".to_owned() });
                 self.for_daemon(id, Nanos(1_000), Happening::FollowEnded { turn, term, outcome });
             }
             None => self.for_daemon(id, POLL, Happening::FollowPoll { turn, term, primary, started }),
         }
     }
 
-    /// What a complete fence says.
+    /// Returns the outcome of a complete fence.
     pub(super) fn fenced(killed: u32, took: Nanos) -> FenceOutcome {
         FenceOutcome { sealed: true, nothing_left: true, killed, took, trouble: None }
     }
 }
 
-/// What a probe finds that is turned away on its way.
+/// Returns the report of a probe whose connection is rejected by the network.
 const fn turned_away(how: Rejection) -> ProbeReport {
     ProbeReport::Failed(match how {
         Rejection::Refused => ProbeFailure::Refused,

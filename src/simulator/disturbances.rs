@@ -1,5 +1,5 @@
-//! Faults that change how something behaves for a while: clocks, links, answers, the point at which a daemon
-//! dies. Nothing here is drawn: faults are data.
+//! Injects faults that change a behavior temporarily: clocks, links, responses, and the point at which a daemon dies. Nothing
+//! here is random, because the scenario specifies every fault.
 
 use super::fact::Fact;
 use super::fault::{CrashPoint, Fault, is_set_forward};
@@ -57,7 +57,7 @@ impl World {
             Fault::LogRefuses { member } => {
                 self.crash_daemon(member);
                 self.lose_log(member);
-                let (path, why) = ("events.db.aside".to_owned(), "it can't be opened".to_owned());
+                let (path, why) = ("events.db.aside".to_owned(), "the file could not be opened".to_owned());
                 self.node_mut(member).log.condition = LogFound::PutAside { path, why };
                 self.daemon_returns(member, self.now().plus(RESTART));
             }
@@ -126,8 +126,8 @@ impl World {
         }
     }
 
-    /// A flapping link changes over, until its end finds it mended. It undoes its own cut only: another fault
-    /// may hold the same link cut meanwhile.
+    /// Toggles a flapping link until the fault has ended and the link is up. The fault undoes only its own cut, because another
+    /// fault may cut the same link at the same time.
     pub(super) fn flap(&mut self, i: usize, one: MemberId, other: MemberId, every_ms: u64) {
         let Some(timed) = self.scenario.faults.get(i) else { return };
         let began = SimNanos::from_millis(timed.at_ms);
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Deadlines are events from outside: they may come early, and twice.
+    /// Schedules a deadline to fire early and a second time. Deadlines are external events, so the roles must tolerate both.
     pub(super) fn stray_deadline(&mut self, id: MemberId, deadline: Deadline, at: SimNanos) {
         let early = Nanos(at.since(self.now()).0 / 2);
         self.for_daemon(id, early, Happening::StrayDeadline(deadline));
@@ -152,7 +152,7 @@ impl World {
         self.for_daemon(id, again, Happening::StrayDeadline(deadline));
     }
 
-    /// One that fires before its time is told to the invariants, with what was decided upon it.
+    /// Fires a stray deadline. If it fires early and causes a decision, that decision is reported to the invariants.
     pub(super) fn fire_stray(&mut self, id: MemberId, deadline: Deadline) {
         let now = self.now();
         let node = self.node_mut(id);
@@ -161,7 +161,7 @@ impl World {
         if let Some(daemon) = node.daemon.as_mut() {
             daemon.roles.deadlines_into(&mut armed);
         }
-        // Who hears nobody has nobody to wait for: any event shows that.
+        // A member without connected peers has no response to wait for, and any event may make it notice that.
         let hears = node.daemon.as_ref().is_some_and(|d| d.connected.iter().any(Option::is_some));
         let early = armed.iter().any(|(d, _)| *d == deadline)
             && armed.iter().all(|(d, at)| *d != deadline || boot < *at)
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// The daemon dies here, if a fault says so; returns whether it did.
+    /// Kills the daemon if a fault specifies this crash point. Returns whether the daemon was killed.
     pub(super) fn dies_at(&mut self, id: MemberId, here: CrashPoint) -> bool {
         let now = self.now();
         let due = |n: &Node| n.crash_at.is_some_and(|(point, until)| point == here && now < until);
@@ -185,13 +185,13 @@ impl World {
             return false;
         }
         self.node_mut(id).crash_at = None;
-        self.tell(|_| format!("-- m{} dies: {here:?}", id.0));
+        self.tell(|_| format!("-- the daemon of m{} crashes at point {here:?}", id.0));
         self.crash_daemon(id);
         self.daemon_returns(id, now.plus(RESTART));
         true
     }
 
-    /// The WAL receiver is gone at last; until now it streamed on.
+    /// Lets a delayed freeze take effect: the WAL receiver, which kept streaming until now, exits.
     pub(super) fn freeze_bites(&mut self, id: MemberId, run: Run) {
         let Some(p) = self.node_mut(id).postgres.as_mut().filter(|p| p.run == run && p.freezes) else {
             return;

@@ -1,22 +1,22 @@
-//! What the draws of a simulated cluster are for.
+//! The purposes of the random draws in a simulated cluster.
 
 pub(super) use pgfo_replay::simulation::{Draw, Draws, Keyed};
 
-/// What a draw is for; part of its key.
+/// The purpose of a random draw. The purpose is part of the draw's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Domain {
     /// Delay of a message: (from, to, number).
     Delay = 1,
-    /// Whether a message is lost, repeated or late: (from, to, number).
+    /// Whether a message is lost, duplicated or delayed: (from, to, number).
     Fate = 2,
-    /// Time of a flush: (member, sequence number).
+    /// Duration of a flush: (member, sequence number).
     Flush = 3,
-    /// What a crash leaves of the unflushed log: (member, crash number).
+    /// How much of the unflushed log survives a crash: (member, crash number).
     Crash = 4,
-    /// Times of PostgreSQL: (member, number).
+    /// Durations of PostgreSQL operations: (member, number).
     Postgres = 5,
-    /// Network of a probe: (member, number).
+    /// Network delay of a probe: (member, number).
     Probe = 6,
     Clock = 7,
     /// Identities: (member, number).
@@ -28,11 +28,11 @@ pub enum Domain {
     Swarm = 11,
     /// The swarm's faults: (number, what).
     Fault = 12,
-    /// Processes starting: (member, number).
+    /// Process starts: (member, number).
     Start = 13,
     /// Peer connections: (member, peer, number).
     Connect = 14,
-    /// What a process that goes on takes up first: (member, instant, source).
+    /// The order in which a resumed process handles pending events: (member, instant, source).
     Thaw = 15,
 }
 

@@ -1,29 +1,29 @@
-//! What the invariants are told of: things that happened in the world, as no member sees them.
+//! The input of the invariants: events in the simulated world, seen from outside the members.
 
 use super::fault::TimedFault;
 use crate::core::Forbidden;
 use crate::events::{Deadline, Decision, Lsn, MemberId, Message, ProbeReport, Term, Verdict};
 
-/// A thing that happened.
+/// An event in the simulated world.
 #[derive(Clone, Debug)]
 pub enum Fact {
-    /// A role concluded something that matters to others.
+    /// A role made a decision that affects other members.
     Decided {
         member: MemberId,
         decision: Decision,
     },
-    /// A role concluded what no decision may be.
+    /// A role made a decision that the core's assertions forbid.
     Forbidden {
         member: MemberId,
         why: Forbidden,
     },
-    /// A vote, a grant or the request for a renewal left the member.
+    /// A member sent a vote, a grant or a renewal request.
     Sent {
         from: MemberId,
         to: MemberId,
         message: Message,
     },
-    /// PostgreSQL was told to promote.
+    /// PostgreSQL received the order to promote.
     PromotionSent {
         member: MemberId,
         term: Term,
@@ -32,14 +32,14 @@ pub enum Fact {
         member: MemberId,
         at: Lsn,
     },
-    /// PostgreSQL began or ceased to accept writes, or a frozen one went on.
+    /// PostgreSQL started or stopped accepting writes, or a suspended instance resumed.
     WritabilityChanged,
     FenceBegan {
         member: MemberId,
         by_guard: bool,
         was_writable: bool,
     },
-    /// A daemon ended; whether a fold of its log gave its live state.
+    /// A daemon exited. `differs` describes the difference, if a fold of its log did not reproduce its live state.
     DaemonEnded {
         member: MemberId,
         differs: Option<String>,
@@ -53,14 +53,14 @@ pub enum Fact {
         member: MemberId,
         noticed: bool,
     },
-    /// Every process and every log is gone at once: what is left begins anew, bound by nothing that was promised.
+    /// All processes and all logs were lost at once. The cluster starts over and is not bound by earlier promises.
     EveryLogLost,
     /// A standby streamed another history with the same timeline number.
     Spoilt {
         member: MemberId,
         source: MemberId,
     },
-    /// An automatic rejoin discarded the end of this line of history.
+    /// An automatic rejoin discarded the end of this branch.
     DiscardedAutomatically {
         member: MemberId,
         branch: super::postgres::BranchId,
@@ -71,13 +71,13 @@ pub enum Fact {
         member: MemberId,
         what: String,
     },
-    /// A deadline fired before its time, and something was decided upon that.
+    /// A deadline fired early and caused a decision.
     ActedEarly {
         member: MemberId,
         deadline: Deadline,
         decided: String,
     },
-    /// Member `by` took a clone for `member`.
+    /// Member `by` accepted a clone as `member`.
     CloneAccepted {
         member: MemberId,
         by: MemberId,
@@ -89,17 +89,17 @@ pub enum Fact {
     },
     FaultBegan(TimedFault),
     Healed,
-    /// Everything was mended long enough ago, and still nothing else happened: told every second.
+    /// All faults ended long enough ago that the cluster must have recovered. This fact is reported every second.
     Settled,
     /// The run is over.
     Ended,
 }
 
-/// Kinds of facts, as invariants choose what they hear. Grants and renewals are most of all facts by far.
+/// The kinds of facts that an invariant can subscribe to. Grants and renewals are by far the most frequent facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Hearing {
-    /// A renewal was asked for.
+    /// A member requested a renewal.
     Renewal,
     Grant,
     Settled,
@@ -108,7 +108,7 @@ pub enum Hearing {
 }
 
 impl Hearing {
-    /// Every kind.
+    /// All kinds.
     pub const ALL: &'static [Self] = &[Self::Renewal, Self::Grant, Self::Settled, Self::Ended, Self::Rest];
 }
 
@@ -124,7 +124,7 @@ impl Fact {
     }
 }
 
-/// Returns whether invariants want to hear of a decision.
+/// Returns whether the invariants need to know about a decision.
 pub(super) fn is_of_interest(decision: &Decision) -> bool {
     matches!(
         decision,

@@ -1,4 +1,4 @@
-//! The kinds of faults there are, as scenario files have them. A kind is added at the end and never renamed:
+//! The kinds of faults, as they appear in scenario files. New kinds are added at the end, and no kind is ever renamed, so that
 //! old files stay readable.
 
 use super::guard::STALL_MAX;
@@ -7,26 +7,26 @@ use crate::events::{Actor, MemberId};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 
-/// How a promotion goes while a fault holds.
+/// How a promotion fails while the fault is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PromotionFault {
-    /// `validation_command` says no.
+    /// `validation_command` refuses the promotion.
     Vetoed,
-    /// It fails, and nothing happened.
+    /// The promotion fails and has no effect.
     Failed,
-    /// Its outcome is reported unknown, and nothing happened.
+    /// The outcome is reported as unknown, and the promotion has no effect.
     UnknownNotDone,
-    /// Its outcome is reported unknown, and it happens some seconds later, if PostgreSQL still lives.
+    /// The outcome is reported as unknown. The promotion happens a few seconds later if PostgreSQL is still running.
     UnknownDoneLater,
-    /// It happens, and the report of it is lost.
+    /// The promotion succeeds, but its report is lost.
     ReportLost,
-    /// It happens, and PostgreSQL dies at once, before anybody is told.
+    /// The promotion succeeds, and PostgreSQL dies before the outcome is reported.
     DoneThenCrash,
-    /// PostgreSQL dies within it: the seal is off already, the new line of history does not exist yet.
+    /// PostgreSQL dies during the promotion, after the seal was removed and before the new timeline exists.
     HalfDoneThenCrash,
-    /// It takes three seconds longer.
+    /// The promotion takes three seconds longer.
     Slow,
-    /// It happens, and its outcome is reported unknown, as of a `promote_command` that hangs in a later step.
+    /// The promotion succeeds, but its outcome is reported as unknown, as with a `promote_command` that hangs in a later step.
     DoneThenUnknown,
 }
 
@@ -39,12 +39,12 @@ pub enum FailingRole {
     Witness,
 }
 
-/// What a member is told by its own actors, as far as it may be lost alone.
+/// The reports from a member's own actors that can be lost individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// A probe of its own PostgreSQL.
+    /// A probe of the member's own PostgreSQL instance.
     Probe,
-    /// Where a freeze found it.
+    /// The position at which a freeze stopped the standby.
     Freeze,
     Promotion,
     Follow,
@@ -52,65 +52,65 @@ pub enum Report {
     Fence,
     PostmasterGone,
     PostmasterSeen,
-    /// The end of the WAL receiver.
+    /// The exit of the WAL receiver.
     ReceiverEnded,
-    /// Whom the WAL receiver streams from.
+    /// The member that the WAL receiver streams from.
     ReceiverSeen,
-    /// An answer of the guard.
+    /// A response from the guard.
     Guard,
 }
 
-/// How connections to a PostgreSQL are refused on their way.
+/// How the network rejects connections to a PostgreSQL instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
-    /// As if nothing listened there.
+    /// The connection is refused, as if no process listened on the port.
     Refused,
     Reset,
-    /// No route, or no such name.
+    /// There is no route to the host, or its name does not resolve.
     Unreachable,
 }
 
-/// How a PostgreSQL lives without serving as a primary.
+/// How a running primary fails to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unserving {
-    /// It answers, and no commit reaches its disk.
+    /// The primary answers queries, but no commit reaches its disk.
     NoCommits,
-    /// It ends every new session with an error, as when its data directory is gone.
+    /// The primary ends every new session with an error, as it does when its data directory is gone.
     NoSessions,
-    /// It was stopped, and does not end: its `archive_command` hangs.
+    /// The primary is shutting down but does not exit, because its `archive_command` hangs.
     StopHangs,
 }
 
-/// Where a daemon dies.
+/// The point at which a daemon dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CrashPoint {
-    /// Its batch is appended, not flushed.
+    /// The batch is appended but not flushed.
     Appended,
-    /// Its batch is flushed, nothing of it is done.
+    /// The batch is flushed, but none of its effects is performed.
     Flushed,
-    /// The first deed of its batch is done, the others are not.
+    /// The first effect of the batch is performed, but the others are not.
     BetweenDeeds,
-    /// Everything of its batch is done.
+    /// All effects of the batch are performed.
     Done,
 }
 
-/// What holds of a kind of fault, besides its fields.
+/// The properties of a kind of fault, apart from its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trait {
-    /// It is about the PostgreSQL of its member, which a witness has not.
+    /// The fault affects the member's PostgreSQL instance, so it cannot be applied to a witness.
     OfPostgres,
-    /// It strikes at once, however long it lasts: what is killed or stopped comes back then.
+    /// The fault takes effect at once. Its duration only determines when the killed or stopped process returns.
     AtOnce,
-    /// Others feel more of it than that its member is silent.
+    /// The fault affects the other members by more than the silence of its own member.
     FeltByOthers,
-    /// It may not cost a healthy primary its seat.
+    /// The fault must not cause a healthy primary to be replaced.
     Harmless,
 }
 
-/// Makes the kinds of faults. Whatever treats them alike goes by the names of their fields, and by what is said behind them.
+/// Defines the kinds of faults. Generic code handles a fault by the names of its fields and by the traits listed after `=`.
 macro_rules! faults {
     ($($(#[$says:meta])* $kind:ident $({ $($field:ident: $type:ty),* })? $(= $($trait:ident)+)?,)*) => {
-        /// A fault. Members are numbers in the membership; lengths are milliseconds.
+        /// A fault. Members are identified by their number in the member list, and durations are in milliseconds.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields)]
         pub enum Fault {
@@ -118,7 +118,7 @@ macro_rules! faults {
         }
 
         impl Fault {
-            /// The names of each kind and of its fields, as scenario files have them.
+            /// The names of all kinds and of their fields, as they appear in scenario files.
             pub const KINDS: &'static [(&'static str, &'static [&'static str])] =
                 &[$((stringify!($kind), &[$($(stringify!($field)),*)?])),*];
 
@@ -134,7 +134,7 @@ macro_rules! faults {
                 }
             }
 
-            /// Returns whether that holds of its kind.
+            /// Returns whether this kind of fault has the trait.
             pub fn is(&self, what: Trait) -> bool {
                 match self {
                     $(Self::$kind { .. } => [$($(Trait::$trait),+)?].contains(&what),)*
@@ -147,170 +147,172 @@ macro_rules! faults {
 faults! {
     /// The postmaster and all backends die.
     KillPostgres { member: MemberId } = OfPostgres,
-    /// PostgreSQL is stopped and nobody starts it, for a while.
+    /// PostgreSQL is stopped and is not started again for `for_ms`.
     StopPostgres { member: MemberId, for_ms: u64 } = OfPostgres AtOnce,
-    /// PostgreSQL's processes are stopped (SIGSTOP).
+    /// PostgreSQL's processes are suspended (SIGSTOP).
     FreezePostgres { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// Every connection is refused: too many clients.
+    /// PostgreSQL refuses every connection with "too many clients".
     TooManyClients { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// The WAL receiver takes nothing in.
+    /// The WAL receiver receives no WAL.
     LagStandby { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// The daemon dies, and comes back.
+    /// The daemon dies and is restarted.
     KillDaemon { member: MemberId, for_ms: u64 } = AtOnce,
-    /// The daemon is asked to end in order, and comes back.
+    /// The daemon is stopped cleanly and is started again.
     StopDaemon { member: MemberId, for_ms: u64 } = AtOnce,
-    /// The daemon is stopped (SIGSTOP), and goes on with stale beliefs.
+    /// The daemon is suspended (SIGSTOP) and later resumes with stale state.
     FreezeDaemon { member: MemberId, for_ms: u64 },
-    /// The guard dies alone; systemd starts it again, and it takes up the deadline of the one before.
+    /// Only the guard dies. systemd restarts it, and the new guard takes over the deadline of the previous one.
     KillGuard { member: MemberId } = OfPostgres,
-    /// The host loses power, and boots again.
+    /// The host loses power and boots again.
     KillHost { member: MemberId, for_ms: u64 } = AtOnce,
-    /// The whole host stands still, and goes on.
+    /// The whole host is suspended and later resumes.
     FreezeHost { member: MemberId, for_ms: u64 },
-    /// Everything loses power at once.
+    /// All hosts lose power at once.
     PowerCut { for_ms: u64 } = AtOnce,
-    /// Nothing gets from one to the other, one way.
+    /// No traffic passes from the members in `from` to the members in `to`. The other direction is not affected.
     Cut { from: Vec<MemberId>, to: Vec<MemberId>, for_ms: u64 },
-    /// Nothing gets from one group to the other, both ways.
+    /// No traffic passes between the two groups, in either direction.
     Split { one: Vec<MemberId>, other: Vec<MemberId>, for_ms: u64 },
-    /// A share of all messages is lost, in parts of 1000.
+    /// `permille` out of 1000 messages are lost.
     Loss { permille: u64, for_ms: u64 },
-    /// A share of all messages is delivered twice, in parts of 1000.
+    /// `permille` out of 1000 messages are delivered twice.
     Duplicate { permille: u64, for_ms: u64 } = Harmless,
-    /// Every message and probe takes up to this much longer.
+    /// Every message and probe is delayed by up to `up_to_ms`.
     Delay { up_to_ms: u64, for_ms: u64 },
-    /// A flush of the log takes this long.
+    /// Each flush of the log takes `flush_ms`.
     SlowDisk { member: MemberId, flush_ms: u64, for_ms: u64 },
-    /// The log can't be written.
+    /// The log cannot be written.
     DiskFull { member: MemberId, for_ms: u64 },
-    /// The daemon dies and its log is gone.
+    /// The daemon dies and its log is lost.
     LoseLog { member: MemberId },
-    /// The daemon dies and its log is an older copy; whether the head file knows.
+    /// The daemon dies and its log is replaced by an older copy. With `noticed`, the head file reveals the rollback.
     RollBackLog { member: MemberId, records: u64, noticed: bool },
-    /// Promotions of this member go wrong.
+    /// Promotions of this member fail in the given way.
     Promotion { member: MemberId, fault: PromotionFault, for_ms: u64 } = OfPostgres,
-    /// Freezes of this member can't be observed.
+    /// The daemon cannot observe whether a freeze of this member has taken effect.
     FreezeUnobserved { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// The fence leaves a process behind at its first pass.
+    /// A process survives the first pass of a fence.
     StubbornBackend { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// Everything that this member says takes this much longer.
+    /// Every message from this member is delayed by `by_ms`.
     SlowMember { member: MemberId, by_ms: u64, for_ms: u64 },
     /// The operator names a primary.
     Adopt { at: MemberId, member: MemberId } = FeltByOthers,
-    /// The operator names a primary, and vouches for what he has looked at: that nothing is left of the others'.
-    /// He does not where a process is left, or a host frozen.
+    /// The operator names a primary and confirms, after checking, that no process of another primary is left. The operator does
+    /// not do so if a process is left or a host is suspended.
     AdoptVouched { at: MemberId, member: MemberId } = FeltByOthers,
-    /// The daemon reads a configuration with another `lease.duration`.
+    /// The daemon reloads its configuration with a different `lease.duration`.
     Reload { member: MemberId, lease_ms: u64 } = FeltByOthers,
-    /// Every deadline of the daemon fires early, in time, and once more.
+    /// Every deadline of the daemon fires early, on time, and once more.
     StrayDeadlines { member: MemberId, for_ms: u64 } = Harmless,
-    /// What is sent from one to the other arrives only at the end, all at once.
+    /// Messages from `from` to `to` are held back, and all of them arrive when the fault ends.
     Clog { from: Vec<MemberId>, to: Vec<MemberId>, for_ms: u64 },
-    /// A link goes and comes.
+    /// A link goes down and up repeatedly.
     Flap { one: MemberId, other: MemberId, every_ms: u64, for_ms: u64 },
-    /// PostgreSQL takes this much longer to answer.
+    /// PostgreSQL answers `by_ms` later.
     SlowPostgres { member: MemberId, by_ms: u64, for_ms: u64 } = OfPostgres,
-    /// PostgreSQL lets nobody log in.
+    /// PostgreSQL refuses all logins.
     RefuseLogins { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// The wall clock is set, forward or back; the boot-time clock is not. Forward, it looks to a guard as if the host
-    /// had stood still.
+    /// The wall clock is set forward or back, and the boot-time clock is unchanged. A guard interprets a forward step as a
+    /// suspended host.
     WallStep { member: MemberId, by_s: i64 },
-    /// The WAL receiver dies, and is started again.
+    /// The WAL receiver dies and is restarted.
     ReceiverDies { member: MemberId } = OfPostgres Harmless,
-    /// The daemon dies the next time it binds itself, at this point of it, within a while.
+    /// The daemon dies at `point` of its next binding decision, if it makes one within `for_ms`.
     CrashAt { member: MemberId, point: CrashPoint, for_ms: u64 },
-    /// The daemon dies, and its log can't be opened: it is put aside.
+    /// The daemon dies, and its log cannot be opened and is moved aside.
     LogRefuses { member: MemberId },
-    /// The operator promotes a standby by hand, past pgfo.
+    /// The operator promotes a standby manually, bypassing pgfo.
     ManualPromotion { member: MemberId } = OfPostgres FeltByOthers,
-    /// The PostgreSQL that accepts writes dies, wherever it is.
+    /// The PostgreSQL instance that accepts writes dies, on whichever member it runs.
     KillPrimary,
-    /// A role panics on the next records whose text, as `--story --json` has it, holds `on`, and is rebuilt from the log;
-    /// too often, and it is quarantined.
+    /// A role panics on the next records whose text, as printed by `--story --json`, contains `on`. The role is rebuilt from
+    /// the log, and is quarantined if it fails too often.
     RolePanics { member: MemberId, role: FailingRole, on: String, times: u64, for_ms: u64 },
-    /// The next reports of a kind never reach the roles.
+    /// The next reports of one kind never reach the roles.
     LoseReports { member: MemberId, report: Report, times: u64, for_ms: u64 } = OfPostgres,
-    /// A backend crashes: the postmaster ends all the others, recovers, and goes on.
+    /// A backend crashes. The postmaster terminates all other backends, runs crash recovery and continues.
     BackendCrashes { member: MemberId } = OfPostgres,
-    /// PostgreSQL's disk is full: it dies where it writes, and does not come up where it would have to.
+    /// PostgreSQL's disk is full. The instance dies when it writes, and fails to start if the start requires a write.
     PostgresDiskFull { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// Connections of others to a PostgreSQL are turned away at once; what streams goes on.
+    /// Connections from other members to a PostgreSQL instance are rejected at once. Replication continues.
     Reject { member: MemberId, how: Rejection, for_ms: u64 } = OfPostgres,
-    /// The daemon's timers fire late, at multiples of this.
+    /// The daemon's timers fire late, at multiples of `grain_ms`.
     CoarseTimers { member: MemberId, grain_ms: u64, for_ms: u64 },
-    /// The daemon is started anew with other timings than the others have, and keeps them.
+    /// The daemon restarts with timings that differ from those of the other members, and keeps them.
     Retime { member: MemberId, timings: Box<Timings> } = FeltByOthers,
-    /// Everything loses power at once, and every log is gone.
+    /// All hosts lose power at once, and every log is lost.
     PowerCutLogsLost { for_ms: u64 } = AtOnce,
-    /// The member can't look names up, and knows no address of before: it can't ask the PostgreSQL of any other. The links
-    /// between daemons stand.
+    /// The member cannot resolve host names and has no cached addresses, so it cannot query the PostgreSQL instance of any
+    /// other member. The connections between daemons stay open.
     NamesFail { member: MemberId, for_ms: u64 } = Harmless,
-    /// A primary lives without serving; a standby does not mind.
+    /// A primary keeps running but does not serve clients. The fault has no effect on a standby.
     NotServing { member: MemberId, how: Unserving, for_ms: u64 } = OfPostgres,
-    /// Daemon and guard are started anew where they see no process of PostgreSQL, as in another container. `alone`:
-    /// PostgreSQL goes on meanwhile; else it ends with its guard, and comes back.
+    /// The daemon and the guard restart in an environment where they see no PostgreSQL process, such as another container. With
+    /// `alone`, PostgreSQL keeps running; otherwise it stops together with its guard and is started again.
     OutOfSight { member: MemberId, alone: bool, for_ms: u64 } = OfPostgres FeltByOthers,
-    /// Daemon and guard are started anew with another data directory in their configuration. `alone`: as above.
+    /// The daemon and the guard restart with a different data directory in their configuration. `alone` has the same meaning as
+    /// in `OutOfSight`.
     WrongDirectory { member: MemberId, alone: bool, for_ms: u64 } = OfPostgres FeltByOthers,
-    /// The PostgreSQL that accepts writes dies within a record: each standby that streams from it has got another part of
-    /// that one, of which nobody has the end.
+    /// The PostgreSQL instance that accepts writes dies in the middle of a WAL record. Each standby that streams from it has
+    /// received a different part of the record, and no standby has the end.
     TornRecord { bytes: u64 },
-    /// The primary commits this much WAL at once. A standby that lags stays that far behind.
+    /// The primary commits `bytes` of WAL at once. A lagging standby falls behind by that amount.
     BulkWrite { bytes: u64 },
-    /// PostgreSQL is stopped in order, and its service manager starts it again after that.
+    /// PostgreSQL is stopped cleanly, and its service manager starts it again after `for_ms`.
     RestartPostgres { member: MemberId, for_ms: u64 } = OfPostgres AtOnce FeltByOthers,
-    /// The guard dies, and PostgreSQL's unit is bound to its, as release 0.1.0 had it: both end and are started again, and
-    /// nobody has kept the deadline.
+    /// The guard dies while PostgreSQL's unit is bound to the guard's unit, as in release 0.1.0. Both stop and are restarted,
+    /// and the deadline is lost.
     KillBoundGuard { member: MemberId } = OfPostgres,
-    /// The operator has the primary give over, to whoever is placed best if he names nobody.
+    /// The operator requests a switchover. Without `to`, the target is the best placed standby.
     SwitchOver { at: MemberId, to: Option<MemberId>, drain_ms: u64 } = FeltByOthers,
-    /// The operator pauses the cluster for so long.
+    /// The operator pauses the cluster for `for_ms`.
     Pause { at: MemberId, for_ms: u64 } = FeltByOthers,
     /// The operator ends the pause.
     Resume { at: MemberId } = FeltByOthers,
-    /// The operator has a PostgreSQL started anew.
+    /// The operator restarts a PostgreSQL instance.
     Restart { at: MemberId, member: MemberId } = OfPostgres FeltByOthers,
-    /// The operator ends the pause of a primary that is not heard, and vouches that it is gone. He does not where any primary
-    /// lives, or a process of one is left, or a host frozen.
+    /// The operator ends the pause of an unreachable primary and confirms that the primary is gone. The operator does not do so
+    /// if any primary is running, a process of a primary is left, or a host is suspended.
     ResumeVouched { at: MemberId } = FeltByOthers,
-    /// The daemon can't start its PostgreSQL; or, if that was touched, finds that somebody has worked on it.
+    /// The daemon cannot start its PostgreSQL instance. With `touched`, the daemon finds that the data was modified externally.
     StartFails { member: MemberId, touched: bool, for_ms: u64 } = OfPostgres,
-    /// The address of a standby leads to a PostgreSQL of another cluster.
+    /// A PostgreSQL instance of another cluster answers at the address of a standby.
     OtherSystem { member: MemberId, for_ms: u64 } = OfPostgres,
-    /// The member finds something that a failover would stumble over, and tells the others.
+    /// A readiness check of the member finds a problem that would hinder a failover, and the member reports it to the others.
     Foresee { member: MemberId } = Harmless,
-    /// The operator has these members vote, and no others.
+    /// The operator makes exactly these members the voters.
     ChangeVoters { at: MemberId, voters: Vec<MemberId> } = Harmless,
-    /// The operator removes a member from the cluster, or has one come back.
+    /// The operator removes a member from the cluster or, with `back`, adds it again.
     Remove { at: MemberId, member: MemberId, back: bool } = Harmless,
-    /// The daemon has no descriptor to spare: it can't ask any PostgreSQL, its own neither.
+    /// The daemon has run out of file descriptors and cannot query any PostgreSQL instance, including its own.
     NoDescriptors { member: MemberId, for_ms: u64 } = Harmless,
-    /// The operator has another member make its data whole.
+    /// The operator requests the rejoin of another member.
     Rejoin { at: MemberId, member: MemberId } = OfPostgres FeltByOthers,
-    /// The daemon can't look which PostgreSQL it is that answers: a file of it, or of `/proc`, can't be read.
+    /// The daemon cannot identify the PostgreSQL instance that answers, because a file of that instance or in `/proc` cannot be
+    /// read.
     Unidentified { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
-    /// The daemon is started anew with a port in its configuration at which the primary of another cluster answers.
+    /// The daemon restarts with a configured port at which the primary of another cluster answers.
     WrongPort { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
-    /// The daemon is stopped in order, and comes back with `fencing.mode = "off"`.
+    /// The daemon is stopped cleanly and is started again with `fencing.mode = "off"`.
     FencingOff { member: MemberId, for_ms: u64 } = AtOnce FeltByOthers,
-    /// A copy of the host runs beside the original. A copy of its `memory` has the same boot and process. With `same_address`, the
-    /// copy answers for the members that can't reach the original.
+    /// A copy of the host runs beside the original. With `memory`, the copy has the same boot and process identity. With
+    /// `same_address`, the copy answers for the members that cannot reach the original.
     CloneHost { member: MemberId, memory: bool, same_address: bool, for_ms: u64 } = FeltByOthers,
     /// A snapshot is taken of the paused primary's host. It is restored after `for_ms`, with data and log, if the pause is still in force.
     RestoreSnapshot { for_ms: u64 },
-    /// A standby replays so many bytes of a timeline that a trial restore left in the WAL archive.
+    /// A standby replays `bytes` of a timeline that a trial restore left in the WAL archive.
     StrayTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
-    /// The operator runs `pgfo adopt --others-are-gone` on the member, unless another primary is left or a host is frozen.
+    /// The operator runs `pgfo adopt --others-are-gone` on the member, unless another primary is left or a host is suspended.
     OthersAreGone { member: MemberId } = OfPostgres FeltByOthers,
     /// The operator runs `pgfo adopt --replace-history` on the member.
     ReplaceHistory { member: MemberId } = OfPostgres FeltByOthers,
 }
 
-/// A fault and its moment.
+/// A fault and its start time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TimedFault {
-    /// When, in milliseconds since the beginning.
+    /// The start time, in milliseconds since the start of the run.
     pub at_ms: u64,
     pub fault: Fault,
 }
@@ -320,17 +322,18 @@ impl Fault {
         self.fields().iter().find(|(n, _)| *n == name)?.1.downcast_ref().copied()
     }
 
-    /// Returns how long it lasts, in milliseconds; 0 for one that strikes once.
+    /// Returns the duration of the fault in milliseconds, or 0 for a one-time fault.
     pub fn length_ms(&self) -> u64 {
         self.field("for_ms").unwrap_or(0)
     }
 
-    /// Returns whom it strikes, if that is one member.
+    /// Returns the affected member, if the fault affects a single member.
     pub fn member(&self) -> Option<MemberId> {
         self.field("member")
     }
 
-    /// Returns whether it may cost a healthy primary its seat. Where only others strike, nothing may.
+    /// Returns whether the fault may cause a healthy primary to be replaced. If a run has no such fault, the primary must not
+    /// be replaced.
     pub fn may_disturb(&self) -> bool {
         match self {
             Self::WallStep { by_s, .. } => is_set_forward(*by_s),
@@ -340,13 +343,13 @@ impl Fault {
     }
 }
 
-/// Whether a wall clock is set forward by so much that a guard takes it for a host that stood still.
+/// Returns whether a wall clock step is so far forward that a guard interprets it as a suspended host.
 pub(super) const fn is_set_forward(by_s: i64) -> bool {
     by_s > 0 && by_s.unsigned_abs() >= STALL_MAX.0 / 1_000_000_000
 }
 
 impl FailingRole {
-    /// Every role.
+    /// All roles.
     pub const ALL: [Self; 4] = [Self::EscalationTracker, Self::Voter, Self::Promoter, Self::Witness];
 
     /// Returns the role's name in records.

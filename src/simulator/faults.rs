@@ -1,4 +1,5 @@
-//! Faults: how each begins, ends, and how everything is mended. Nothing here is drawn: faults are data.
+//! Starts and ends faults, and ends all of them at the heal time. Nothing here is random, because the scenario specifies every
+//! fault.
 
 use super::delays::LINK_IDLE;
 use super::fact::Fact;
@@ -20,7 +21,7 @@ use crate::events::{
 use pgfo_replay::Seq;
 use std::sync::Arc;
 
-/// A process comes back this long after it died, at the earliest.
+/// The minimum delay before a process that died is restarted.
 pub(super) const RESTART: Nanos = Nanos::from_millis(100);
 
 impl World {
@@ -43,7 +44,8 @@ impl World {
                 }
             }
             Fault::FreezePostgres { member, .. } => {
-                // Stopped twice, it goes on when the longer stop ends: what it had to do waits for that.
+                // An instance that is suspended twice resumes when the longer suspension ends. Its pending events wait until
+                // then.
                 self.at_postgres(member, |p| p.frozen.extend(now, until));
                 self.queue.at(until, Event::Thaw(member));
             }
@@ -95,7 +97,7 @@ impl World {
             }
             Fault::SlowDisk { member, flush_ms, .. } => self.node_mut(member).log.slow = (until, flush_ms),
             Fault::DiskFull { member, .. } => {
-                // Filled twice, it has room again when the longer of the two ends.
+                // A disk that is filled twice has space again when the longer fault ends.
                 let log = &mut self.node_mut(member).log;
                 log.full_until = until.max(log.full_until);
                 let why = "no space left on device".to_owned();
@@ -124,7 +126,7 @@ impl World {
             }
             Fault::SwitchOver { at, to, drain_ms } => {
                 let drain = Nanos::from_millis(drain_ms);
-                // As `pgfo switchover` has it: it shows who would take over, and then asks for that one.
+                // Like `pgfo switchover`, determine the successor first and then request that member by name.
                 let found = self.node(at).view().and_then(|view| view.successor_for(to).ok());
                 self.asked(at, OperatorRequest::SwitchOver { to: found.or(to), drain });
             }
@@ -209,17 +211,17 @@ impl World {
         match timed.fault {
             Fault::Cut { from, to, .. } => {
                 self.cut(&from, &to, false);
-                self.tell(|_| format!("-- mended: {:?} to {:?}", from, to));
+                self.tell(|_| format!("-- link restored from {:?} to {:?}", from, to));
             }
             Fault::Split { one, other, .. } => {
                 self.cut(&one, &other, false);
                 self.cut(&other, &one, false);
-                self.tell(|_| format!("-- mended: {one:?} and {other:?}"));
+                self.tell(|_| format!("-- link restored between {one:?} and {other:?}"));
             }
             Fault::DiskFull { member, .. } if self.now() >= self.node(member).log.full_until => {
                 self.told(member, Observation::LogRecovered);
             }
-            // What was stopped ends at last.
+            // The instance whose shutdown hung finally exits.
             Fault::NotServing { member, how: Unserving::StopHangs, .. } => {
                 let stopped = |p: &Postgres| p.unserved.is_some_and(|u| u.run == p.run) && p.is_writable();
                 let run = self.node(member).postgres.as_ref().filter(|p| stopped(p)).map(|p| p.run);
@@ -239,18 +241,18 @@ impl World {
         }
     }
 
-    /// Everything ends that has not ended yet; what is down comes up.
+    /// Ends all faults that are still active, and starts every process that is down.
     pub(super) fn heal(&mut self) {
         self.healed = true;
         self.fact(Fact::Healed);
-        self.tell(|_| "-- everything is mended".to_owned());
+        self.tell(|_| "-- all remaining faults end".to_owned());
         for id in self.scenario.ids() {
             if self.node(id).postgres.as_ref().is_some_and(|p| !p.lives()) {
                 self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
             }
             if self.node(id).view().is_some_and(|l| l.quarantined) {
                 self.tell(|_| {
-                    format!("-- operator starts the daemon of m{} anew: a role is quarantined", id.0)
+                    format!("-- the operator restarts the daemon of m{} because a role is quarantined", id.0)
                 });
                 self.crash_daemon(id);
             }
@@ -258,7 +260,8 @@ impl World {
         }
     }
 
-    /// What the operator looks for before he vouches: whether any other member's PostgreSQL may write, now or later.
+    /// Returns whether the PostgreSQL instance of any other member may accept writes, now or later. The operator checks this
+    /// before confirming that a primary is gone.
     fn is_primary_left(&self, but: Option<MemberId>) -> bool {
         let now = self.now();
         self.nodes.iter().filter(|n| Some(n.id) != but).any(|n| {
@@ -278,7 +281,7 @@ impl World {
         }
     }
 
-    /// A link over which one hears nothing is closed by it, and then by the other.
+    /// Closes a silent link: first at the member that receives nothing, then at the other member.
     pub(super) fn link_idle(&mut self, one: MemberId, other: MemberId) {
         if one == other {
             return;
@@ -291,7 +294,7 @@ impl World {
         self.for_daemon(one, Nanos(1_000_000), gone(other));
     }
 
-    /// The postmaster dies; a busy backend may outlive it, and write (D3).
+    /// Kills the postmaster. A busy backend may outlive the postmaster and continue to write (D3).
     pub(super) fn kill_postgres(&mut self, id: MemberId) {
         let now = self.now();
         let outlives = self.takes_us(id, 0, 4_000_000);
@@ -306,7 +309,7 @@ impl World {
         }
     }
 
-    /// The daemon is told something, as soon as it runs.
+    /// Delivers an observation to the daemon as soon as the daemon runs.
     pub(super) fn told(&mut self, id: MemberId, observation: Observation) {
         self.for_daemon(id, Nanos(0), Happening::Observed(Actor::Daemon, Box::new(observation)));
     }
@@ -372,7 +375,7 @@ impl World {
         self.daemon_returns(id, now.plus(if postgres_first { second } else { first }));
     }
 
-    /// A frozen host goes on: its guard sees that the clocks moved apart.
+    /// Resumes a suspended host. Its guard notices that the clocks have drifted apart.
     pub(super) fn thaw(&mut self, id: MemberId) {
         let now = self.now();
         self.fact(Fact::WritabilityChanged);
@@ -388,7 +391,7 @@ impl World {
     }
 
     fn frozen_long(&self, id: MemberId) -> bool {
-        // The fault that froze it says for how long.
+        // The fault that suspended the host specifies the duration.
         self.scenario.faults.iter().any(|f| {
             matches!(&f.fault, Fault::FreezeHost { member, for_ms }
                 if *member == id
@@ -441,8 +444,9 @@ impl World {
         }
     }
 
-    /// Once every log was lost, no member knows whose a timeline's number is. Before the operator names one, he compares
-    /// the history files of the others with its own, and names none that another would spoil its data from (E3).
+    /// Returns whether another standby would corrupt its data by following `named` (E3). After every log was lost, no member
+    /// knows which history a timeline number belongs to. The operator therefore compares the history files of the other members
+    /// with those of `named`, and does not name that member if this function returns true.
     fn would_spoil(&self, named: MemberId) -> bool {
         let Some(source) = self.node(named).postgres.as_ref().filter(|_| self.every_log_lost) else {
             return false;
@@ -452,9 +456,10 @@ impl World {
         others.map(fit).any(|fit| fit == Fit::StreamsWrongly)
     }
 
-    /// One at a time: a new log grants nothing for a while (M1), and until then the primary's lease needs the others',
-    /// as far as it hears them. A quorum of them registers it: of four, two new logs at once would stay strangers for good.
-    /// Of two, the primary alone does.
+    /// Returns whether the cluster can do without the log of `id`. Members are rebuilt one at a time: a new log grants no lease
+    /// for some time (M1), and until then the primary's lease depends on the other members that it can reach. A quorum of the
+    /// others has to register the new log, so with four voters, two new logs at once would never be registered. With two
+    /// voters, the primary alone registers the log.
     fn can_spare(&self, id: MemberId, primary: MemberId) -> bool {
         let now = self.now();
         let answers = |n: &Node| n.daemon_holds_until(now) <= now && self.network.both_ways(primary, n.id);
@@ -466,8 +471,8 @@ impl World {
         !self.node(id).settings.votes(id) || grant.count() >= enough
     }
 
-    /// The operator makes a fresh base backup of the primary, and a fresh log with it; or he asks for a rejoin until it streams,
-    /// and its daemon knows that it may.
+    /// Simulates the operator's rebuild of a member: a new base backup of the primary, together with a new log. With `rejoins`,
+    /// the operator instead requests a rejoin until the standby streams and its daemon knows that no rejoin is needed.
     pub(super) fn rebuild(&mut self, id: MemberId) {
         let knows = self.node(id).view().is_some_and(|view| !view.needs_rejoin());
         if self.scenario.rejoins && self.is_whole(id) && knows {
@@ -480,7 +485,7 @@ impl World {
         let in_use = self.is_upstream(id);
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
         let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
-            // Only from one that the cluster announced, so that no operator copies a stray.
+            // The source must be the announced primary, so that the operator never copies a stray primary.
             let term = self.node(*s).view().map(crate::core::MemberView::announced_term);
             self.node(*s).view().is_some_and(|l| l.primary() == Some(*s) && l.lease_stands())
                 && self.nodes.iter().all(|n| n.view().map(crate::core::MemberView::announced_term) <= term)
@@ -499,7 +504,7 @@ impl World {
             }
             return self.queue.after(Nanos(2 * again.0), Event::Rebuild(id));
         }
-        self.tell(|_| format!("-- operator rebuilds m{} from m{}", id.0, source.0));
+        self.tell(|_| format!("-- the operator rebuilds m{} from m{}", id.0, source.0));
         let place = self.node(source).postgres.as_ref().map(|p| (p.branch, p.lsn));
         self.crash_daemon(id);
         if self.telling.is_some() {

@@ -1,18 +1,19 @@
-//! What stands still: a host, a daemon or a PostgreSQL, maybe stopped again before it went on. It does not know what
-//! waits for it.
+//! Tracks the suspension of a host, a daemon or a PostgreSQL instance, which may be suspended again before it resumes. This
+//! module does not know the events that wait for the suspension to end.
 
 use super::time::SimNanos;
 
-/// Until when something stands still.
+/// The end of a suspension.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Frozen {
     pub until: SimNanos,
-    /// To when what comes is held back: it waits from one end to the next, so that it stays in order.
+    /// The time until which new events are held back. Events wait from the end of one suspension to the end of the next, which
+    /// preserves their order.
     next: SimNanos,
 }
 
 impl Frozen {
-    /// It is stopped until then, or longer if it stands still for longer already.
+    /// Extends the suspension to `until`, unless it already lasts longer.
     pub fn extend(&mut self, now: SimNanos, until: SimNanos) {
         if now >= self.next {
             self.next = if now < self.until { self.until } else { until };
@@ -20,7 +21,8 @@ impl Frozen {
         self.until = self.until.max(until);
     }
 
-    /// Returns until when what comes now is held back at first; an instant that is over if it runs.
+    /// Returns the time until which an event that arrives now is first held back. The time is in the past if the process is
+    /// running.
     pub fn holds_until(&self, now: SimNanos) -> SimNanos {
         if now < self.next { self.next } else { self.until }
     }
@@ -35,7 +37,7 @@ mod tests {
         let mut f = Frozen::default();
         f.extend(SimNanos(1), SimNanos(10));
         assert_eq!(f.holds_until(SimNanos(2)), SimNanos(10));
-        // Stopped anew: what comes goes where the others wait, and with them on to the second end.
+        // After a second suspension, new events join the waiting ones and move with them to the second end.
         f.extend(SimNanos(3), SimNanos(20));
         assert_eq!((f.holds_until(SimNanos(4)), f.until), (SimNanos(10), SimNanos(20)));
         assert_eq!(f.holds_until(SimNanos(10)), SimNanos(20));
@@ -43,7 +45,7 @@ mod tests {
         assert_eq!(f.holds_until(SimNanos(13)), SimNanos(20));
         assert_eq!(f.holds_until(SimNanos(20)), SimNanos(30));
         assert!(f.holds_until(SimNanos(30)) <= SimNanos(30));
-        // A shorter stop within a longer one.
+        // A shorter suspension within a longer one.
         let mut f = Frozen::default();
         f.extend(SimNanos(1), SimNanos(10));
         f.extend(SimNanos(2), SimNanos(5));

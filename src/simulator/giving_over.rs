@@ -1,5 +1,5 @@
-//! A simulated primary that gives over: its PostgreSQL is stopped in order, and every standby that streams has all of its WAL
-//! by then. It decides nothing.
+//! Simulates the primary's side of a switchover. Its PostgreSQL instance is stopped cleanly, and every streaming standby has
+//! all of its WAL by then. This module makes no decisions.
 
 use super::draw::Domain;
 use super::fault::Unserving;
@@ -11,13 +11,13 @@ use super::world::World;
 use crate::core::{BootNanos, Nanos};
 use crate::events::{Actor, MemberId, Observation, SwitchoverFailure};
 
-/// Whoever told it to stop is answered at once.
+/// The delay of an immediate response to the stop request.
 const ANSWERS: Nanos = Nanos::from_millis(5);
-/// Sessions, checkpoint, WAL senders: so many microseconds.
+/// The range of durations, in microseconds, for ending sessions, writing the checkpoint and stopping the WAL senders.
 const STOPS_US: (u64, u64) = (20_000, 400_000);
-/// So many of a thousand switchovers are given up before the stop.
+/// The number of switchovers out of 1000 that are abandoned before the stop.
 const GOES_ON_PERMILLE: u64 = 100;
-/// So many stops in a thousand hang: the daemon gives them so long.
+/// The number of stops out of 1000 that hang. The daemon waits `HANGS_MAX` for them.
 const HANGS_PERMILLE: u64 = 100;
 const HANGS_MAX: Nanos = Nanos::from_millis(3_000);
 
@@ -25,7 +25,7 @@ impl World {
     pub(super) fn prepare_switchover(&mut self, id: MemberId, drain: Nanos) {
         let writes = self.takes_us(id, STOPS_US.0, STOPS_US.1);
         let seen = if self.goes_wrong(id, GOES_ON_PERMILLE) {
-            let why = "a checkpoint does not end".to_owned();
+            let why = "a checkpoint did not complete".to_owned();
             Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why })
         } else {
             Observation::SwitchoverPrepared
@@ -41,14 +41,15 @@ impl World {
         match self.node(id).postgres.as_ref().filter(leads).map(|p| p.run) {
             Some(run) => self.queue.after(stops, Event::PostgresStopped(id, run)),
             None => {
-                let why = "it is too late, or no primary any more".to_owned();
+                let why = "the deadline has passed, or the instance is no longer a primary".to_owned();
                 let failed = Box::new(Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why }));
                 self.for_daemon(id, ANSWERS, Happening::Observed(Actor::PostgresController, failed));
             }
         }
     }
 
-    /// PostgreSQL ends only once whoever streams from it has everything, or its connection breaks.
+    /// Returns the earliest time at which PostgreSQL can exit: each streaming standby must have received all WAL or lost its
+    /// connection.
     fn receivers_hold_until(&self, id: MemberId) -> SimNanos {
         let now = self.now();
         let holds = |other: MemberId| {
@@ -69,7 +70,12 @@ impl World {
         };
         let (held_until, hangs_at) = (self.receivers_hold_until(id), now.plus(HANGS_MAX));
         if held_until >= hangs_at {
-            return self.hangs(id, run, Unserving::NoSessions, "a standby does not take what it is sent");
+            return self.hangs(
+                id,
+                run,
+                Unserving::NoSessions,
+                "a standby does not receive the remaining WAL",
+            );
         }
         if held_until > now {
             return self.queue.at(held_until, Event::PostgresStopped(id, run));
@@ -84,15 +90,15 @@ impl World {
             }
         }
         if self.goes_wrong(id, HANGS_PERMILLE) {
-            return self.hangs(id, run, Unserving::StopHangs, "an archiver does not end");
+            return self.hangs(id, run, Unserving::StopHangs, "the archiver did not exit");
         }
         self.at_postgres(id, |p| {
-            // Sealed before it ends: its service manager may start it at once.
+            // The data is sealed before PostgreSQL exits, because the service manager may restart it at once.
             p.signal = true;
             p.stopped_until = now.plus(Nanos::from_millis(1));
         });
         self.postgres_killed(id, run);
-        // Its end has begun another run.
+        // The exit has assigned a new run number.
         self.at_postgres(id, |p| p.ended_in_order = Some(p.run));
     }
 

@@ -1,4 +1,4 @@
-//! A simulated guard: the same rules as the guard process, in simulated time (L6, L7, L8).
+//! Simulates a guard: the rules of the guard process, in simulated time (L6, L7, L8).
 
 use super::queue::Run;
 use crate::core::guard::state::Held;
@@ -6,21 +6,21 @@ use crate::core::{Nanos, Plant, planted};
 use crate::events::{Incarnation, Term};
 use pgfo_replay::BootNanos;
 
-/// A standstill of the host that fences at once while armed.
+/// An armed guard fences at once if the host was suspended for at least this long.
 pub(super) const STALL_MAX: Nanos = Nanos::from_millis(1_000);
 
-/// What the guard is about.
+/// The state of the guard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum GuardState {
     #[default]
     Idle,
-    /// Fences at the deadline, less the reserve.
+    /// The guard fences at the deadline minus the reserve.
     Armed {
         /// The term of the lease.
         term: Term,
         until: BootNanos,
     },
-    /// Told to guard no more.
+    /// The guard was ordered to stop guarding.
     StoodDown,
     Fenced,
 }
@@ -30,42 +30,43 @@ pub enum GuardState {
 pub struct Guard {
     pub state: GuardState,
     pub run: Run,
-    /// Whether a fence is under way.
+    /// Whether a fence is in progress.
     pub fencing: bool,
-    /// How many fences have begun: one that ends late must not end a later one.
+    /// The number of fences that have begun. A fence that completes late must not complete a later one.
     pub fences: u64,
-    /// Whether this data was ever guarded: a mark beside the data, which outlives everything (L9).
+    /// Whether this data was ever guarded. The marker is stored beside the data and survives every restart (L9).
     pub marked: bool,
-    /// Whether it was killed, and not started again yet.
+    /// Whether the guard was killed and has not been restarted yet.
     pub gone: bool,
-    /// Whether the daemon is connected to it.
+    /// Whether the daemon is connected to the guard.
     pub reached: bool,
-    /// Whether the daemon asked for the fence under way, and waits for its end.
+    /// Whether the daemon requested the current fence and waits for its completion.
     pub asked: bool,
-    /// Whether the deadline that it holds is one that the guard before it left.
+    /// Whether the guard inherited its deadline from the previous guard.
     pub inherited: bool,
     late: bool,
     highest: Term,
     ended: Term,
-    /// The log whose terms these are.
+    /// The event log to which these terms belong.
     terms_of: Option<Incarnation>,
-    /// What the one that was killed left for the next one, and what the daemon said to that while there was none.
+    /// The state that a killed guard left for its successor, and the daemon's update for that successor while no guard was
+    /// running.
     left: Option<Held>,
     said: Option<Held>,
 }
 
 impl Guard {
-    /// Makes an idle guard.
+    /// Creates an idle guard.
     pub fn new(run: Run) -> Self {
         Self { run, reached: true, ..Self::default() }
     }
 
-    /// A new process takes the place of this one: only the mark on the disk is left.
+    /// Replaces the guard with a new process. Only the marker on disk is preserved.
     pub fn restart(&mut self, run: Run) {
         *self = Self { marked: self.marked, ..Self::new(run) };
     }
 
-    /// It is killed alone. What it answers for is left for the next one, as `src/guard/kept.rs` keeps it.
+    /// Kills only the guard. Its deadline is left for the next guard, as in `src/guard/kept.rs`.
     pub fn die(&mut self, run: Run, now: BootNanos) {
         let held = |term, deadline, fences| {
             Some(Held { term, deadline, fences, incarnation: self.terms_of.unwrap_or_default() })
@@ -80,12 +81,12 @@ impl Guard {
         *self = Self { marked: self.marked, gone: true, reached: false, left, said, ..Self::new(run) };
     }
 
-    /// The daemon says to the next one until when the lease stands; 0 once the tenure is over.
+    /// Stores the daemon's current lease deadline for the next guard. A deadline of 0 means that the tenure is over.
     pub fn say(&mut self, term: Term, deadline: BootNanos, incarnation: Incarnation) {
         self.said = Some(Held { term, incarnation, deadline, fences: false });
     }
 
-    /// While there is none, the next one is told to stand down; returns whether it will.
+    /// Orders the next guard to stand down while no guard is running. Returns whether it will do so.
     pub fn stand_down_for_next(&mut self) -> bool {
         let stands_down = self.gone && !self.left.is_some_and(|left| left.fences);
         if let Some(left) = self.left.filter(|_| stands_down) {
@@ -94,13 +95,14 @@ impl Guard {
         stands_down
     }
 
-    /// The lease has run out, and there was no guard that would have fenced in time: until the next one has.
+    /// Returns whether the lease expired while no guard could fence in time. This stays true until the next guard has completed
+    /// the fence.
     pub fn is_late(&self, now: BootNanos, reserve: Nanos) -> bool {
         let left = self.left.and_then(|left| left.as_said(self.said));
         self.late && self.fencing || left.is_some_and(|l| l.deadline.0.saturating_sub(reserve.0) <= now.0)
     }
 
-    /// The next one is started, and goes on where the one before was killed.
+    /// Starts the next guard, which continues from the state of the killed one.
     pub fn come_back(&mut self, now: BootNanos, reserve: Nanos) {
         self.late = self.is_late(now, reserve);
         self.gone = false;
@@ -113,13 +115,13 @@ impl Guard {
         }
     }
 
-    /// Returns what of it tells two futures apart, its deadline aside.
+    /// Returns the parts of the guard's state that affect its future behavior, excluding the deadline.
     pub(super) fn shape(&self) -> impl std::hash::Hash + use<> {
         let armed = self.armed().map(|a| a.0);
         (std::mem::discriminant(&self.state), armed, self.fencing, self.marked, self.highest, self.ended)
     }
 
-    /// Returns the deadline it holds.
+    /// Returns the deadline that the guard holds.
     pub const fn armed(&self) -> Option<(Term, BootNanos)> {
         match self.state {
             GuardState::Armed { term, until } => Some((term, until)),
@@ -127,12 +129,12 @@ impl Guard {
         }
     }
 
-    /// Returns the term it has fenced completely, and keeps so.
+    /// Returns the term that the guard has fenced completely and keeps fenced.
     pub fn fenced(&self) -> Option<Term> {
         (self.state == GuardState::Fenced && !self.fencing).then_some(self.ended)
     }
 
-    /// Arms, or extends; returns whether the deadline is held.
+    /// Arms the guard or extends its deadline. Returns whether the guard holds the deadline.
     pub fn arm(
         &mut self,
         now: BootNanos,
@@ -161,7 +163,7 @@ impl Guard {
         true
     }
 
-    /// A fence begins: it ends every tenure known here.
+    /// Begins a fence, which ends every tenure that this guard knows.
     pub fn begin_fence(&mut self) {
         self.ended = self.ended.max(self.highest);
         self.state = GuardState::Fenced;
@@ -169,14 +171,15 @@ impl Guard {
         self.fences += 1;
     }
 
-    /// The daemon fences without it: what it holds stands.
+    /// Begins a fence that the daemon performs without the guard. The guard keeps its deadline.
     pub fn begin_fence_beside(&mut self) {
         self.fencing = true;
         self.fences += 1;
     }
 
-    /// The tenure of a term is over; refused while processes are left and nothing was fenced. Whoever asked then
-    /// has it stand down, unless a later term's deadline is held: what is left is a standby that goes on.
+    /// Ends the tenure of a term. The guard refuses if processes are left and nothing was fenced. The caller then orders the
+    /// guard to stand down, unless it holds the deadline of a later term, because the remaining processes belong to a standby
+    /// that keeps running.
     pub fn release(&mut self, term: Term, sealed: bool, lives: bool) {
         let refused =
             self.fencing || term < self.highest || !sealed || lives && self.state != GuardState::Fenced;
@@ -193,7 +196,7 @@ impl Guard {
         }
     }
 
-    /// Stands down, unless a fence is under way; returns whether it did.
+    /// Stands the guard down, unless a fence is in progress. Returns whether the guard stood down.
     pub fn stand_down(&mut self) -> bool {
         if !self.fencing {
             self.state = GuardState::StoodDown;

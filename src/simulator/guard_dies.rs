@@ -1,4 +1,5 @@
-//! A guard that dies: alone, as its unit has it, or with the PostgreSQL that is bound to it.
+//! Simulates the death of a guard: alone, as with its current unit, or together with a PostgreSQL instance whose unit is bound
+//! to it.
 
 use super::delays::{GUARD_FOUND, GUARD_RESTART};
 use super::queue::{Event, Happening, Run};
@@ -7,7 +8,7 @@ use crate::core::Nanos;
 use crate::events::{Actor, Fencing, GuardReport, MemberId, Observation};
 
 impl World {
-    /// L6: PostgreSQL goes on, and the next guard takes up the deadline.
+    /// L6: PostgreSQL keeps running, and the next guard takes over the deadline.
     pub(super) fn kill_guard(&mut self, id: MemberId) {
         let now = self.now();
         let run = self.fresh();
@@ -18,19 +19,19 @@ impl World {
         }
         let (boot, asked, reached) = (node.boot(now), node.guard.asked, node.guard.reached);
         node.guard.die(run, boot);
-        self.tell(|_| format!("m{} guard is gone", id.0));
+        self.tell(|_| format!("m{} guard was killed", id.0));
         if reached {
             self.for_daemon(id, Nanos(100_000), Happening::GuardReplied(GuardReport::Lost));
         }
         if asked {
-            // Whoever asked it for a fence, and gets no answer, makes the same fence without it.
+            // A daemon whose fence request gets no response performs the same fence without the guard.
             self.for_daemon(id, Nanos(5_000_000), Happening::FencesAlone);
         }
         let back = self.takes_us(id, GUARD_RESTART.0, GUARD_RESTART.1);
         self.queue.after(back, Event::GuardReturns(id, run));
     }
 
-    /// systemd starts the guard again.
+    /// Restarts the guard as systemd would.
     pub(super) fn guard_returns(&mut self, id: MemberId, run: Run) {
         let now = self.now();
         let node = self.node_mut(id);
@@ -39,13 +40,13 @@ impl World {
         }
         let (boot, reserve) = (node.boot(now), node.settings.fence_reserve);
         node.guard.come_back(boot, reserve);
-        self.tell(|w| format!("m{} guard is back, and holds {:?}", id.0, w.node(id).guard.armed()));
+        self.tell(|w| format!("m{} guard restarted with deadline {:?}", id.0, w.node(id).guard.armed()));
         self.await_deadline(id);
         let found = self.takes_us(id, GUARD_FOUND.0, GUARD_FOUND.1);
         self.for_daemon(id, found, Happening::GuardFound);
     }
 
-    /// The daemon has found the guard that took the place of the one it lost.
+    /// Connects the daemon to the guard that replaced the lost one.
     pub(super) fn guard_found(&mut self, id: MemberId) {
         let guard = &mut self.node_mut(id).guard;
         if !guard.gone && !std::mem::replace(&mut guard.reached, true) {
@@ -53,7 +54,7 @@ impl World {
         }
     }
 
-    /// What a guard says to a daemon that has just reached it.
+    /// Delivers the reports that a guard sends to a newly connected daemon.
     pub(super) fn tell_guard(&mut self, id: MemberId) {
         let armed = self.node(id).guard.armed();
         let told = |report| Observation::GuardReported(report);
@@ -63,7 +64,7 @@ impl World {
         }
     }
 
-    /// PostgreSQL's unit is bound to the guard's: both end, both come back, and nobody has kept the deadline.
+    /// Kills a guard to whose unit PostgreSQL's unit is bound. Both stop, both are restarted, and the deadline is lost.
     pub(super) fn kill_bound_guard(&mut self, id: MemberId) {
         let now = self.now();
         let fresh = self.fresh();
@@ -74,7 +75,7 @@ impl World {
         self.for_daemon(id, Nanos(100_000), Happening::GuardReplied(GuardReport::Lost));
         self.postgres_killed(id, run);
         if asked {
-            // Whoever asked it for a fence, and gets no answer, makes the same fence without it.
+            // A daemon whose fence request gets no response performs the same fence without the guard.
             let took = Nanos(5_000_000);
             self.for_daemon(id, took, Happening::FenceEnded(Box::new(Self::fenced(0, took))));
         }

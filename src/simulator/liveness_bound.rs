@@ -1,19 +1,19 @@
-//! Owns how long a cluster may take, once everything is mended, until one primary leads and all agree who (V1, V2). It
-//! follows from the scenario alone.
+//! Computes how long a cluster may take after all faults have ended until it has one primary that all members agree on (V1,
+//! V2). The bound depends only on the scenario.
 
 use super::fault::Fault;
 use super::scenario::{Scenario, Timings};
 use super::time::SimNanos;
 
-/// From a host's boot, or from when everything is mended, until a PostgreSQL that was down has replayed its WAL: the
-/// most that [`super::postgres_events`] and [`super::faults`] draw for it.
+/// The time from a host's boot, or from the end of all faults, until a PostgreSQL instance that was down has replayed its WAL.
+/// This is the maximum that [`super::postgres_events`] and [`super::faults`] draw.
 const STARTS_MS: u64 = 7_000;
-/// A candidacy is tried so many times: two may give way to a better placed member (E5).
+/// The number of candidacies that an election may need. Two of them may yield to a better placed member (E5).
 const CANDIDACIES: u64 = 3;
-/// A report of the own actors that never comes is given up after that.
+/// The time after which a member stops waiting for a lost report from its own actors.
 const REPORT_LOST_MS: u64 = 60_000;
 
-/// Returns from when on V1 and V2 must hold, whatever went wrong before.
+/// Returns the time from which V1 and V2 must hold, whatever faults happened before.
 pub(super) fn settles_at(s: &Scenario) -> SimNanos {
     let retimed = s.faults.iter().filter_map(|f| match &f.fault {
         Fault::Retime { timings, .. } => Some(&**timings),
@@ -21,19 +21,20 @@ pub(super) fn settles_at(s: &Scenario) -> SimNanos {
     });
     let elects_ms = retimed.chain([&s.timings]).map(|t| elects_ms(t, s.members.len())).max().unwrap_or(0);
     let restart_ms = s.postgres_restart_ms.unwrap_or(0) + STARTS_MS;
-    // Whoever stands may first wait for a standby that has more WAL and is just starting (E5).
+    // A candidate may first wait for a standby that has more WAL and is just starting (E5).
     let awaits_ms = longest_lease_ms(s);
     let bound_ms = restart_ms + silent_ms(s) + awaits_ms + elects_ms + lost_report_ms(s);
     SimNanos::from_millis(left_alone_from_ms(s) + bound_ms)
 }
 
-/// A voter that comes back is silent for the longest promise there ever was (L4). A log that was lost is registered only after the
-/// primary waited for as long once more (M1).
+/// Returns how long a voter may be unable to vote. A restarted voter waits for the longest promise that it ever gave (L4). A
+/// lost log is registered only after the primary has waited for the same time again (M1).
 pub(super) fn silent_ms(s: &Scenario) -> u64 {
     2 * longest_lease_ms(s)
 }
 
-/// Returns from when on nothing holds the cluster back: an operator's pause outlasts the mending, and with it what broke within it (M5).
+/// Returns the time from which nothing prevents the recovery. An operator's pause outlasts the end of the faults, and so does a
+/// failure during that pause (M5).
 fn left_alone_from_ms(s: &Scenario) -> u64 {
     let pauses_end_ms = s.faults.iter().filter_map(|f| match f.fault {
         Fault::Pause { for_ms, .. } => Some(f.at_ms + for_ms),
@@ -42,7 +43,7 @@ fn left_alone_from_ms(s: &Scenario) -> u64 {
     pauses_end_ms.fold(s.heal_at_ms, u64::max)
 }
 
-/// From a primary's death to the order to promote another, its lease aside.
+/// Returns the time from the death of a primary to the order to promote a standby, excluding the wait for the lease.
 fn elects_ms(t: &Timings, members: usize) -> u64 {
     let suspects_ms = t.heartbeat_ms + t.probe_ms;
     let escalates_ms = u64::from(t.escalation_attempts) * (t.escalation_ms + t.probe_ms);
@@ -60,9 +61,10 @@ fn longest_lease_ms(s: &Scenario) -> u64 {
     own.chain(changed).fold(s.timings.lease_ms, u64::max)
 }
 
-/// Who promotes and is not told how that ended waits for `promote_timeout`, and then another is elected.
+/// Returns the additional time for a lost report. A member that never learns the outcome of its promotion waits for
+/// `promote_timeout`, and another member is elected after that.
 fn lost_report_ms(s: &Scenario) -> u64 {
-    // A role that fails on the report has not heard it either.
+    // For a role that fails on the report, the report is lost too.
     let loses = |f: &Fault| {
         matches!(f, Fault::Promotion { .. } | Fault::LoseReports { .. } | Fault::RolePanics { .. })
     };

@@ -1,5 +1,5 @@
-//! A simulated cluster: PostgreSQL, disk, network, clocks, clients, faults, invariants. The members run
-//! the same roles as in production, stepped by the same loop; nothing here decides about failover.
+//! Simulates a cluster: PostgreSQL, disks, network, clocks, clients, faults and invariants. The members run the same roles as
+//! in production, stepped by the same loop. No code here makes failover decisions.
 
 mod catching_up;
 mod clones;

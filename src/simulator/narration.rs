@@ -1,5 +1,5 @@
-//! Owns what a run tells people, when asked: the members' records in the words of every other story, and between them
-//! what happens around the members, which no log holds. It must never change what happens.
+//! Produces the human-readable story of a run on request. The story contains the members' records, worded as in every other
+//! story, and the events around the members that no log contains. This module must never affect the run.
 
 use super::time::SimNanos;
 use crate::events::{MemberId, Record, Settings, Term};
@@ -9,9 +9,9 @@ use crate::story::{self, Level, StoryMemory};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     pub at: SimNanos,
-    /// The member that recorded it, or to whose host it happened; none: faults, and what operators do.
+    /// The member that recorded the event, or on whose host it happened. `None` for faults and operator actions.
     pub member: Option<MemberId>,
-    /// The term it is about, if it is about one.
+    /// The term that the line is about, if any.
     pub term: Option<Term>,
     pub level: Level,
     pub text: String,
@@ -33,7 +33,7 @@ impl Telling {
         self.told
     }
 
-    /// A member recorded something.
+    /// Adds the line for a member's record.
     pub(super) fn record(&mut self, at: SimNanos, member: MemberId, record: &Record, settings: &Settings) {
         let Some(memory) = self.memories.get_mut(usize::from(member.0)) else { return };
         if let Some(line) = story::tell(record, settings, memory) {
@@ -42,7 +42,8 @@ impl Telling {
         }
     }
 
-    /// Something happened around the members: `m1 …` to the host of the second one, `-- …` to nobody in particular.
+    /// Adds the line for an event around the members. A line that starts with `m1` concerns the host of the second member, and
+    /// a line that starts with `--` concerns no particular member.
     pub(super) fn happening(&mut self, at: SimNanos, line: &str, settings: &Settings) {
         let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
         let member = number(first);
@@ -52,12 +53,12 @@ impl Telling {
     }
 }
 
-/// The number of `m1`.
+/// Parses a member number such as `m1`.
 fn number(word: &str) -> Option<MemberId> {
     word.strip_prefix('m').and_then(|digits| digits.parse().ok()).map(MemberId)
 }
 
-/// Returns a text with the members' names where it has their numbers: `m1`, `MemberId(1)`.
+/// Returns the text with member numbers (`m1`, `MemberId(1)`) replaced by member names.
 pub fn named(text: &str, settings: &Settings) -> String {
     let known = |id: MemberId| settings.members.get(usize::from(id.0)).map(|m| m.name.as_str());
     let mut out = String::with_capacity(text.len());
@@ -72,7 +73,7 @@ pub fn named(text: &str, settings: &Settings) -> String {
             continue;
         }
         let ends = rest.find(|c: char| !c.is_alphanumeric()).unwrap_or(rest.len());
-        // What is no part of a word is taken one by one.
+        // Characters that are not part of a word are copied one by one.
         let (word, after) = match ends {
             0 => rest.split_at(rest.chars().next().map_or(1, char::len_utf8)),
             ends => rest.split_at(ends),

@@ -1,17 +1,17 @@
-//! The simulated network: who reaches whom, how long it takes, what is lost. It knows no message.
+//! Simulates the network: reachability, delays and losses. This module does not know the content of messages.
 
 use super::draw::{Domain, Draws, Keyed};
 use super::time::SimNanos;
 use crate::core::Nanos;
 use crate::events::MemberId;
 
-/// One direction between two members: what every message on it needs, side by side.
+/// One direction between two members. The data that every message on the link needs is stored together.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
     cuts: u32,
     sent: u64,
     clogged: SimNanos,
-    /// The draws of its delays.
+    /// The random draws for the link's delays.
     delays: Keyed,
 }
 
@@ -20,13 +20,13 @@ pub struct Network {
     links: Vec<Link>,
     members: usize,
     delay_us_max: u64,
-    /// Share of messages lost, and until when.
+    /// The share of lost messages, and the end of that fault.
     pub loss: (u64, SimNanos),
-    /// Share of messages delivered twice, and until when.
+    /// The share of duplicated messages, and the end of that fault.
     pub duplicate: (u64, SimNanos),
-    /// Extra delay in milliseconds at most, and until when.
+    /// The maximum extra delay in milliseconds, and the end of that fault.
     pub delay: (u64, SimNanos),
-    /// Extra delay of all that a member says, and until when.
+    /// The extra delay of all messages from each member, and the end of that fault.
     slow: Vec<(Nanos, SimNanos)>,
 }
 
@@ -35,7 +35,7 @@ fn index(member: MemberId) -> usize {
 }
 
 impl Network {
-    /// Makes a whole network.
+    /// Creates a network without faults.
     pub fn new(members: usize, delay_us_max: u64, draws: &Draws) -> Self {
         let never = (0, SimNanos(0));
         let link = |from, to| Link { delays: draws.keyed(Domain::Delay, &[from, to]), ..Link::default() };
@@ -59,7 +59,7 @@ impl Network {
         &mut self.links[index(from) * self.members + index(to)]
     }
 
-    /// Cuts, or mends, one direction.
+    /// Cuts or restores one direction.
     pub fn cut(&mut self, from: MemberId, to: MemberId, cut: bool) {
         if from == to {
             return;
@@ -68,41 +68,41 @@ impl Network {
         *count = if cut { *count + 1 } else { count.saturating_sub(1) };
     }
 
-    /// What leaves one for the other until then arrives then.
+    /// Holds back all messages from `from` to `to`, so that they arrive at `until`.
     pub fn clog(&mut self, from: MemberId, to: MemberId, until: SimNanos) {
         let clogged = &mut self.link_mut(from, to).clogged;
         *clogged = until.max(*clogged);
     }
 
-    /// Makes all that a member says take longer, until then.
+    /// Delays all messages from a member until the time `until`.
     pub fn slow(&mut self, member: MemberId, by: Nanos, until: SimNanos) {
         self.slow[index(member)] = (by, until);
     }
 
-    /// Returns whether what leaves one reaches the other.
+    /// Returns whether messages from `from` reach `to`.
     pub fn reaches(&self, from: MemberId, to: MemberId) -> bool {
         self.link(from, to).cuts == 0
     }
 
-    /// Returns whether both reach each other.
+    /// Returns whether both members reach each other.
     pub fn both_ways(&self, one: MemberId, other: MemberId) -> bool {
         self.reaches(one, other) && self.reaches(other, one)
     }
 
-    /// Returns the next number of a direction.
+    /// Returns the next message number for one direction.
     pub fn number(&mut self, from: MemberId, to: MemberId) -> u64 {
         let n = &mut self.link_mut(from, to).sent;
         *n += 1;
         *n
     }
 
-    /// Returns how long the message of a number takes.
+    /// Returns the delay of the message with this number.
     #[inline]
     pub fn latency(&self, now: SimNanos, from: MemberId, to: MemberId, number: u64) -> Nanos {
         let link = self.link(from, to);
         let draw = link.delays.draw(number);
         let usual = draw.between(self.delay_us_max / 4, self.delay_us_max) * 1_000;
-        // One in a hundred takes ten times as long: the tail is what time-outs meet.
+        // One message in a hundred takes ten times as long, because timeouts are caused by the tail of the distribution.
         let usual = if draw.again().happens(10) { usual * 10 } else { usual };
         let extra = if now < self.delay.1 { draw.again().again().below(self.delay.0 * 1_000_000) } else { 0 };
         let (by, until) = self.slow[index(from)];

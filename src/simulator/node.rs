@@ -1,4 +1,5 @@
-//! A simulated member: host, daemon, log, guard, PostgreSQL. It holds them; [`super::world`] moves them.
+//! The state of a simulated member: host, daemon, log, guard and PostgreSQL instance. This module holds the state, and
+//! [`super::world`] advances it.
 
 use super::fault::{CrashPoint, PromotionFault, Rejection, Report};
 use super::frozen::Frozen;
@@ -17,10 +18,10 @@ use crate::events::{
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use std::collections::VecDeque;
 
-/// Effects of one record that wait for the disk, in order.
+/// An effect that waits for a flush. Waiting effects are performed in order.
 #[derive(Debug)]
 pub struct Waiting {
-    /// Performed once the log is flushed up to here.
+    /// The effect is performed once the log is flushed up to this record.
     pub needs: Seq,
     pub sent_by: Seq,
     pub effect: Effect,
@@ -31,62 +32,62 @@ pub struct Daemon {
     pub run: Run,
     pub process: ProcessIdentity,
     pub roles: Team,
-    /// Effects that wait for the disk.
+    /// The effects that wait for a flush.
     pub waiting: VecDeque<Waiting>,
-    /// How far the log must be flushed.
+    /// The record up to which the log must be flushed.
     pub wanted: Seq,
-    /// Whether a flush is under way.
+    /// Whether a flush is in progress.
     pub flushing: bool,
-    /// Deadlines that were handed to the clock, and not changed since.
+    /// The deadlines that are scheduled and have not changed since.
     pub armed: Vec<(Deadline, BootNanos)>,
-    /// The run of each peer that a connection stands to, in membership order.
+    /// The run of each connected peer, in membership order.
     pub connected: Vec<Option<Run>>,
-    /// Stopped (SIGSTOP) until then.
+    /// The suspension (SIGSTOP) of the daemon.
     pub frozen: Frozen,
-    /// The instant before which it was frozen last: probes that span it are stalled (D4).
+    /// The end of the daemon's last suspension. Probes that span this time count as stalled (D4).
     pub thawed_at: SimNanos,
     pub watch: Watch,
-    /// Whose PostgreSQL the WAL receiver was last told to stream from, in which run.
+    /// The last reported source of the WAL receiver, and the PostgreSQL run that the report was about.
     pub sender_told: Option<(Run, MemberId)>,
-    /// Where it was last told to find the PostgreSQL that answers.
+    /// The last reported location of the PostgreSQL instance that answers.
     pub sight_told: Option<Sight>,
     /// How often each role failed, in the order of delivery.
     pub budgets: [RestartBudget; 4],
-    /// What it does with its PostgreSQL.
+    /// The daemon's current operation on its PostgreSQL instance.
     pub turns: Turns,
 }
 
-/// The log of a member, as its disk holds it.
+/// The log of a member, as stored on its disk.
 pub struct Log {
     /// All records, flushed or not.
     pub records: Vec<Record>,
     pub flushed: usize,
     pub incarnation: Incarnation,
-    /// How the next process will find it.
+    /// The condition in which the next process will find the log.
     pub condition: LogFound,
-    /// A flush takes this long until then.
+    /// The end of a slow-disk fault, and the duration of a flush until then.
     pub slow: (SimNanos, u64),
-    /// The last flush that took so long ended then, or will: it outlasts a slow disk that it began on.
+    /// The end of the last slow flush. A flush can outlast the slow-disk fault during which it began.
     pub slow_flush_until: SimNanos,
-    /// Can't be written until then.
+    /// The log cannot be written until this time.
     pub full_until: SimNanos,
-    /// What was folded of it already.
+    /// The cached fold of a prefix of the log.
     pub folded: Option<Folded>,
-    /// Those before it that the operator moved away when he rebuilt the member, the oldest first: the evidence.
-    /// Kept only of a run that is told.
+    /// The earlier logs that the operator moved aside when rebuilding the member, oldest first. They are kept as evidence, and
+    /// only if the story of the run was requested.
     pub moved_away: Vec<Vec<Record>>,
 }
 
-/// A fold of the beginning of a log. Folding goes on from here: a log only grows or loses its end.
+/// The fold of a prefix of a log. Folding can continue from here, because a log only grows or loses its tail.
 pub struct Folded {
     pub roles: Team,
     pub records: usize,
-    /// The stamp of the last of them: a log that was lost and written anew has another one there.
+    /// The timestamp of the last folded record. A log that was lost and rewritten has a different timestamp at that position.
     pub last: WallNanos,
 }
 
 impl Log {
-    /// Returns the fold of the first `records` records, and keeps it to go on from.
+    /// Returns the fold of the first `records` records, and caches it for the next call.
     pub fn fold(&mut self, records: usize, settings: &Settings) -> Team {
         let fits = |f: &Folded| {
             f.records <= records && (f.records == 0 || self.records[f.records - 1].wall == f.last)
@@ -106,60 +107,60 @@ impl Log {
 pub struct Node {
     pub id: MemberId,
     pub settings: Settings,
-    /// The file of the members in force, once a command has changed them (M6).
+    /// The file with the current members, once a command has changed the members (M6).
     pub kept: Option<MemberList>,
     /// Whether the host has power.
     pub powered: bool,
-    /// The host stands still until then.
+    /// The suspension of the host.
     pub frozen: Frozen,
-    /// When it last went on.
+    /// The time at which the host last resumed.
     pub thawed_at: SimNanos,
     pub clock: HostClock,
     pub boot_id: BootId,
     pub daemon: Option<Daemon>,
-    /// Nobody starts the daemon before.
+    /// The daemon is not started before this time.
     pub daemon_down_until: SimNanos,
     pub log: Log,
     pub guard: Guard,
-    /// PostgreSQL; `None`: a witness.
+    /// The PostgreSQL instance, or `None` for a witness.
     pub postgres: Option<Postgres>,
-    /// How promotions go wrong, until when.
+    /// How promotions fail, and the end of that fault.
     pub promotion_fault: Option<(PromotionFault, SimNanos)>,
-    /// It can't ask the PostgreSQL of others until then.
+    /// The member cannot query the PostgreSQL instances of other members until this time.
     pub names_fail_until: SimNanos,
-    /// Until when it can't open any connection to a PostgreSQL.
+    /// The member cannot open a connection to any PostgreSQL instance until this time.
     pub no_descriptors_until: SimNanos,
-    /// Until when its daemon can't look which PostgreSQL answers.
+    /// The daemon cannot identify the PostgreSQL instance that answers until this time.
     pub unidentified_until: SimNanos,
-    /// Freezes can't be observed until then.
+    /// Freezes cannot be observed until this time.
     pub freeze_unseen_until: SimNanos,
-    /// Its PostgreSQL can't be started until then; whether that is because somebody has worked on it.
+    /// Whether starts of PostgreSQL fail because the data was modified externally, and the time until which they fail.
     pub start_fails: Option<(bool, SimNanos)>,
-    /// Fences leave something behind until then.
+    /// Fences leave a process behind until this time.
     pub stubborn_until: SimNanos,
-    /// A start of PostgreSQL is queued.
+    /// Whether a start of PostgreSQL is queued.
     pub start_queued: bool,
     pub rebuild_queued: bool,
-    /// When the operator made it anew last.
+    /// The time at which the operator last rebuilt the member.
     pub rebuilt_at: Option<SimNanos>,
     /// The promotion whose outcome the daemon polls for.
     pub promoting: Option<(Term, Run, Turn)>,
-    /// The deadlines of the daemon fire early and twice until then.
+    /// The daemon's deadlines fire early and twice until this time.
     pub stray_until: SimNanos,
-    /// PostgreSQL takes this much longer to answer, until when.
+    /// The extra response time of PostgreSQL, and the end of that fault.
     pub slow_answers: (Nanos, SimNanos),
-    /// How far the wall clock is off, in nanoseconds.
+    /// The offset of the wall clock, in nanoseconds.
     pub wall_off: i64,
-    /// Where the daemon dies the next time it binds itself, until when.
+    /// The point at which the daemon dies during its next binding decision, and the end of that fault.
     pub crash_at: Option<(CrashPoint, SimNanos)>,
     pub poisons: Vec<Poison>,
-    /// Which reports are lost, how many still, until when.
+    /// The kind of reports that are lost, the remaining number, and the end of that fault.
     pub losing: Vec<(Report, u64, SimNanos)>,
-    /// How connections of others to its PostgreSQL are turned away, until when.
+    /// How connections from other members to the PostgreSQL instance are rejected, and the end of that fault.
     pub rejects: Option<(Rejection, SimNanos)>,
-    /// The daemon's timers fire at multiples of this, until when.
+    /// The granularity of the daemon's timers, and the end of that fault.
     pub grain: (Nanos, SimNanos),
-    /// Where daemon and guard look for PostgreSQL.
+    /// Where the daemon and the guard expect to find PostgreSQL.
     pub sight: Sight,
 }
 
@@ -168,7 +169,7 @@ impl Node {
         self.clock.boot(now)
     }
 
-    /// Whether its guard fences for the end of a lease.
+    /// Returns whether the guard's fence for an expired lease is due.
     pub fn is_lease_over(&self, now: SimNanos) -> bool {
         let due = |until: BootNanos| until.0.saturating_sub(self.settings.fence_reserve.0);
         self.guard.armed().is_some_and(|(_, until)| due(until) <= self.boot(now).0)
@@ -179,7 +180,7 @@ impl Node {
         self.powered && now >= self.frozen.until
     }
 
-    /// Returns what the roles know, while the daemon runs.
+    /// Returns the view of the roles, if the daemon is running.
     pub fn view(&self) -> Option<&MemberView> {
         Some(self.daemon.as_ref()?.roles.view())
     }
@@ -189,12 +190,13 @@ impl Node {
         self.daemon.as_ref().map(|d| d.run)
     }
 
-    /// Returns until when nothing of the daemon moves.
+    /// Returns the time until which the daemon or its host is suspended.
     pub fn daemon_frozen_until(&self) -> SimNanos {
         self.daemon.as_ref().map_or(SimNanos(0), |d| d.frozen.until).max(self.frozen.until)
     }
 
-    /// Returns until when what comes for the daemon now is held back at first; if it runs: when it went on.
+    /// Returns the time until which an event that arrives for the daemon now is first held back. If the daemon is running, this
+    /// is the time at which it last resumed.
     pub fn daemon_holds_until(&self, now: SimNanos) -> SimNanos {
         match &self.daemon {
             Some(d) if now >= self.frozen.until => d.frozen.holds_until(now).max(self.frozen.until),
@@ -202,7 +204,7 @@ impl Node {
         }
     }
 
-    /// Returns whether its PostgreSQL accepts writes at this instant.
+    /// Returns whether the member's PostgreSQL instance accepts writes at this instant.
     pub fn writes(&self, now: SimNanos) -> bool {
         self.runs(now)
             && self

@@ -1,5 +1,6 @@
-//! One trial: a scenario played for what a person who waits for a primary feels of it: who took over, how
-//! long it took, what was lost, whether a healthy primary was fenced. It judges no invariant.
+//! Runs one trial: a scenario that is measured from the viewpoint of a client that needs a primary. The result shows which
+//! member took over, how long that took, how much WAL was lost, and whether a healthy primary was fenced. A trial checks no
+//! invariants.
 
 use super::fact::Fact;
 use super::scenario::Scenario;
@@ -8,24 +9,24 @@ use super::world::World;
 use crate::core::Nanos;
 use crate::events::MemberId;
 
-/// What came of a trial.
+/// The result of a trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trial {
-    /// The first member that took over after the moment, and how long after it.
+    /// The first member that took over after `moment`, and the time from `moment` to its promotion.
     pub promoted: Option<(MemberId, Nanos)>,
-    /// Bytes of WAL that the primary of the beginning had, and the new one lacks.
+    /// The bytes of WAL that the initial primary had and the new primary lacks.
     pub lost_bytes: Option<u64>,
-    /// Promotions that took effect, all in all.
+    /// The total number of promotions that took effect.
     pub promotions: u64,
-    /// Guards that fenced a PostgreSQL that accepted writes.
+    /// The number of fences by a guard of an instance that accepted writes.
     pub guard_fences: u64,
-    /// Fences of a PostgreSQL that accepted writes, all in all.
+    /// The total number of fences of an instance that accepted writes.
     pub fences: u64,
-    /// Whether some PostgreSQL accepts writes at the end.
+    /// Whether any PostgreSQL instance accepts writes at the end.
     pub writable: bool,
 }
 
-/// Plays a scenario; ends when somebody took over after `moment`, if `first_only`.
+/// Runs a scenario as a trial. With `first_only`, the trial ends as soon as a member takes over after `moment`.
 pub fn trial(scenario: &Scenario, moment: SimNanos, first_only: bool) -> Trial {
     let mut world = World::new(scenario.clone(), &mut Vec::new());
     world.has_mishaps = false;

@@ -1,5 +1,5 @@
-//! A simulated PostgreSQL: its data (a place on a tree of histories), its processes, its WAL receiver.
-//! It decides nothing about failover.
+//! Simulates a PostgreSQL instance: its data, which is a position in a tree of timeline histories, its processes and its WAL
+//! receiver. This module makes no failover decisions.
 
 use super::fault::Unserving;
 use super::frozen::Frozen;
@@ -9,31 +9,31 @@ use super::time::SimNanos;
 use crate::core::{Plant, planted};
 use crate::events::{Answer, Lsn, MemberId, ProbeFailure, ProbeReport, SignOfLife, SystemId, Timeline};
 
-/// A line of history: what one promotion began. Two can bear the same timeline number (E3).
+/// Identifies a branch: the timeline that one promotion created. Two branches can have the same timeline number (E3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BranchId(pub usize);
 
-/// One line of history.
+/// One branch in the tree of timeline histories.
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct Branch {
     pub timeline: Timeline,
     pub parent: Option<(BranchId, Lsn)>,
-    /// Whether a server outside the cluster left it in the WAL archive (E13).
+    /// Whether a server outside the cluster left the branch in the WAL archive (E13).
     pub stray: bool,
 }
 
-/// All lines of history there are.
+/// All branches that exist.
 #[derive(Clone, Debug, Hash)]
 pub struct Histories(Vec<Branch>);
 
-/// What PostgreSQL itself makes of a standby that wants to stream from a source.
+/// How PostgreSQL behaves when a standby tries to stream from a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// It streams, and rightly so.
+    /// The standby streams, and its history matches the source.
     Streams,
-    /// It streams, but what it has is of another history with the same number: its data is spoilt.
+    /// The standby streams, but its data belongs to another history with the same timeline number and becomes corrupt.
     StreamsWrongly,
-    /// It is past the fork: it says "streaming" and loops.
+    /// The standby is past the fork. It reports "streaming" and loops without progress.
     PastFork,
 }
 
@@ -44,18 +44,19 @@ impl Default for Histories {
 }
 
 impl Histories {
-    /// Returns a line of history.
+    /// Returns a branch.
     pub fn get(&self, id: BranchId) -> Branch {
         self.0[id.0]
     }
 
-    /// Begins a line by a promotion at a place; PostgreSQL counts on from the number it knows.
+    /// Creates a branch by a promotion at the given position. PostgreSQL increments the timeline number that it knows.
     pub fn fork(&mut self, from: BranchId, at: Lsn) -> BranchId {
         let timeline = Timeline(self.get(from).timeline.0 + 1);
         self.begin(timeline, from, at)
     }
 
-    /// As [`Histories::fork`] where an archive has every line's history: the number is the next that none of them bears.
+    /// Like [`Histories::fork`], with an archive that has the history file of every branch. The new branch gets the next unused
+    /// timeline number.
     pub fn fork_archived(&mut self, from: BranchId, at: Lsn) -> BranchId {
         let mut timeline = Timeline(self.get(from).timeline.0 + 1);
         while self.0.iter().any(|known| known.timeline == timeline) {
@@ -64,7 +65,7 @@ impl Histories {
         self.begin(timeline, from, at)
     }
 
-    /// As [`Histories::fork_archived`], by a server outside the cluster.
+    /// Like [`Histories::fork_archived`], for a promotion of a server outside the cluster.
     pub fn fork_stray(&mut self, from: BranchId, at: Lsn) -> BranchId {
         let branch = self.fork_archived(from, at);
         self.0[branch.0].stray = true;
@@ -76,7 +77,7 @@ impl Histories {
         self.0.iter().any(|branch| branch.stray)
     }
 
-    /// Returns the timeline that the daemon reads for data on a line.
+    /// Returns the timeline that the daemon reads for data on a branch.
     pub fn timeline_read(&self, branch: BranchId) -> Timeline {
         match self.get(branch) {
             Branch { stray: true, parent: Some((parent, _)), .. }
@@ -93,14 +94,14 @@ impl Histories {
         BranchId(self.0.len() - 1)
     }
 
-    /// Returns whether an archive has WAL of another line under this one's number: what is there first stays, and whoever follows
-    /// this line replays that.
+    /// Returns whether the archive has WAL of another branch under the timeline number of this branch. The files that were
+    /// archived first are kept, and a standby that follows this branch replays them.
     pub fn is_archived_as_another(&self, branch: BranchId) -> bool {
         self.0[..branch.0].iter().any(|known| known.timeline == self.get(branch).timeline)
     }
 
-    /// Returns how far a place lies on the history that ends in `tip`: `Some` of the last position of
-    /// `branch` in it, `Lsn(u64::MAX)` for the tip itself.
+    /// Returns the last position of `branch` that is part of the history of `tip`. The result is `Lsn(u64::MAX)` for `tip`
+    /// itself, and `None` if `branch` is not in that history.
     pub fn shared(&self, branch: BranchId, tip: BranchId) -> Option<Lsn> {
         let mut line = tip;
         let mut limit = Lsn(u64::MAX);
@@ -114,7 +115,7 @@ impl Histories {
         }
     }
 
-    /// Returns what PostgreSQL makes of streaming: it compares timeline numbers, not histories.
+    /// Returns how PostgreSQL behaves when it streams from the source. PostgreSQL compares timeline numbers, not histories.
     pub fn fit(&self, branch: BranchId, lsn: Lsn, source: BranchId, source_lsn: Lsn) -> Fit {
         let number = self.get(branch).timeline;
         let mut line = source;
@@ -139,19 +140,19 @@ impl Histories {
 pub struct Receiver {
     pub source: MemberId,
     pub run: Run,
-    /// Whether it loops past the fork.
+    /// Whether the WAL receiver loops because the standby is past the fork.
     pub loops: bool,
-    /// WAL on its way: where it will stand when it arrives.
+    /// The WAL in transit, as the position that the standby will have when it arrives.
     pub on_its_way: Option<(BranchId, Lsn)>,
 }
 
-/// The processes of a PostgreSQL.
+/// The state of the processes of a PostgreSQL instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Process {
     /// None.
     #[default]
     Down,
-    /// Starting up: says so to whoever asks.
+    /// The instance is starting up, and reports that to every client.
     Starting,
     Up,
 }
@@ -160,54 +161,54 @@ pub enum Process {
 #[derive(Clone, Debug, Default)]
 pub struct Postgres {
     pub process: Process,
-    /// Number of this start; events of earlier ones are void.
+    /// The number of this start. Events for earlier starts are ignored.
     pub run: Run,
-    /// Microseconds since 1970 of this start.
+    /// The time of this start, in microseconds since 1970.
     pub started: i64,
-    /// `standby.signal` in the data directory: the seal.
+    /// Whether the data directory contains `standby.signal`, the seal.
     pub signal: bool,
     pub in_recovery: bool,
-    /// The line of history of its data.
+    /// The branch that the data is on.
     pub branch: BranchId,
-    /// The end of its data.
+    /// The end of the instance's WAL.
     pub lsn: Lsn,
-    /// So many bytes of a record lie behind that, of which it has not got the end.
+    /// The number of bytes of an incomplete record after `lsn`.
     pub torn: u64,
     /// Whether replay has reached the end of local WAL.
     pub replayed: bool,
-    /// Whether a WAL receiver ran since the start.
+    /// Whether a WAL receiver has run since the start.
     pub received: bool,
-    /// Where its `primary_conninfo` points.
+    /// The member that `primary_conninfo` points to.
     pub upstream: Option<MemberId>,
     pub receiver: Option<Receiver>,
-    /// Frozen by pgfo: no receiver until it follows (E2).
+    /// Whether pgfo has frozen the instance. It then runs no WAL receiver until it is ordered to follow (E2).
     pub held: bool,
-    /// A freeze was ordered and has not taken effect: the receiver streams on.
+    /// Whether a freeze was ordered and has not taken effect yet, so that the WAL receiver keeps streaming.
     pub freezes: bool,
-    /// Stopped (SIGSTOP) until then.
+    /// The suspension (SIGSTOP) of the daemon.
     pub frozen: Frozen,
-    /// Nobody may start it before.
+    /// The instance must not be started before this time.
     pub stopped_until: SimNanos,
     pub crowded_until: SimNanos,
-    /// Lets nobody log in until then.
+    /// The instance refuses all logins until this time.
     pub locked_until: SimNanos,
-    /// Its disk is full until then.
+    /// The instance's disk is full until this time.
     pub full_until: SimNanos,
-    /// What keeps it from serving though it lives.
+    /// The fault that prevents the running instance from serving clients.
     pub unserved: Option<Unserved>,
-    /// Whether its daemon was told so last.
+    /// Whether the last report to the daemon was that the instance does not serve clients.
     pub unserved_told: bool,
     /// The last run that was stopped for a switchover.
     pub ended_in_order: Option<Run>,
-    /// Takes in no WAL until then.
+    /// The instance receives no WAL until this time.
     pub lags_until: SimNanos,
-    /// Backends that outlived their postmaster may write until then (D3).
+    /// Backends that outlived their postmaster may write until this time (D3).
     pub orphans_until: SimNanos,
-    /// Spoilt: streamed from another history with the same timeline number.
+    /// Whether the data is corrupt because the instance streamed from another history with the same timeline number.
     pub spoilt: bool,
-    /// Whether one of another cluster answers in its place.
+    /// Whether an instance of another cluster answers in place of this one.
     pub of_other_system: bool,
-    /// What an automatic rejoin has asked the core about (R4).
+    /// The divergence that an automatic rejoin has submitted to the core (R4).
     pub measured: Option<super::discarding::Measured>,
 }
 
@@ -216,7 +217,7 @@ const SYSTEM: SystemId = SystemId(7_300_000_000_000_000_001);
 const OTHER_SYSTEM: SystemId = SystemId(7_300_000_000_000_000_002);
 
 impl Postgres {
-    /// Makes the running PostgreSQL of a cluster that streams already.
+    /// Creates a running PostgreSQL instance in a cluster where replication is already set up.
     pub fn running(primary: bool, upstream: Option<MemberId>, start: Run) -> Self {
         Self {
             process: Process::Up,
@@ -237,18 +238,18 @@ impl Postgres {
         1_700_000_000_000_000 + i64::try_from(run).unwrap_or(0) * 1_000_000
     }
 
-    /// All its processes end.
+    /// Ends all processes of the instance.
     pub fn end(&mut self, next: Run) {
         (self.process, self.run, self.receiver) = (Process::Down, next, None);
         (self.orphans_until, self.frozen) = (SimNanos(0), Frozen::default());
     }
 
-    /// Returns whether its processes exist.
+    /// Returns whether the instance has any processes.
     pub fn lives(&self) -> bool {
         self.process != Process::Down
     }
 
-    /// Returns whether it would accept a write, if it runs.
+    /// Returns whether the instance would accept a write, provided that it is not suspended.
     pub fn is_writable(&self) -> bool {
         self.process == Process::Up && !self.in_recovery
     }
@@ -257,13 +258,13 @@ impl Postgres {
         if self.of_other_system { OTHER_SYSTEM } else { SYSTEM }
     }
 
-    /// Returns what it says of itself.
+    /// Returns the instance's response to a probe.
     pub fn answer(&self, histories: &Histories) -> Answer {
         let timeline = Some(histories.timeline_read(self.branch));
         let streaming = self.receiver.is_some();
-        // While replay climbs, only part of the local WAL is seen (E4).
+        // While replay is in progress, only part of the local WAL is visible (E4).
         let seen = if self.replayed { self.lsn } else { Lsn(self.lsn.0.saturating_sub(0x10_0000)) };
-        // The actor that asks leaves out what is no whole record.
+        // The querying actor ignores an incomplete record.
         let end = if planted(Plant::TornRecordCounts) { Lsn(self.lsn.0 + self.torn) } else { self.lsn };
         Answer {
             system_id: self.system_id(),
@@ -278,14 +279,14 @@ impl Postgres {
         }
     }
 
-    /// Returns what the primary of another cluster on this host says.
+    /// Returns the probe response of another cluster's primary on this host.
     pub(super) fn other_primary(&self, histories: &Histories) -> Answer {
         let (streaming, receiver, waits_for_wal, in_recovery) = (false, false, false, false);
         let own = Answer { streaming, receiver, waits_for_wal, in_recovery, ..self.answer(histories) };
         Answer { system_id: OTHER_SYSTEM, postmaster_started: 1, ..own }
     }
 
-    /// Returns what a probe that reaches this host finds; `None`: no answer at all.
+    /// Returns the result of a probe that reaches this host, or `None` if there is no response.
     pub fn probed(&self, now: SimNanos, histories: &Histories) -> Option<ProbeReport> {
         match self.process {
             Process::Down => Some(ProbeReport::Failed(ProbeFailure::Refused)),

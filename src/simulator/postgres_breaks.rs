@@ -1,5 +1,5 @@
-//! How a PostgreSQL breaks and goes on: crash recovery under the same postmaster, a full disk, a promotion that is
-//! half done. It decides nothing about failover.
+//! Simulates PostgreSQL failures: crash recovery under the same postmaster, a full disk, and a partial promotion. This module
+//! makes no failover decisions.
 
 use super::fact::Fact;
 use super::postgres::Process;
@@ -10,13 +10,13 @@ use crate::core::Nanos;
 use crate::events::{MemberId, PromotionOutcome};
 
 impl World {
-    /// A backend crashes. The postmaster ends all the others, the WAL receiver among them, and recovers; its start
-    /// time and its process stay what they were.
+    /// Crashes a backend. The postmaster terminates all other processes, including the WAL receiver, and runs crash recovery.
+    /// The postmaster keeps its process and its start time.
     pub(super) fn backend_crashes(&mut self, id: MemberId) {
         let now = self.now();
         let run = self.fresh();
         let ready = self.takes_us(id, 50_000, 3_000_000);
-        // A promotion is asked for by a file, which the startup process may find when it begins again.
+        // A promotion is requested through a file, which the startup process may find when it restarts.
         let found_again = self.takes_us(id, 0, 1_000).0 < 500_000;
         let node = self.node_mut(id);
         if node.guard.fencing {
@@ -31,7 +31,7 @@ impl World {
         p.run = run;
         p.replayed = false;
         p.received = false;
-        // What was set in its configuration holds at once.
+        // A pending configuration change takes effect at once.
         p.held |= std::mem::take(&mut p.freezes);
         if p.receiver.take().is_some() {
             self.for_daemon(id, Nanos(200_000), Happening::ReceiverEnded);
@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    /// A primary is about to die within a record: whoever streams from it has got a part of that.
+    /// Gives every standby that streams from `source` a part of the record in which that primary is about to die.
     pub(super) fn tear_record(&mut self, source: MemberId, bytes: u64) {
         for id in self.scenario.ids() {
             let streams = |p: &super::postgres::Postgres| p.receiver.is_some_and(|r| r.source == source);
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// The disk of PostgreSQL is full: a WAL receiver ends. Who writes finds out when it writes.
+    /// Fills PostgreSQL's disk. A WAL receiver exits at once, and a primary fails at its next write.
     pub(super) fn postgres_disk_full(&mut self, id: MemberId, until: SimNanos) {
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         p.full_until = until;
@@ -75,26 +75,26 @@ impl World {
         }
     }
 
-    /// PostgreSQL dies where it would have to write, if its disk is full; returns whether it did.
+    /// Kills an instance that has to write while its disk is full. Returns whether the instance was killed.
     pub(super) fn dies_of_full_disk(&mut self, id: MemberId, run: Run) -> bool {
         let now = self.now();
         let full = |p: &super::postgres::Postgres| p.run == run && p.lives() && now < p.full_until;
         if !self.node(id).postgres.as_ref().is_some_and(full) {
             return false;
         }
-        self.tell(|_| format!("m{} PostgreSQL finds its disk full", id.0));
+        self.tell(|_| format!("m{} PostgreSQL crashes because its disk is full", id.0));
         self.postgres_killed(id, run);
         true
     }
 
-    /// A promotion has taken the seal off, and PostgreSQL dies before the new line of history exists.
+    /// Kills PostgreSQL after a promotion has removed the seal and before the new branch exists.
     pub(super) fn half_promoted(&mut self, id: MemberId, run: Run) {
         let Some(p) = self.node_mut(id).postgres.as_mut().filter(|p| p.run == run) else { return };
         if p.process != Process::Up || !p.in_recovery {
             return;
         }
         p.signal = false;
-        self.tell(|_| format!("m{} half promoted", id.0));
+        self.tell(|_| format!("m{} PostgreSQL crashes during its promotion", id.0));
         self.postgres_killed(id, run);
     }
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL's processes and WAL, the guard, and the clients: what moves below the daemon.
+//! Simulates the layer below the daemon: PostgreSQL's processes and WAL, the guard, and the clients.
 
 use super::delays::{FENCE_RETRY, GUARD_LOOKS, RECEIVER_RETRY, RECEIVER_TIMEOUT};
 use super::draw::Domain;
@@ -12,7 +12,7 @@ use crate::core::{MemberView, Nanos, Plant, planted};
 use crate::events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
 use pgfo_replay::BootNanos;
 
-/// A larger bulk write in a scenario file counts as this much, so that positions cannot overflow.
+/// A larger bulk write in a scenario file is limited to this size, so that positions cannot overflow.
 const BULK_BYTES_MAX: u64 = 1 << 40;
 
 impl World {
@@ -35,7 +35,7 @@ impl World {
         self.for_daemon(id, Nanos(200_000), Happening::GuardReplied(report));
     }
 
-    /// The guard fences at the deadline that it holds, less the reserve.
+    /// Schedules the guard's fence at its deadline minus the reserve.
     pub(super) fn await_deadline(&mut self, id: MemberId) {
         let now = self.now();
         let node = self.node(id);
@@ -57,8 +57,8 @@ impl World {
         }
     }
 
-    /// The wall clock has run ahead of the boot-time clock. A guard that holds a deadline finds that when it looks at
-    /// the clocks next.
+    /// Handles a wall clock that has jumped ahead of the boot-time clock. A guard that holds a deadline notices the jump at its
+    /// next clock check.
     pub(super) fn wall_set_forward(&mut self, id: MemberId) {
         let guard = &self.node(id).guard;
         if guard.armed().is_some() {
@@ -68,16 +68,17 @@ impl World {
         }
     }
 
-    /// L7: a wall clock that ran ahead may have been set after the host was paused, which no other clock tells.
+    /// L7: a wall clock that jumped ahead may have been corrected after the host was suspended, and no other clock reveals such
+    /// a suspension.
     pub(super) fn guard_looks(&mut self, id: MemberId, run: Run) {
         let guard = &self.node(id).guard;
         if guard.run == run && guard.armed().is_some() {
-            self.tell(|_| format!("m{} guard takes the clocks for a host that stood still", id.0));
+            self.tell(|_| format!("m{} guard interprets the clock jump as a suspended host", id.0));
             self.fence(id, true);
         }
     }
 
-    /// L7: seal first, then kill, then scan.
+    /// Fences the instance. L7: seal first, then kill, then scan.
     pub(super) fn fence(&mut self, id: MemberId, by_guard: bool) {
         if self.fences_blindly(id) {
             return self.fence_blindly(id);
@@ -120,7 +121,7 @@ impl World {
                 nothing_left: false,
                 killed: 1,
                 took,
-                trouble: Some("a process in uninterruptible sleep".to_owned()),
+                trouble: Some("a process is in uninterruptible sleep".to_owned()),
             };
             self.for_daemon(id, Nanos(took.0 + 1_000_000), Happening::FenceEnded(Box::new(outcome)));
             let done = stubborn.max(now.plus(took)).plus(FENCE_RETRY);
@@ -145,7 +146,7 @@ impl World {
 
     // ---- processes --------------------------------------------------------------------------
 
-    /// PostgreSQL's postmaster is gone; orphaned backends go with it, unless it was killed alone.
+    /// Handles the exit of the postmaster. Its backends exit too, unless only the postmaster was killed.
     pub(super) fn postgres_killed(&mut self, id: MemberId, run: Run) {
         let now = self.now();
         let fresh = self.fresh();
@@ -155,7 +156,7 @@ impl World {
         let promoting = node.promoting.take();
         let Some(p) = node.postgres.as_mut().filter(|p| p.run == run) else { return };
         let was = p.lives();
-        // L7: the seal is looked at again; a promotion may have taken it off meanwhile.
+        // L7: the seal is checked again, because a promotion may have removed it in the meantime.
         p.signal |= fencing;
         p.end(fresh);
         let stopped = p.stopped_until;
@@ -163,7 +164,7 @@ impl World {
             return;
         }
         self.fact(Fact::WritabilityChanged);
-        self.tell(|_| format!("m{} PostgreSQL gone", id.0));
+        self.tell(|_| format!("m{} PostgreSQL exited", id.0));
         self.for_daemon(id, Nanos(200_000), Happening::PostmasterGone);
         if let Some((term, _, turn)) = promoting {
             let outcome = Box::new(PromotionOutcome::Unknown { why: "the connection was lost".to_owned() });
@@ -178,7 +179,7 @@ impl World {
         }
     }
 
-    /// Those that stream from a member notice: at once, or by their time-out.
+    /// Disconnects the standbys that stream from `source`, either at once or after their timeout.
     pub(super) fn lose_streams(&mut self, source: MemberId) {
         let powered = self.node(source).powered;
         for id in self.scenario.ids() {
@@ -191,7 +192,7 @@ impl World {
         }
     }
 
-    /// L9: what `pgfo guard` decides before PostgreSQL starts. Who can't ask the daemon seals.
+    /// Starts PostgreSQL after the check that `pgfo guard` makes (L9). If the check cannot query the daemon, it seals the data.
     pub(super) fn start_postgres(&mut self, id: MemberId) {
         let now = self.now();
         let run = self.fresh();
@@ -229,7 +230,7 @@ impl World {
         p.in_recovery = true;
         p.received = false;
         p.replayed = false;
-        // A freeze that had not taken effect was of the processes before.
+        // A freeze that had not taken effect applied only to the previous processes.
         p.freezes = false;
         let sealed = p.signal;
         self.queue.after(ready, Event::PostgresReady(id, run));
@@ -241,7 +242,7 @@ impl World {
     }
 
     pub(super) fn postgres_ready(&mut self, id: MemberId, run: Run) {
-        // The end of a recovery writes a checkpoint, which a standby may go without.
+        // The end of recovery writes a checkpoint, but a standby can start without one.
         if !self.node(id).postgres.as_ref().is_some_and(|p| p.signal) && self.dies_of_full_disk(id, run) {
             return;
         }
@@ -308,7 +309,7 @@ impl World {
         };
         let fit = self.histories.fit(p.branch, p.lsn, s.branch, s.lsn);
         let loops = fit == Fit::PastFork;
-        // It looks into the archive first, for the number of the line that it is to follow.
+        // The standby first searches the archive for the timeline number that it has to follow.
         let restores = self.scenario.archive && p.branch != s.branch && !loops;
         let wrongly =
             fit == Fit::StreamsWrongly || restores && self.histories.is_archived_as_another(s.branch);
@@ -333,7 +334,7 @@ impl World {
         }
     }
 
-    /// WAL that a standby lacks sets out, if none is on its way.
+    /// Sends a standby its missing WAL, unless WAL is already in transit.
     fn stream(&mut self, id: MemberId) {
         let number = self.fresh();
         let Some(p) = &self.node(id).postgres else { return };
@@ -393,7 +394,7 @@ impl World {
         }
     }
 
-    /// Clients write to every PostgreSQL that lets them.
+    /// Lets the clients write to every PostgreSQL instance that accepts writes.
     pub(super) fn write(&mut self) {
         let number = self.fresh();
         for id in self.scenario.ids() {

@@ -1,5 +1,5 @@
-//! Profiles of surroundings: how a network and its hosts behave from day to day, as faults that all pass by
-//! themselves. None of them is a reason to replace a primary.
+//! Defines environment profiles: the everyday behavior of a network and its hosts, expressed as transient faults. None of these
+//! faults is a reason to replace a primary.
 
 use super::draw::{Domain, Draw, Draws};
 use super::fault::{Fault, TimedFault};
@@ -7,17 +7,17 @@ use super::scenario::Scenario;
 use crate::events::MemberId;
 use serde::Serialize;
 
-/// What stood still, or was lost, in a real cluster. Which member it strikes is drawn anew.
+/// The component that stalled or was lost in a real cluster. The simulator picks the affected member at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Struck {
     Host,
     Daemon,
     Postgres,
-    /// So many connections of one member.
+    /// This number of connections of one member.
     Connections(usize),
 }
 
-/// Something that passed by itself, milliseconds later.
+/// A transient disturbance that ended after `for_ms` milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passing {
     pub struck: Struck,
@@ -52,38 +52,38 @@ impl Passing {
     }
 }
 
-/// What passes by itself, and how often.
+/// The kinds of transient disturbances in an environment, and their frequency.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Profile {
     pub name: String,
-    /// The longest ordinary network delay one way, microseconds.
+    /// The longest ordinary one-way network delay, in microseconds.
     pub delay_us_max: u64,
-    /// Mean time between two disturbances, milliseconds; 0: none.
+    /// The mean time between two disturbances, in milliseconds. 0 means no disturbances.
     pub every_ms: u64,
-    /// Share of disturbances that are bursts of delay, in parts of 1000, and the longest delay in them.
+    /// The share of disturbances that are bursts of delay, in parts per 1000, and the longest delay in a burst.
     pub delays: (u64, u64),
-    /// Share of disturbances that are losses, in parts of 1000, and how much is lost in them.
+    /// The share of disturbances that are message losses, in parts per 1000, and the highest loss rate during them.
     pub losses: (u64, u64),
-    /// Share of disturbances in which the primary's PostgreSQL stands still, in parts of 1000, and for how long
-    /// at most, milliseconds: a disk that stalls. What is left of 1000: a daemon that gets no time.
+    /// The share of disturbances in which the primary's PostgreSQL instance stalls, as with a stalled disk, in parts per 1000,
+    /// and the longest stall in milliseconds. In the remaining disturbances, a daemon gets no CPU time.
     pub stalls: (u64, u64),
-    /// What was found in logs: drawn from, in the place of all kinds above.
+    /// The disturbances that were found in event logs. If there are any, they are used instead of all the kinds above.
     #[serde(skip)]
     pub found: Vec<Passing>,
 }
 
-/// When a trial's disturbances, or its one failure, begin: every simulated cluster has its primary by then.
+/// The time at which a trial's disturbances or its single failure begin. Every simulated cluster has its primary by then.
 const QUIET_MS: u64 = 15_000;
-/// How long after its end a PostgreSQL that was replaced for nothing is started again, and how long it takes to be rebuilt.
+/// The delay before a needlessly replaced PostgreSQL instance is started again, and the time that its rebuild takes.
 const BACK_MS: u64 = 5_000;
-/// How long a trial waits for somebody to take over, besides leases.
+/// How long a trial waits for a standby to take over, in addition to the leases.
 const PATIENCE_MS: u64 = 40_000;
 
 impl Profile {
     /// The names of all profiles.
     pub const NAMES: [&'static str; 4] = ["lan", "wan", "cloud", "cloud-noisy"];
 
-    /// Returns the profile of a name.
+    /// Returns the profile with this name.
     pub fn named(name: &str) -> Option<Self> {
         let (delay_us_max, every_ms, delays, losses, stalls) = match name {
             "lan" => (500, 120_000, (300, 50), (300, 20), (200, 300)),
@@ -96,7 +96,7 @@ impl Profile {
         Some(Self { name, delay_us_max, delays, losses, stalls, ..Self::of(Vec::new(), every_ms) })
     }
 
-    /// Returns a scenario in which nothing is wrong but what passes by itself.
+    /// Returns a scenario that has only transient disturbances.
     pub fn noise(&self, base: &Scenario, seed: u64, length_ms: u64) -> Scenario {
         let end_at_ms = QUIET_MS + length_ms;
         let draws = Draws::new(seed ^ 0x5157_4545);
@@ -110,14 +110,15 @@ impl Profile {
             faults.push(TimedFault { at_ms, fault: self.disturbance(draw.again(), base) });
         }
         faults.retain(|f| f.at_ms < end_at_ms);
-        // Who was replaced comes back: else the third failover of a cluster of three could not happen.
+        // A replaced primary returns. Otherwise a third failover could not happen in a cluster of three.
         let postgres_restart_ms = Some(BACK_MS);
         Scenario { postgres_restart_ms, ..self.scenario(base, seed, faults, end_at_ms) }
     }
 
-    /// Returns a profile of just what was found in logs: every so many milliseconds on average, 0 for never.
+    /// Returns a profile with only the disturbances that were found in event logs. One happens every `every_ms` milliseconds on
+    /// average, or never if that is 0.
     pub fn of(found: Vec<Passing>, every_ms: u64) -> Self {
-        let (name, none) = ("what passed in the logs".to_owned(), (0, 0));
+        let (name, none) = ("transient faults from the event logs".to_owned(), (0, 0));
         Self { name, delay_us_max: 1_000, every_ms, delays: none, losses: none, stalls: none, found }
     }
 
@@ -144,8 +145,8 @@ impl Profile {
         }
     }
 
-    /// Returns a scenario in which the primary fails for good, and the moment, in milliseconds: its host is
-    /// lost, or its PostgreSQL hangs, by turns.
+    /// Returns a scenario in which the primary fails permanently, and the time of the failure in milliseconds. Depending on the
+    /// seed, the primary's host is lost or its PostgreSQL instance hangs.
     pub fn failure(&self, base: &Scenario, seed: u64) -> (Scenario, u64) {
         let phase = Draws::new(seed).draw(Domain::Fault, &[0]).below(base.timings.heartbeat_ms.max(1));
         let at_ms = QUIET_MS + phase;

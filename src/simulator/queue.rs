@@ -1,4 +1,4 @@
-//! What happens in a simulated cluster, as the one queue holds it. It performs nothing.
+//! Defines the events of a simulated cluster, as its single queue stores them. This module performs no events.
 
 use super::operation_slot::Turn;
 use super::slab::Parcel;
@@ -10,10 +10,10 @@ use crate::events::{
 };
 use pgfo_replay::Seq;
 
-/// One run of a daemon, of a PostgreSQL or of a connection: what was meant for an earlier run is void.
+/// Identifies one run of a daemon, a PostgreSQL instance or a connection. Events for an earlier run are ignored.
 pub(super) type Run = u64;
 
-/// A probe of a PostgreSQL under way.
+/// A probe of a PostgreSQL instance that is in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
     pub target: MemberId,
@@ -21,16 +21,16 @@ pub struct Probe {
     pub started: SimNanos,
 }
 
-/// Something that happens at one member. What is large and rare is boxed: every event is moved several times.
+/// An event at one member. Large and rare payloads are boxed, because every event is moved several times.
 #[derive(Debug)]
 pub enum Happening {
     /// The daemon's next heartbeat is due.
     Heartbeat,
     /// A deadline of the roles passes.
     Deadline(Deadline, BootNanos),
-    /// A deadline fires that nobody waits for any more, or not yet.
+    /// A deadline fires that no role waits for any more, or that is not due yet.
     StrayDeadline(Deadline),
-    /// A probe, and its number on its way, reach its target.
+    /// A probe reaches its target. The second field is the probe's message number on the link.
     ProbeArrives(Probe, u64),
     ProbeEnds(Probe, Parcel),
     Delivery {
@@ -38,35 +38,35 @@ pub enum Happening {
         message: Parcel,
         tries: u8,
     },
-    /// The log is flushed up to here.
+    /// The log is flushed up to this record.
     Flushed {
         upto: Seq,
     },
-    /// A connection to a peer stands.
+    /// A connection to a peer was established.
     Connected {
         peer: MemberId,
         peer_run: Run,
     },
-    /// A connection to a peer is found gone.
+    /// The daemon notices that a connection to a peer is lost.
     Disconnected {
         peer: MemberId,
         refused: bool,
     },
-    /// The guard answers the daemon.
+    /// The guard responds to the daemon.
     GuardReplied(GuardReport),
-    /// The daemon has found a guard again.
+    /// The daemon has reconnected to a guard.
     GuardFound,
-    /// The daemon fences without the guard that it had asked.
+    /// The daemon fences without the guard, which did not respond to its request.
     FencesAlone,
-    /// A fence that the daemon asked for ended.
+    /// A fence that the daemon requested has ended.
     FenceEnded(Box<FenceOutcome>),
-    /// A freeze is looked at.
+    /// The daemon checks the outcome of a freeze.
     FreezeEnded {
         turn: Turn,
         term: Term,
         outcome: Option<Box<FreezeOutcome>>,
     },
-    /// A promotion's outcome is told.
+    /// The outcome of a promotion is reported.
     PromotionEnded {
         turn: Turn,
         term: Term,
@@ -83,7 +83,7 @@ pub enum Happening {
         term: Term,
         outcome: Box<FollowOutcome>,
     },
-    /// Catching up is looked at (E7).
+    /// The daemon checks the progress of a catch-up (E7).
     CatchUpPoll {
         turn: Turn,
         term: Term,
@@ -91,20 +91,20 @@ pub enum Happening {
         until: Lsn,
         started: SimNanos,
     },
-    /// The kernel tells of the postmaster's end.
+    /// The kernel reports the exit of the postmaster.
     PostmasterGone,
-    /// The WAL receiver's process ended.
+    /// The WAL receiver process has exited.
     ReceiverEnded,
     Observed(crate::events::Actor, Box<crate::events::Observation>),
-    /// The daemon goes away in order.
+    /// The daemon stops cleanly.
     DaemonStops,
 }
 
-/// Where the postmaster's start and end come from, as [`Happening::source`] numbers it.
+/// The number that [`Happening::source`] uses for the start and the exit of the postmaster.
 pub(super) const SOURCE_POSTMASTER: u64 = 5;
 
 impl Happening {
-    /// Returns the number of the source it comes from: what one source tells stays in order.
+    /// Returns the number of the event's source. Events from the same source stay in order.
     pub fn source(&self) -> u64 {
         match self {
             Self::Heartbeat | Self::Deadline(..) | Self::StrayDeadline(_) => 0,
@@ -128,35 +128,35 @@ impl Happening {
     }
 }
 
-/// Whose run an event is bound to.
+/// An event in the queue, with the member and the run that it belongs to.
 #[derive(Debug)]
 pub enum Event {
     Daemon(MemberId, Run, Happening),
     GuardDeadline(MemberId, Run, BootNanos),
-    /// A guard looks at the clocks, after the wall clock was set forward.
+    /// A guard checks the clocks after the wall clock was set forward.
     GuardLooks(MemberId, Run),
-    /// A guard that was killed is started again.
+    /// A killed guard is restarted.
     GuardReturns(MemberId, Run),
-    /// A fence has left nothing behind.
+    /// A fence has ended all processes.
     FenceDone(MemberId, (Run, u64), Nanos),
-    /// The daemon learns of a postmaster.
+    /// The daemon detects a postmaster.
     PostmasterSeen(MemberId, Run),
-    /// A link that is cut is given up.
+    /// A connection over a cut link times out.
     LinkIdle(MemberId, MemberId),
     PostgresKilled(MemberId, Run),
-    /// It has ended in order, as it was told.
+    /// PostgreSQL has completed the clean shutdown that was ordered.
     PostgresStopped(MemberId, Run),
     PostgresReady(MemberId, Run),
     /// A standby has replayed its local WAL.
     PostgresReplayed(MemberId, Run),
     PostgresPromoted(MemberId, Run),
-    /// A promotion has taken the seal off, and PostgreSQL dies.
+    /// PostgreSQL dies after a promotion has removed the seal.
     PostgresHalfPromoted(MemberId, Run),
     /// A WAL receiver tries to connect.
     ReceiverStarts(MemberId, Run),
     /// A WAL receiver notices that its source is gone.
     ReceiverLost(MemberId, Run),
-    /// A freeze that was ordered takes effect at last.
+    /// A delayed freeze takes effect.
     FreezeBites(MemberId, Run),
     /// WAL arrives at a standby.
     WalArrives(MemberId, Run),
@@ -172,9 +172,9 @@ pub enum Event {
     FaultBegins(usize),
     FaultEnds(usize),
     Heal,
-    /// A frozen member goes on; queued so that what waited is done in order.
+    /// A suspended member resumes. The event is queued so that pending events are handled in order.
     Thaw(MemberId),
 }
 
-/// The one queue of what is to happen.
+/// The single queue of pending events.
 pub(super) type Queue = pgfo_replay::simulation::Queue<Event>;

@@ -1,18 +1,19 @@
-//! Kinds of faults that a part of the seeds has besides: from a seed to faults, by keys of its own. A seed that has
-//! none of them runs as it would without this file, and so does every other fault of a seed that has some.
+//! Generates additional kinds of faults for some of the seeds, with separate random keys. A seed without such faults runs as it
+//! would without this module. In a seed that has some, all other faults are unchanged too.
 
 use super::draw::Domain;
 use super::fault::{FailingRole, Fault, PromotionFault, Rejection, Report, TimedFault};
 use super::scenario::Timings;
 use super::swarm::{Dice, Stage};
 
-/// One seed in so many has some.
+/// One in this many seeds has such faults.
 const ONE_SEED_IN: u64 = 5;
-/// Sets the draws apart from those of all other faults.
+/// The key that separates these draws from those of all other faults.
 const KEY: u64 = 0x0A11_F017;
-/// Kinds to draw from.
+/// The number of kinds to draw from.
 const KINDS: u64 = 12;
-/// What a role fails on: something of every election, of every lease, of every day; nothing: anything.
+/// The texts of records on which a role may fail. They cover elections, leases and routine operation. The empty text matches
+/// every record.
 const POISONS: [&str; 16] = [
     "",
     "HeartbeatDue",
@@ -32,7 +33,7 @@ const POISONS: [&str; 16] = [
     "FollowCompleted",
 ];
 
-/// Returns what a seed has besides, not sorted.
+/// Returns the additional faults of a seed, unsorted.
 pub(super) fn more_faults(stage: &Stage, heartbeat_ms: u64) -> Vec<TimedFault> {
     let mut m = Dice::new(stage.seed ^ KEY, Domain::Fault);
     if !m.one_in(ONE_SEED_IN) {
@@ -42,7 +43,7 @@ pub(super) fn more_faults(stage: &Stage, heartbeat_ms: u64) -> Vec<TimedFault> {
     let count = m.next().between(1, 1 + stage.for_ms / 12_000);
     let mut faults = Vec::new();
     for n in 1..=count {
-        // A fault that is left out changes no other.
+        // Each fault has its own range of draws, so omitting one fault changes no other.
         m.next = n * 1_000 + 1;
         let at_ms = stage.at_ms(&mut m);
         let kind = m.pick(&kinds);
@@ -55,9 +56,9 @@ fn one(m: &mut Dice, kind: u64, stage: &Stage, heartbeat_ms: u64, at_ms: u64, fa
     let (member, with_postgres) = (m.pick(&stage.all), m.pick(&stage.data));
     let for_ms = m.length_ms();
     let fault = match kind {
-        // Twice as likely as others: what any role may fail on is much.
+        // This kind is twice as likely as the others, because there are many combinations of role and record.
         0 | 1 => {
-            // Once, or so often that it is quarantined.
+            // The role fails once, or often enough to be quarantined.
             let times = m.pick(&[1, 1, 2, 3, 8]);
             let (role, on) = (m.pick(&FailingRole::ALL), m.pick(&POISONS).to_owned());
             Fault::RolePanics { member, role, on, times, for_ms: for_ms.max(10_000) }
@@ -82,7 +83,7 @@ fn one(m: &mut Dice, kind: u64, stage: &Stage, heartbeat_ms: u64, at_ms: u64, fa
         9 => Fault::SlowMember { member, by_ms: m.next().between(50, 3_000), for_ms },
         10 if m.next().happens(200) => Fault::PowerCutLogsLost { for_ms },
         10 => return,
-        // The primary dies, and whoever takes over dies within the same failover, or soon after it.
+        // The primary dies, and its successor dies during the same failover or soon after it.
         _ => {
             let again_ms = m.pick(&[300, 600, 2_000, 8_000]) + m.next().below(400);
             faults.push(TimedFault { at_ms, fault: Fault::KillPrimary });
@@ -93,7 +94,7 @@ fn one(m: &mut Dice, kind: u64, stage: &Stage, heartbeat_ms: u64, at_ms: u64, fa
     faults.push(TimedFault { at_ms, fault });
 }
 
-/// Another configuration than the others have. Heartbeats are as often, or twice as often.
+/// Returns timings that differ from those of the other members. Heartbeats are as frequent or twice as frequent.
 fn timings(m: &mut Dice, heartbeat_ms: u64) -> Timings {
     let heartbeat_ms = m.pick(&[heartbeat_ms, heartbeat_ms, (heartbeat_ms / 2).max(500)]);
     Timings {

@@ -1,4 +1,5 @@
-//! A simulated `pgfo rejoin`: the data becomes that of the primary, while daemon and log go on. It decides nothing.
+//! Simulates `pgfo rejoin`: the data is replaced with that of the primary, while the daemon keeps running with its log. This
+//! module makes no decisions.
 
 use super::postgres::{Fit, Postgres};
 use super::world::World;
@@ -7,11 +8,12 @@ use crate::events::rejoin::{News, Outcome, Report, RunId, Step, Wish};
 use crate::events::{MemberId, Observation, OperatorRequest};
 use std::sync::Arc;
 
-/// From the stop of PostgreSQL until it is started again, microseconds.
+/// The range of times, in microseconds, from the stop of PostgreSQL until it is started again.
 const REWINDS_US: (u64, u64) = (300_000, 4_000_000);
 
 impl World {
-    /// As the daemon of `at` has it: it passes on no word about itself, or about the primary.
+    /// Requests a rejoin through the daemon of `at`. Like the real daemon, it forwards no request that concerns itself or the
+    /// primary.
     pub(super) fn ask_for_rejoin(&mut self, at: MemberId, member: MemberId) {
         let run = RunId(self.fresh());
         let announced = self.node(at).view().and_then(|view| view.announced());
@@ -20,7 +22,7 @@ impl World {
         self.told(at, Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }));
     }
 
-    /// Whether it streams from a primary, and rightly so.
+    /// Returns whether the standby streams from a primary with a matching history.
     pub(super) fn is_whole(&self, id: MemberId) -> bool {
         let streams = |p: &Postgres| {
             !p.spoilt && p.receiver.is_some_and(|r| !r.loops && self.writers().contains(&r.source))
@@ -28,13 +30,15 @@ impl World {
         self.node(id).postgres.as_ref().is_some_and(streams)
     }
 
-    /// Whether another standby points there: PostgreSQL would have it go on from what it has, on whatever line of history (E3).
+    /// Returns whether another standby has this member as its upstream. PostgreSQL would let that standby continue from its
+    /// current data, whichever branch it is on (E3).
     pub(super) fn is_upstream(&self, id: MemberId) -> bool {
         let mut others = self.nodes.iter().filter(|n| n.id != id).filter_map(|n| n.postgres.as_ref());
         others.any(|p| !p.held && p.in_recovery && p.upstream == Some(id))
     }
 
-    /// The command follows whom its own daemon names, and refuses what the real one refuses.
+    /// Runs the rejoin. The command follows the primary that its own daemon names, and refuses in the same cases as the real
+    /// command.
     pub(super) fn rejoin(&mut self, id: MemberId, run: RunId) {
         let Some(view) = self.node(id).view().filter(|view| !view.lease_stands()) else { return };
         let asked = |p: &MemberId| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id);

@@ -1,5 +1,5 @@
-//! Inputs that a member's roles fail on, and reports that never reach them. What becomes of a role that fails is
-//! the rule of `core::supervision`, as in a daemon. Nothing here is drawn but how long a rebuild takes.
+//! Injects inputs on which a member's roles fail, and drops reports before they reach the roles. A failed role is handled by
+//! the rules of `core::supervision`, as in a daemon. Only the duration of a rebuild is random.
 
 use super::draw::Domain;
 use super::fault::Report;
@@ -11,13 +11,13 @@ use crate::core::{Nanos, Remedy, catch_panics, remedy};
 use crate::events::{Actor, Event, MemberId, Observation, ProbeKind, Record};
 use pgfo_replay::{Batch, DECISIONS_MAX};
 
-/// What a role fails on.
+/// An input on which a role fails.
 #[derive(Clone, Debug)]
 pub struct Poison {
     pub role: Actor,
-    /// Records whose text holds this.
+    /// The role fails on records whose text contains this string.
     pub on: String,
-    /// How many of them still.
+    /// The remaining number of failures.
     pub left: u64,
     pub until: SimNanos,
 }
@@ -36,7 +36,7 @@ impl Node {
     }
 }
 
-/// Which report of its own actors an observation is.
+/// Returns the kind of report, if the observation is a report from the member's own actors.
 fn report_of(id: MemberId, observation: &Observation) -> Option<Report> {
     Some(match observation {
         Observation::ProbeCompleted { target, kind: ProbeKind::Heartbeat, .. } if *target == id => {
@@ -57,7 +57,7 @@ fn report_of(id: MemberId, observation: &Observation) -> Option<Report> {
 }
 
 impl World {
-    /// Whether a report is lost on its way to the roles.
+    /// Returns whether a report is lost on its way to the roles.
     pub(super) fn loses(&mut self, id: MemberId, record: &Record) -> bool {
         let now = self.now();
         let Event::Observed(observation) = &record.event else { return false };
@@ -66,12 +66,12 @@ impl World {
         let Some(kind) = report_of(id, observation) else { return false };
         let Some(losing) = node.losing.iter_mut().find(|(k, ..)| *k == kind) else { return false };
         losing.1 -= 1;
-        self.tell(|_| format!("-- m{} is never told: {kind:?}", id.0));
+        self.tell(|_| format!("-- m{} never receives the report {kind:?}", id.0));
         true
     }
 
-    /// Steps the roles as a daemon's sequencer does: each has its own view, a panic is caught, the role is rebuilt
-    /// from the log and the batch under way. `None`: the process ended.
+    /// Steps the roles as a daemon's sequencer does. Each role has its own view, a panic is caught, and the failed role is
+    /// rebuilt from the log and the current batch. Returns `None` if the process exited.
     pub(super) fn step_poisoned(&mut self, id: MemberId, mut batch: Batch<Event>) -> Option<Vec<Record>> {
         let now = self.now();
         let mut rebuilt = false;
@@ -87,7 +87,7 @@ impl World {
                     let mut decisions = Vec::new();
                     role.evolve(&record);
                     if strikes {
-                        // In the midst of it, and without the hook that prints.
+                        // Panic in the middle of the step, and bypass the hook that prints the panic.
                         std::panic::resume_unwind(Box::new("a poisoned input"));
                     }
                     role.decide(&record, &mut decisions);
@@ -121,7 +121,7 @@ impl World {
         Some(batch.finish())
     }
 
-    /// Nothing is delivered while a role is folded anew.
+    /// Suspends the daemon, because no event is delivered while a role is rebuilt from the log.
     fn stands_still_for_a_rebuild(&mut self, id: MemberId) {
         let now = self.now();
         let number = self.fresh();
@@ -132,9 +132,9 @@ impl World {
         }
     }
 
-    /// The process ends in the midst of a batch, of which nothing is left, and is started anew.
+    /// Ends the process in the middle of a batch, which is lost completely, and restarts the daemon.
     fn process_fails(&mut self, id: MemberId) -> Option<Vec<Record>> {
-        self.tell(|_| format!("-- m{} can't rebuild a role: its process ends", id.0));
+        self.tell(|_| format!("-- the daemon of m{} exits because it cannot rebuild a role", id.0));
         let node = self.node_mut(id);
         let folded = node.log.fold(node.log.records.len(), &node.settings);
         node.daemon.as_mut()?.roles = folded;
@@ -144,7 +144,7 @@ impl World {
     }
 }
 
-/// Returns when a timer fires at last, where timers are coarse until then.
+/// Returns the time at which a timer actually fires, given that timers are coarse until `until`.
 pub(super) fn coarse((grain, until): (Nanos, SimNanos), now: SimNanos, at: SimNanos) -> SimNanos {
     if now >= until || grain.0 == 0 {
         return at;

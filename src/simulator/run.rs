@@ -1,4 +1,4 @@
-//! One run: a scenario to its end, under all invariants, and what came of it.
+//! Runs a scenario to its end, checks all invariants, and returns the outcome.
 
 use super::course::Course;
 use super::fact::{Fact, Hearing};
@@ -15,10 +15,10 @@ use crate::core::Nanos;
 use crate::core::Planting;
 use crate::events::Record;
 
-/// Time between two looks at what must hold from [`settles_at`] on.
+/// The interval between two checks of the invariants that must hold from [`settles_at`] on.
 const LOOKS: Nanos = Nanos::from_millis(1_000);
 
-/// An invariant that did not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
     pub id: &'static str,
@@ -27,26 +27,26 @@ pub struct Broken {
     pub at: SimNanos,
 }
 
-/// What came of a run.
+/// The outcome of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The first invariant that broke.
+    /// The first invariant that was violated.
     pub broken: Option<Broken>,
-    /// The run in a number: equal runs have equal ones.
+    /// A hash of the run. Identical runs have the same hash.
     pub trace: u64,
     pub promotions: u64,
-    /// Batches stepped, of all members.
+    /// The number of batches that all members stepped.
     pub batches: u64,
-    /// Events that happened until it ended.
+    /// The number of events until the run ended.
     pub events: u64,
     pub end: SimNanos,
-    /// Whether liveness was promised at the end.
+    /// Whether liveness was guaranteed at the end.
     pub live: bool,
-    /// The rare states that it reached.
+    /// The rare states that the run reached.
     pub marks: Marks,
-    /// Lines for machines and tests, when asked for.
+    /// The machine-readable lines for tools and tests, if requested.
     pub story: Vec<String>,
-    /// Lines for people, when asked for.
+    /// The human-readable lines, if requested.
     pub told: Vec<Told>,
 }
 
@@ -55,19 +55,19 @@ pub fn run(scenario: &Scenario) -> Outcome {
     Runner::default().run(scenario)
 }
 
-/// As [`run`], telling every decision and fault as it is.
+/// Like [`run`], but also records every decision and fault in raw form.
 pub fn run_with_story(scenario: &Scenario) -> (Outcome, World) {
     play(World::new(scenario.clone(), &mut Vec::new()), true)
 }
 
-/// As [`run_with_story`], telling it for people, too.
+/// Like [`run_with_story`], but also produces the human-readable story.
 pub fn run_told(scenario: &Scenario) -> (Outcome, World) {
     let mut world = World::new(scenario.clone(), &mut Vec::new());
     world.telling = Some(Telling::new(scenario.members.len()));
     play(world, true)
 }
 
-/// Runs one scenario after the other, in the same memory.
+/// Runs scenarios one after another and reuses their memory.
 #[derive(Default)]
 pub struct Runner {
     logs: Vec<Vec<Record>>,
@@ -82,7 +82,7 @@ impl Runner {
         outcome
     }
 
-    /// As [`Runner::run`]; returns with it what the run came to.
+    /// Like [`Runner::run`], but also returns the summary of the run.
     #[must_use]
     pub fn run_to_course(&mut self, scenario: &Scenario) -> (Outcome, Course) {
         let mut world = World::new(scenario.clone(), &mut self.logs);
@@ -92,8 +92,9 @@ impl Runner {
         (outcome, world.course.unwrap_or_default())
     }
 
-    /// Runs a scenario again, as far as `outcome` came, and returns the trace: equal runs have equal ones. The first
-    /// run was judged; this one only shows that it repeats itself, so nobody is told of anything.
+    /// Repeats a scenario up to the point that `outcome` reached, and returns the trace. Identical runs have the same trace.
+    /// The first run has checked the invariants. The repetition only shows that the run is deterministic, so it reports no
+    /// facts.
     #[must_use]
     pub fn again(&mut self, scenario: &Scenario, outcome: &Outcome) -> u64 {
         let mut world = World::new(scenario.clone(), &mut self.logs);
@@ -176,7 +177,7 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
     (outcome, world)
 }
 
-/// The invariants, with those that look at each kind of fact.
+/// The invariants, and for each kind of fact the invariants that check it.
 struct Judges {
     all: Vec<Invariant>,
     hearers: Vec<Vec<usize>>,
@@ -189,16 +190,17 @@ impl Judges {
         Self { hearers: Hearing::ALL.iter().map(hearers).collect(), all }
     }
 
-    /// Nobody is bound by what was promised before; the causes of what may happen are what they were.
+    /// Resets the invariants after every log was lost. Earlier promises no longer bind any member, but earlier faults still
+    /// count as causes.
     fn begin_anew(&mut self, world: &World) {
         let before = std::mem::replace(self, Self::new());
-        // M6: the members stay.
+        // M6: the member list survives.
         for (now, before) in self.all.iter_mut().zip(before.all).filter(|(now, _)| now.id == "M6") {
             *now = before;
         }
         let began = |f: &&TimedFault| SimNanos::from_millis(f.at_ms) <= world.now();
         for timed in world.scenario.faults.iter().filter(began) {
-            // No invariant can break by a fault that began.
+            // The start of a fault cannot violate an invariant.
             let _held = self.look(world, &Fact::FaultBegan(timed.clone()));
         }
     }
@@ -222,7 +224,7 @@ mod tests {
     use crate::events::MemberId;
     use crate::simulator::{Fault, TimedFault};
 
-    /// The primary dies right before everything is mended, and another is promoted some tenths of a second later.
+    /// The primary dies just before all faults end, and a standby is promoted a few tenths of a second later.
     #[test]
     fn a_failover_that_takes_longer_than_its_bound_breaks_v1() {
         let fault = Fault::StopPostgres { member: MemberId(0), for_ms: 100 };

@@ -1,4 +1,4 @@
-//! Scenarios: a cluster, its configuration and its faults, as data. A scenario file is this, as JSON.
+//! Defines scenarios: a cluster, its configuration and its faults, as data. A scenario file is the JSON form of these types.
 
 use super::fault::TimedFault;
 use super::time::SimNanos;
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 pub struct ScenarioMember {
     pub witness: bool,
     pub votes: bool,
-    /// Whether it may promote by itself.
+    /// Whether the member may be promoted automatically.
     pub automatic: bool,
-    /// Preference; 0: never promoted.
+    /// The failover priority. A member with priority 0 is never promoted.
     pub priority: u32,
-    /// Its own `lease.duration`, where it differs from the cluster's.
+    /// The member's own `lease.duration`, if it differs from the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
-    /// The standby that it streams from at the beginning, in a cascade; none: the primary.
+    /// The standby that the member initially streams from, for cascading replication. `None` means the primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<MemberId>,
 }
@@ -58,7 +58,7 @@ pub struct Timings {
     pub promote_ms: u64,
     /// `failover.follow_timeout`.
     pub follow_ms: u64,
-    /// `failover.lag_max`, bytes.
+    /// `failover.lag_max`, in bytes.
     pub lag_bytes_max: Option<u64>,
     pub probe_ms: u64,
 }
@@ -88,38 +88,38 @@ impl Default for Timings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Scenario {
-    /// What it shows, for people.
+    /// A human-readable description of what the scenario shows.
     pub name: String,
     pub seed: u64,
     /// The members, in the order of their names.
     pub members: Vec<ScenarioMember>,
-    /// Which of them is the primary at the beginning.
+    /// The initial primary.
     pub primary: MemberId,
     pub timings: Timings,
-    /// The longest ordinary network delay one way, microseconds.
+    /// The longest ordinary one-way network delay, in microseconds.
     pub delay_us_max: u64,
-    /// When systemd starts a PostgreSQL that died; none: nobody does.
+    /// The delay before systemd restarts a PostgreSQL instance that died. `None` means never.
     pub postgres_restart_ms: Option<u64>,
-    /// When the operator rebuilds a standby that can't follow; none: never.
+    /// The delay before the operator rebuilds a standby that cannot follow. `None` means never.
     pub rebuild_ms: Option<u64>,
-    /// Between two writes of the clients.
+    /// The interval between two client writes.
     pub write_every_ms: u64,
-    /// The faults, in order of time.
+    /// The faults, in chronological order.
     pub faults: Vec<TimedFault>,
-    /// When every fault has ended and everything is mended.
+    /// The time at which all faults end and every process that is down is started.
     pub heal_at_ms: u64,
-    /// When it ends; V1 and V2 must hold before, from `heal_at_ms` plus the bound on.
+    /// The time at which the run ends. V1 and V2 must already hold from `heal_at_ms` plus the liveness bound.
     pub end_at_ms: u64,
-    /// How PostgreSQL is kept from writing without a lease. With [`Fencing::Daemon`], what would guard it ends, and
-    /// stands still, with the daemon (L10).
+    /// How PostgreSQL is prevented from accepting writes without a lease. With [`Fencing::Daemon`], that protection ends or is
+    /// suspended together with the daemon (L10).
     #[serde(skip_serializing_if = "is_guard")]
     pub fencing: Fencing,
-    /// Whether all have one WAL archive, which outlives its primaries, dead winners too.
+    /// Whether all members share one WAL archive. The archive outlives its primaries, including winners that died.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub archive: bool,
-    /// Whether V1 and V2 are promised here (`docs/protocol.md`, "When liveness is promised").
+    /// Whether V1 and V2 are guaranteed for this scenario (`docs/protocol.md`, "When liveness is promised").
     pub live: bool,
-    /// The bug that is planted in every member; only in builds that know planted bugs.
+    /// The bug that is planted in every member. This requires a build with planted bugs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planted: Option<Plant>,
     /// Whether the daemon starts a PostgreSQL that died or was fenced, before `postgres_restart_ms` has passed.
@@ -128,19 +128,19 @@ pub struct Scenario {
     /// Whether the daemons know the systemd unit that runs PostgreSQL.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub postgres_unit: bool,
-    /// Whether the operator rebuilds by `pgfo rejoin`, which keeps daemon and log.
+    /// Whether the operator rebuilds a member with `pgfo rejoin`, which keeps the daemon and its log.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rejoins: bool,
-    /// `rejoin.loss_max` in bytes, where daemons try a rejoin before the operator does; needs `rejoins`.
+    /// `rejoin.loss_max` in bytes. If it is set, the daemons try a rejoin before the operator does. This requires `rejoins`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejoin_loss_max: Option<u64>,
-    /// Whether the fence after a postmaster's end goes before its flush where nothing else waits, as a daemon's does (L7); else it waits
-    /// as behind another effect.
+    /// Whether the fence after a postmaster's exit starts before its flush if no other effect is waiting, as in a real daemon
+    /// (L7). Otherwise the fence waits as if it were queued behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sweeps_at_once: bool,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
 fn is_guard(fencing: &Fencing) -> bool {
     *fencing == Fencing::Guard
 }
@@ -178,7 +178,7 @@ impl Scenario {
         self.settings_with(me, &self.timings)
     }
 
-    /// As [`Scenario::settings`], with other timings.
+    /// Like [`Scenario::settings`], with other timings.
     pub fn settings_with(&self, me: MemberId, t: &Timings) -> Settings {
         let ms = Nanos::from_millis;
         let own = self.members.get(usize::from(me.0)).cloned().unwrap_or_default();
@@ -214,7 +214,7 @@ impl Scenario {
         }
     }
 
-    /// Returns whom a member's PostgreSQL streams from at the beginning; the primary from nobody.
+    /// Returns the initial upstream of a member's PostgreSQL instance, or `None` for the primary.
     pub fn upstream_of(&self, member: MemberId) -> Option<MemberId> {
         let named = self.members.get(usize::from(member.0)).and_then(|m| m.upstream);
         (member != self.primary).then(|| named.unwrap_or(self.primary))
@@ -224,7 +224,7 @@ impl Scenario {
         (0..self.members.len()).filter_map(|i| u8::try_from(i).ok()).map(MemberId)
     }
 
-    /// Returns the end of a fault that starts at `at_ms`, at the latest when everything heals.
+    /// Returns the end of a fault that starts at `at_ms`. No fault ends later than `heal_at_ms`.
     pub fn fault_end(&self, at_ms: u64, for_ms: u64) -> SimNanos {
         SimNanos::from_millis((at_ms + for_ms).min(self.heal_at_ms))
     }

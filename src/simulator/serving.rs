@@ -1,4 +1,5 @@
-//! How a simulated PostgreSQL lives without serving, and what its daemon is told of it (I4). It decides nothing.
+//! Simulates a PostgreSQL instance that runs but does not serve clients, and the reports that its daemon receives about that
+//! (I4). This module makes no decisions.
 
 use super::fault::Unserving;
 use super::postgres::{Postgres, Process};
@@ -15,7 +16,7 @@ const RECOVERY_MAX: Nanos = Nanos::from_millis(300_000);
 /// `undefined_file`: the data directory is gone.
 pub(super) const UNDEFINED_FILE: SignOfLife = SignOfLife::ServerError(*b"58P01");
 
-/// What keeps a PostgreSQL from serving, until when, and which run of it.
+/// A fault that prevents one run of a PostgreSQL instance from serving clients, and the end of that fault.
 #[derive(Clone, Copy, Debug)]
 pub struct Unserved {
     pub(super) how: Unserving,
@@ -24,14 +25,15 @@ pub struct Unserved {
 }
 
 impl Postgres {
-    /// Returns how it lives without serving, if it does.
+    /// Returns how the running instance fails to serve clients, if it does.
     pub fn unserving(&self, now: SimNanos) -> Option<Unserving> {
         self.unserved.filter(|u| u.run == self.run && now < u.until && self.is_writable()).map(|u| u.how)
     }
 }
 
 impl World {
-    /// The daemon asks its primary to serve whenever something is odd; it tells what does not, and once it does again.
+    /// Checks whether the primary serves clients, as the daemon does whenever something looks wrong. The check reports each
+    /// failure, and reports once when service is restored.
     pub(super) fn look_at_service(&mut self, id: MemberId) {
         let now = self.now();
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };

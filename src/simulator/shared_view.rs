@@ -1,7 +1,7 @@
-//! The four roles of a simulated member over one view. In a daemon each role keeps its own copy, so that one that
-//! fails takes nothing with it; while none fails the copies are equal, and here one is folded and lent to each role
-//! in turn. Once one failed, they part: each keeps its own from then on, as in a daemon. S11 derives the decisions
-//! again with four views.
+//! Runs the four roles of a simulated member over one shared view. In a daemon, each role keeps its own copy, so that a failing
+//! role cannot affect the others. The copies are equal as long as no role fails, so the simulator folds one view and lends it
+//! to each role in turn. After a failure, the roles are separated, and each keeps its own view from then on, as in a daemon.
+//! S11 derives the decisions again with four views.
 
 use crate::core::{
     EscalationTracker, Forbidden, MemberView, Promoter, Role, ViewRole, Voter, Witness, assert_allowed,
@@ -9,14 +9,14 @@ use crate::core::{
 use crate::events::{Actor, Deadline, Event, Record, Settings};
 use pgfo_replay::{Answers, BootNanos, Crew, Failures as _, Machine, Seq, fold_batch};
 
-/// The roles and the view that they share. What lies in a role's own slot meanwhile is never read, until they part.
+/// The roles and the view that they share. The content of a role's own view slot is never read until the roles are separated.
 #[derive(Clone, Debug)]
 pub struct Team {
-    /// What the sequencer knows: it fails on nothing.
+    /// The sequencer's view. It includes every record, because the sequencer fails on none.
     view: Box<MemberView>,
-    /// Each role has its view in its own slot.
+    /// Whether each role has its own view in its own slot.
     parted: bool,
-    /// The first decision that a daemon would not have stored.
+    /// The first decision that a daemon would have refused to store.
     pub(super) forbidden: Option<Forbidden>,
     pub(super) escalation_tracker: EscalationTracker,
     pub(super) voter: Voter,
@@ -24,7 +24,7 @@ pub struct Team {
     pub(super) witness: Witness,
 }
 
-/// Lends the view to a role for as long as `with` takes.
+/// Lends the view to a role for the duration of `with`.
 #[inline(always)]
 fn lend<R: ViewRole, T>(view: &mut Box<MemberView>, role: &mut R, with: impl FnOnce(&mut R) -> T) -> T {
     std::mem::swap(view, role.view_slot());
@@ -33,7 +33,7 @@ fn lend<R: ViewRole, T>(view: &mut Box<MemberView>, role: &mut R, with: impl FnO
     result
 }
 
-/// Delivers a record that is in the view already.
+/// Delivers a record that is already folded into the view.
 #[inline(always)]
 fn deliver_to<R: ViewRole>(
     (actor, role): (Actor, &mut R),
@@ -48,7 +48,7 @@ fn deliver_to<R: ViewRole>(
 }
 
 impl Team {
-    /// Makes the roles of a member without history.
+    /// Creates the roles of a member with an empty log.
     pub fn new(settings: &Settings) -> Self {
         Self {
             view: Box::new(MemberView::new(settings.clone())),
@@ -61,22 +61,23 @@ impl Team {
         }
     }
 
-    /// Returns what the member knows.
+    /// Returns the member's view.
     pub fn view(&self) -> &MemberView {
         &self.view
     }
 
-    /// Returns what the promoter knows: less than the member, where it failed on a record.
+    /// Returns the promoter's view. It contains less than the member's view if the promoter failed on a record.
     pub fn promoter_view(&self) -> &MemberView {
         if self.parted { self.promoter.view() } else { &self.view }
     }
 
-    /// Returns what the promoter is about; it needs no view for that.
+    /// Returns the promoter's current activity, which does not depend on a view.
     pub fn activity(&self) -> &'static str {
         self.promoter.activity()
     }
 
-    /// Folds records, deciding nothing: whole batches. What a role is recorded to have failed on is left out for it.
+    /// Folds whole batches of records without making decisions. Each role skips the records on which the log shows that it
+    /// failed.
     pub fn fold(&mut self, records: &[Record]) {
         let mut rest = records;
         while !rest.is_empty() {
@@ -95,7 +96,7 @@ impl Team {
         }
     }
 
-    /// Gives each role a view of its own, for good.
+    /// Gives each role its own view permanently.
     pub fn part(&mut self) {
         if !std::mem::replace(&mut self.parted, true) {
             self.escalation_tracker.view_slot().clone_from(&self.view);
@@ -105,7 +106,7 @@ impl Team {
         }
     }
 
-    /// Returns a role that has parted from the others, as the shell of a daemon's role has it.
+    /// Returns a role that is separated from the others, as the shell of a daemon's role holds it.
     pub fn role_mut(&mut self, actor: Actor) -> &mut Role {
         match actor {
             Actor::EscalationTracker => &mut self.escalation_tracker,
@@ -115,13 +116,13 @@ impl Team {
         }
     }
 
-    /// Folds a record into what the sequencer knows, the roles aside.
+    /// Folds a record into the sequencer's view only, not into the roles.
     pub fn evolve_view(&mut self, record: &Record) {
         self.view.evolve(record);
     }
 
-    /// Puts a role that was folded anew into its place: from a fold of the log up to this batch, and from these
-    /// records of it, some left out.
+    /// Replaces a role with a rebuilt one. The role is rebuilt from `before`, the fold of the log up to this batch, and from
+    /// `records` of this batch except those in `failed`.
     pub fn rebuild(&mut self, actor: Actor, mut before: Self, records: &[Record], failed: &[Seq]) {
         before.part();
         fold_batch(before.role_mut(actor), actor.number(), records, failed);
@@ -152,7 +153,8 @@ impl Team {
         lend(&mut self.view, &mut self.witness, |r| r.deadlines(all));
     }
 
-    /// Returns the first role in which what was folded differs from what lived, both in words; `None` if none does.
+    /// Describes the first role whose folded state differs from its live state, with both states. Returns `None` if no role
+    /// differs.
     pub fn difference(mut folded: Self, mut live: Self) -> Option<String> {
         fn said<R: PartialEq + std::fmt::Debug>(folded: &R, live: &R) -> Option<String> {
             (folded != live).then(|| format!("folded {folded:?}\nlive   {live:?}"))

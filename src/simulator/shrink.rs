@@ -1,13 +1,13 @@
-//! Shrinking: leaves out the faults that are not needed to break the same invariant.
+//! Shrinks a scenario by removing the faults that are not needed to violate the same invariant.
 
 use super::run::run;
 use super::scenario::Scenario;
 
-/// Runs one shrinking may cost; a scenario of a hundred faults needs a few hundred.
+/// The maximum number of runs for shrinking one scenario. A scenario with a hundred faults needs a few hundred runs.
 const RUNS_MAX: usize = 5_000;
 
-/// Returns the scenario with as few faults as still break the invariant it breaks, or, once `go_on` says no, with the
-/// fewest so far; `None` if it breaks none.
+/// Returns the scenario with as few faults as possible that still violate the same invariant. Once `go_on` returns false,
+/// returns the smallest scenario found so far. Returns `None` if the scenario violates no invariant.
 pub fn shrink_while(scenario: &Scenario, mut go_on: impl FnMut() -> bool) -> Option<Scenario> {
     let id = run(scenario).broken?.id;
     let mut runs = 0;

@@ -1,5 +1,5 @@
-//! A daemon and a guard that don't see the PostgreSQL which answers them: they run in another container, or their
-//! configuration names another data directory (I1, I2). It decides nothing.
+//! Simulates a daemon and a guard that cannot see the PostgreSQL instance that answers them, because they run in another
+//! container or their configuration names another data directory (I1, I2). This module makes no decisions.
 
 use super::fact::Fact;
 use super::faults::RESTART;
@@ -8,22 +8,22 @@ use super::world::World;
 use crate::core::Nanos;
 use crate::events::{Actor, FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeReport};
 
-/// Where daemon and guard look for their PostgreSQL.
+/// Where the daemon and the guard expect to find their PostgreSQL instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Sight {
     #[default]
     Whole,
-    /// In another data directory; its processes can be seen.
+    /// In another data directory. The processes of the instance are visible.
     Elsewhere,
-    /// Where none of its processes can be seen.
+    /// In an environment where no process of the instance is visible.
     Hidden,
     /// At the port of another cluster's primary.
     OtherCluster,
 }
 
 impl World {
-    /// Daemon and guard are started anew, and look there from then on. `alone`: PostgreSQL goes on, as it does where no service
-    /// manager ties it to its guard.
+    /// Restarts the daemon and the guard with a different `sight`. With `alone`, PostgreSQL keeps running, as it does if no
+    /// service manager binds it to its guard.
     pub(super) fn turn_sight(&mut self, id: MemberId, sight: Sight, alone: bool) {
         self.crash_daemon(id);
         if alone {
@@ -36,7 +36,8 @@ impl World {
         self.daemon_returns(id, self.now().plus(RESTART));
     }
 
-    /// The prober looks who answers, before it tells the answer. What would say nothing new is left out here.
+    /// Reports the identity of the instance that answered, as the prober does before it reports the response. The simulator
+    /// omits reports that contain nothing new.
     pub(super) fn tell_identity(&mut self, id: MemberId, report: &ProbeReport) {
         let ProbeReport::Answered(answer) = report else { return };
         let now = self.now();
@@ -54,7 +55,7 @@ impl World {
             return;
         }
         let identity = match sight {
-            _ if unknown => PostgresIdentity::Unknown { why: "postmaster.pid can't be read".to_owned() },
+            _ if unknown => PostgresIdentity::Unknown { why: "could not read postmaster.pid".to_owned() },
             Sight::Whole => PostgresIdentity::Own,
             Sight::Elsewhere | Sight::OtherCluster => {
                 PostgresIdentity::Elsewhere { directory: "/data/moved".to_owned() }
@@ -66,8 +67,8 @@ impl World {
         self.observe(id, Actor::HeartbeatProber, seen);
     }
 
-    /// Whether a fence finds nothing of the PostgreSQL that runs. One that works elsewhere is found by a daemon that it has
-    /// answered.
+    /// Returns whether a fence would find no process of the running PostgreSQL instance. An instance in another data directory
+    /// is found only by a daemon that has received a response from it.
     pub(super) fn fences_blindly(&self, id: MemberId) -> bool {
         let node = self.node(id);
         match node.sight {
@@ -77,21 +78,21 @@ impl World {
         }
     }
 
-    /// L7, where nothing is found: what is left of PostgreSQL is told by whether anybody listens for it still, which says
-    /// nothing of a backend that outlived its postmaster.
+    /// Performs a fence that finds no process (L7). The outcome depends on whether the instance still listens for connections,
+    /// which does not reveal a backend that outlived its postmaster.
     pub(super) fn fence_blindly(&mut self, id: MemberId) {
         self.fact(Fact::FenceBegan { member: id, by_guard: false, was_writable: false });
-        self.tell(|_| format!("m{} FENCE finds nothing", id.0));
+        self.tell(|_| format!("m{} FENCE finds no PostgreSQL process", id.0));
         let took = Nanos(3_000_000);
         let node = self.node_mut(id);
         node.guard.begin_fence();
         node.guard.fencing = false;
         let sight = node.sight;
         let Some(p) = node.postgres.as_mut() else { return };
-        // Another container's data directory is the same volume; another directory is sealed in vain.
+        // The data directory in another container is the same volume. Sealing a different directory has no effect.
         p.signal |= sight == Sight::Hidden;
         let nothing_left = !p.lives();
-        let trouble = (!nothing_left).then(|| "it answers still".to_owned());
+        let trouble = (!nothing_left).then(|| "PostgreSQL still responds".to_owned());
         let outcome = FenceOutcome { sealed: true, nothing_left, killed: 0, took, trouble };
         self.for_daemon(id, took, Happening::FenceEnded(Box::new(outcome)));
     }

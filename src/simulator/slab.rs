@@ -1,16 +1,17 @@
-//! What is too large to be moved with every event of the queue: it is put down once, and the event carries its number.
-//! It performs nothing.
+//! Stores payloads that are too large to be moved with every event in the queue. A payload is stored once, and the event
+//! carries its index. This module performs no events.
 
 use crate::events::{Event, Observation, ProbeFailure, ProbeReport};
 
-/// The number of something that was put down. It is to be taken, once, by whoever handles or drops the event.
+/// The index of a stored payload. The code that handles or drops the event must take the payload exactly once.
 #[derive(Debug)]
-#[must_use = "what is put down takes memory until it is taken"]
+#[must_use = "a stored payload occupies memory until it is taken"]
 pub struct Parcel(usize);
 
-/// What can be put down. It is moved whole: what is told apart on its way, as an `Option` is, is moved in pieces.
+/// A payload that can be stored. It is moved in one piece, whereas a value whose variant is inspected on the way, such as an
+/// `Option`, is moved in several pieces.
 pub(super) trait Load {
-    /// What lies where nothing was put down.
+    /// The placeholder in an empty slot.
     const NOTHING: Self;
 }
 
@@ -22,7 +23,7 @@ impl Load for ProbeReport {
     const NOTHING: Self = Self::Failed(ProbeFailure::Refused);
 }
 
-/// Things that were put down.
+/// The stored payloads.
 pub(super) struct Parcels<T> {
     slots: Vec<T>,
     free: Vec<usize>,
@@ -35,7 +36,7 @@ impl<T> Default for Parcels<T> {
 }
 
 impl<T: Load> Parcels<T> {
-    /// Puts something down.
+    /// Stores a payload.
     #[inline(always)]
     pub(super) fn put(&mut self, thing: T) -> Parcel {
         let slot = match self.free.pop() {
@@ -45,7 +46,7 @@ impl<T: Load> Parcels<T> {
                 self.slots.len() - 1
             }
         };
-        // Nothing lies there, which need not be dropped.
+        // The slot contains the placeholder, which need not be dropped.
         std::mem::forget(std::mem::replace(&mut self.slots[slot], thing));
         Parcel(slot)
     }

@@ -12,7 +12,7 @@ use pgfo_replay::Seq;
 /// The disk of a host at one instant.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Snapshot {
-    /// The number of the fault that took it.
+    /// The index of the fault that took the snapshot.
     fault: usize,
     member: MemberId,
     records: usize,
@@ -46,7 +46,8 @@ impl World {
         self.queue.at(restore_at, Event::FaultEnds(fault));
     }
 
-    /// A real log is flushed every two seconds. The simulator does that only while it matters: peers recognize a restore by it.
+    /// Flushes the log while a snapshot exists. A real log is flushed every two seconds, but the simulator does that only when
+    /// it matters: peers recognize a restore by the flushed position.
     pub(super) fn flush_for_snapshot(&mut self, id: MemberId) {
         if self.snapshots.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! A simulated daemon starts its PostgreSQL again, as the product's hand does. It decides nothing.
+//! Simulates a daemon that restarts its PostgreSQL instance, as the real actor does. This module makes no decisions.
 
 use super::postgres::{Postgres, Process};
 use super::queue::{Event, Happening};
@@ -6,15 +6,15 @@ use super::world::World;
 use crate::core::Nanos;
 use crate::events::{Actor, MemberId, Observation, StartOutcome};
 
-/// Two looks find the same.
+/// The time until two checks have found the same state.
 const LEFT_TOLD: Nanos = Nanos::from_millis(400);
-/// The question how it may start, and the command.
+/// The time for asking how the instance may start, and for running the command.
 const STARTS: Nanos = Nanos::from_millis(50);
-/// The command waits until it answers.
+/// The time for which the command waits until the instance responds.
 const STARTED: Nanos = Nanos::from_millis(2_200);
 
 impl World {
-    /// The actor that watches the postmaster looks once whose service it is.
+    /// Reports the systemd unit of the postmaster, which the actor that monitors the postmaster determines once.
     pub(super) fn tell_unit(&mut self, id: MemberId) {
         if self.scenario.postgres_unit {
             let unit = Some("postgresql.service".to_owned());
@@ -22,7 +22,8 @@ impl World {
         }
     }
 
-    /// The actor that watches the postmaster tells how it was left. What the operator stopped he starts himself.
+    /// Reports how PostgreSQL was stopped, as the actor that monitors the postmaster does. An instance that the operator
+    /// stopped is left for the operator to start.
     pub(super) fn tell_left(&mut self, id: MemberId) {
         if !self.scenario.started_by_pgfo {
             return;
@@ -34,18 +35,18 @@ impl World {
         self.for_daemon(id, LEFT_TOLD, Happening::Observed(Actor::PostgresController, left));
     }
 
-    /// Stopped in order, and by whoever has to start it.
+    /// Stops PostgreSQL cleanly for a restart. The component that is responsible for the instance then starts it.
     pub(super) fn restart_in_order(&mut self, id: MemberId) {
         let up = |p: &&Postgres| p.process == Process::Up;
         let Some(run) = self.node(id).postgres.as_ref().filter(up).map(|p| p.run) else { return };
         self.postgres_killed(id, run);
-        // Its end has begun another run.
+        // The exit has assigned a new run number.
         self.at_postgres(id, |p| p.ended_in_order = Some(p.run));
     }
 
     pub(super) fn start_again(&mut self, id: MemberId) {
         let now = self.now();
-        let why = || "it does not start".to_owned();
+        let why = || "PostgreSQL failed to start".to_owned();
         let outcome = match self.node(id).start_fails {
             Some((true, until)) if now < until => StartOutcome::Touched { why: why() },
             Some((false, until)) if now < until => StartOutcome::Failed { why: why() },

@@ -1,5 +1,5 @@
-//! A simulated standby replays a timeline that somebody else left in the WAL archive, and its daemon compares it with the primary
-//! (E13, R3).
+//! Simulates a standby that replays a timeline which another server left in the WAL archive, and the daemon's comparison of
+//! that standby with the primary (E13, R3).
 
 use super::postgres::{Postgres, Process};
 use super::queue::Event;
@@ -8,8 +8,8 @@ use crate::core::{Nanos, Plant, planted};
 use crate::events::{Actor, HistoryCheck, Lsn, MemberId, Observation};
 
 impl World {
-    /// The standby loses its stream, and finds a timeline in the archive that forks off where it stands. A frozen standby does not
-    /// read the archive.
+    /// Makes the standby lose its replication connection and find a timeline in the archive that forks at its current position.
+    /// A frozen standby does not read the archive.
     pub(super) fn follow_stray_timeline(&mut self, id: MemberId, bytes: u64) {
         let streams = |p: &&Postgres| p.process == Process::Up && p.in_recovery && !p.held && !p.freezes;
         let Some(p) = self.node(id).postgres.as_ref().filter(streams).filter(|_| self.is_whole(id)) else {
@@ -27,7 +27,7 @@ impl World {
         self.plan_rebuild(id);
     }
 
-    /// Reports to the roles what the comparison with the primary finds, once the standby has answered a probe.
+    /// Reports the result of the comparison with the primary to the roles, once the standby has answered a probe.
     pub(super) fn check_history(&mut self, id: MemberId) {
         let node = self.node(id);
         let Some((view, p)) = node.view().zip(node.postgres.as_ref()).filter(|(_, p)| p.in_recovery) else {
@@ -40,7 +40,9 @@ impl World {
         let differs =
             stray && theirs.is_some_and(|theirs| self.histories.shared(p.branch, theirs.branch).is_none());
         let check = match view.foreign_history {
-            None if differs => HistoryCheck::Foreign { why: "it has replayed a stray timeline".to_owned() },
+            None if differs => {
+                HistoryCheck::Foreign { why: "the standby has replayed a stray timeline".to_owned() }
+            }
             Some(_) if !stray => HistoryCheck::Replaced,
             None | Some(_) => return,
         };

@@ -1,5 +1,5 @@
-//! The swarm: from a seed to a scenario. Size, timings, which faults and how many differ from seed to
-//! seed, so that each seed is bad in its own way.
+//! The swarm, which generates a scenario from a seed. The cluster size, the timings, and the kinds and number of faults differ
+//! between seeds, so that each seed stresses the cluster in a different way.
 
 use super::draw::{Domain, Draw, Draws};
 use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
@@ -13,18 +13,18 @@ use super::swarm_rare::{
 };
 use crate::events::{Fencing, MemberId};
 
-/// Kinds of faults a swarm draws from.
+/// The number of fault kinds that a swarm draws from.
 const KINDS: u64 = 35;
-/// Faults begin this late at most; in some swarms before the first adoption is done.
+/// The latest time from which faults may begin. In some swarms they begin before the first adoption is complete.
 const QUIET_MS: u64 = 15_000;
-/// Kinds from here on are several faults that belong together.
+/// Kinds from this number on are series of related faults.
 const SERIES: u64 = 32;
 const SWIZZLE: u64 = 32;
 const CRASH_LOOP: u64 = 33;
-/// What is left after the faults: the bound of V1 and V2, and some.
+/// The time that remains after the faults: the bound of V1 and V2, plus a margin.
 const AFTER_MS: u64 = 180_000;
 
-/// Draws of a part of a seed, one after the other.
+/// A sequence of random draws for one part of a seed.
 pub(super) struct Dice {
     pub(super) draws: Draws,
     pub(super) domain: Domain,
@@ -32,7 +32,7 @@ pub(super) struct Dice {
 }
 
 impl Dice {
-    /// Makes the draws of a seed, or of a part of it that has a key of its own.
+    /// Creates the draws of a seed, or of a part of a seed that has its own key.
     pub(super) fn new(key: u64, domain: Domain) -> Self {
         Self { draws: Draws::new(key), domain, next: 1 }
     }
@@ -50,18 +50,18 @@ impl Dice {
         self.next().below(count) == 0
     }
 
-    /// Short, about a lease, or long.
+    /// Returns a duration that is short, about one lease, or long.
     pub(super) fn length_ms(&mut self) -> u64 {
         let (low, high) = self.pick(&[(50, 1_500), (1_500, 8_000), (8_000, 60_000)]);
         self.next().between(low, high)
     }
 }
 
-/// What faults are drawn for: the members of a seed, and the time in which faults begin.
+/// The input for drawing faults: the members of a seed, and the period in which faults begin.
 pub(super) struct Stage {
     pub(super) seed: u64,
     pub(super) all: Vec<MemberId>,
-    /// Those with PostgreSQL.
+    /// The members with PostgreSQL.
     pub(super) data: Vec<MemberId>,
     pub(super) quiet_ms: u64,
     pub(super) for_ms: u64,
@@ -81,7 +81,7 @@ pub fn swarm(seed: u64) -> Scenario {
     swarm_of(seed, None)
 }
 
-/// As [`swarm`], but the scenario ends at `end_ms`; the faults last as long as that allows.
+/// Like [`swarm`], but the scenario ends at `end_ms`. The faults continue for as long as that allows.
 pub fn swarm_lasting(seed: u64, end_ms: u64) -> Scenario {
     swarm_of(seed, Some(end_ms))
 }
@@ -195,9 +195,9 @@ fn some_of(s: &mut Dice, all: &[MemberId]) -> Vec<MemberId> {
 }
 
 fn faults(s: &mut Dice, stage: &Stage) -> Vec<TimedFault> {
-    // Which kinds occur at all is drawn first: a swarm of all kinds is the same soup each time.
+    // The enabled kinds are drawn first, because swarms that contain all kinds would all behave alike.
     let enabled: Vec<u64> = (0..KINDS).filter(|_| s.next().happens(350)).collect();
-    // How bad it gets: a fault every eight seconds, or one a second.
+    // The intensity ranges from one fault every eight seconds to one fault per second.
     let every_ms = s.pick(&[8_000, 8_000, 8_000, 3_000, 1_000]);
     let count = s.next().between(1, 1 + stage.for_ms / every_ms);
     let mut f = Dice::new(stage.seed ^ 0xFA17, Domain::Swarm);
@@ -216,13 +216,13 @@ fn faults(s: &mut Dice, stage: &Stage) -> Vec<TimedFault> {
     faults
 }
 
-/// Several faults that belong together.
+/// Returns a series of related faults.
 fn series(s: &mut Dice, kind: u64, all: &[MemberId], at_ms: u64) -> Vec<TimedFault> {
     let member = s.pick(all);
     let others: Vec<MemberId> = all.iter().copied().filter(|m| *m != member).collect();
     let times = s.next().between(2, 6);
     match kind {
-        // One link after the other is clogged, and they come back in another order.
+        // The links are clogged one after another, and recover in a different order.
         SWIZZLE => others
             .iter()
             .map(|other| {
@@ -235,14 +235,14 @@ fn series(s: &mut Dice, kind: u64, all: &[MemberId], at_ms: u64) -> Vec<TimedFau
                 TimedFault { at_ms: begins, fault }
             })
             .collect(),
-        // A daemon that dies again and again.
+        // A daemon dies repeatedly.
         CRASH_LOOP => (0..times)
             .map(|n| {
                 let fault = Fault::KillDaemon { member, for_ms: s.next().between(50, 2_000) };
                 TimedFault { at_ms: at_ms + n * s.next().between(300, 2_500), fault }
             })
             .collect(),
-        // A process that gets no time, and then does everything at once.
+        // A process gets no CPU time, and then handles all pending events at once.
         _ => (0..times)
             .map(|n| {
                 let fault = Fault::FreezeDaemon { member, for_ms: s.next().between(200, 1_500) };
@@ -296,8 +296,8 @@ fn one_fault(s: &mut Dice, kind: u64, stage: &Stage) -> Option<Fault> {
         18 => Fault::Duplicate { permille: s.next().between(10, 400), for_ms },
         19 => Fault::Delay { up_to_ms: s.next().between(5, 3_000), for_ms },
         20 => Fault::SlowDisk { member, flush_ms: s.next().between(50, 4_000), for_ms },
-        // A log that is restored together with its head file can't be told from a whole one until a peer's
-        // heartbeat comes: a scenario of its own, not part of the swarm.
+        // A log that is restored together with its head file cannot be distinguished from an intact log until a peer's
+        // heartbeat arrives. That case has its own scenario and is not part of the swarm.
         21 => match s.next().below(4) {
             3 => Fault::LogRefuses { member },
             0 => Fault::DiskFull { member, for_ms },

@@ -4,7 +4,7 @@ use super::draw::Domain;
 use super::fault::{Fault, TimedFault};
 use super::swarm::{Dice, Stage};
 
-/// A clone at another address. In half of these seeds it boots while the original's daemon is away or cut off.
+/// Returns a clone at another address. In half of these seeds, the clone boots while the original's daemon is down or cut off.
 pub(super) fn clones(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x00C1_07E5, Domain::Fault);
     if !dice.one_in(20) {
@@ -24,10 +24,10 @@ pub(super) fn clones(stage: &Stage) -> Vec<TimedFault> {
     [Some(clone), gap].into_iter().flatten().map(|fault| TimedFault { at_ms, fault }).collect()
 }
 
-/// A pause during which the primary's host is restored from a snapshot. `drawn` are the other faults of the seed.
+/// Returns a pause during which the primary's host is restored from a snapshot. `drawn` contains the other faults of the seed.
 pub(super) fn restored_snapshots(stage: &Stage, drawn: &[TimedFault]) -> Vec<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x0057_A950, Domain::Fault);
-    // A role that panics on the heartbeat which reveals the restore misses it; that is an unnoticed rollback.
+    // A role that panics on the heartbeat that reveals the restore misses it, which would be an unnoticed rollback.
     if !dice.one_in(20) || drawn.iter().any(|timed| matches!(timed.fault, Fault::RolePanics { .. })) {
         return Vec::new();
     }

@@ -1,4 +1,5 @@
-//! What one seed in so many has besides, each by draws of its own: all other seeds run as they would without it.
+//! Generates features that only a fraction of the seeds have. Each feature uses its own draws, so all other seeds run as they
+//! would without it.
 
 use super::draw::Domain;
 use super::fault::{Fault, PromotionFault, TimedFault, Unserving};
@@ -6,7 +7,7 @@ use super::scenario::{ScenarioMember, Timings};
 use super::swarm::{Dice, Stage};
 use crate::events::MemberId;
 
-/// Lets some standbys stream from one before them, which can make no circle.
+/// Lets some standbys stream from an earlier standby in the list, which cannot create a cycle.
 pub(super) fn cascade(seed: u64, members: &mut [ScenarioMember], primary: MemberId) {
     let mut dice = Dice::new(seed ^ 0x0CA5_CADE, Domain::Swarm);
     if !dice.one_in(10) {
@@ -16,15 +17,15 @@ pub(super) fn cascade(seed: u64, members: &mut [ScenarioMember], primary: Member
     let standbys: Vec<usize> = (0..members.len()).filter(is_standby).collect();
     for (before, standby) in standbys.iter().enumerate().skip(1) {
         let above = dice.pick(&standbys[..before]);
-        // The first that can always does, so that there is one.
+        // The first eligible standby always cascades, so that at least one does.
         if dice.next().happens(500) || before == 1 {
             members[*standby].upstream = u8::try_from(above).ok().map(MemberId);
         }
     }
 }
 
-/// Draws how long signs of life count, how elections are timed, and which lag is too much. What no daemon would take is
-/// never drawn.
+/// Draws the time limit for signs of life, the election timings and the maximum replication lag. Values that a daemon would
+/// reject are never drawn.
 pub(super) fn more_timings(seed: u64, timings: &mut Timings) {
     let mut dice = Dice { next: 0, ..Dice::new(seed ^ 0x7131_1265, Domain::Swarm) };
     if !dice.one_in(5) {
@@ -38,12 +39,13 @@ pub(super) fn more_timings(seed: u64, timings: &mut Timings) {
     timings.lag_bytes_max = dice.pick(&[None, None, Some(100_000), Some(2_000_000)]);
 }
 
-/// Whether the members of a seed's cluster have a WAL archive.
+/// Returns whether the cluster of a seed has a WAL archive.
 pub(super) fn has_archive(seed: u64) -> bool {
     Dice::new(seed ^ 0x0A2C_41FE, Domain::Swarm).one_in(5)
 }
 
-/// Where there is an archive: a standby replays a stray timeline from it, and often the primary dies soon afterwards.
+/// Returns faults for a cluster with an archive: a standby replays a stray timeline, and the primary often dies soon
+/// afterwards.
 pub(super) fn stray_timeline(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x057A_A7E1, Domain::Fault);
     if !has_archive(stage.seed) || !dice.one_in(3) {
@@ -56,18 +58,19 @@ pub(super) fn stray_timeline(stage: &Stage) -> Vec<TimedFault> {
     std::iter::once(stray).chain(dice.one_in(2).then_some(killed)).collect()
 }
 
-/// Whether the operator makes members whole by `pgfo rejoin`.
+/// Returns whether the operator uses `pgfo rejoin` to repair members.
 pub(super) fn rejoins(seed: u64) -> bool {
     Dice::new(seed ^ 0x02E7_0135, Domain::Swarm).one_in(5)
 }
 
-/// The limit of automatic rejoins, in a third of the seeds that have rejoins. A lease's worth of writes is about 200 kB.
+/// Returns the loss limit of automatic rejoins for a third of the seeds that have rejoins. The writes during one lease amount
+/// to about 200 kB.
 pub(super) fn rejoin_loss_max(seed: u64) -> Option<u64> {
     let drawn = |salt: u64, one_in| Dice::new(seed ^ salt, Domain::Swarm).one_in(one_in);
     (rejoins(seed) && drawn(0x0105_53A8, 3)).then(|| if drawn(0x0105_53A9, 2) { 32 << 10 } else { 16 << 20 })
 }
 
-/// Whether the fence after a postmaster's end goes before its flush.
+/// Returns whether the fence after a postmaster's exit starts before its flush.
 pub(super) fn sweeps_at_once(seed: u64) -> bool {
     Dice::new(seed ^ 0x005E_EE95, Domain::Swarm).one_in(10)
 }
@@ -76,17 +79,18 @@ fn starts(seed: u64, next: u64) -> Dice {
     Dice { next, ..Dice::new(seed ^ 0x0057_A275, Domain::Swarm) }
 }
 
-/// Whether the daemons start what was fenced or died.
+/// Returns whether the daemons restart an instance that was fenced or died.
 pub(super) fn starts_again(seed: u64) -> bool {
     starts(seed, 0).one_in(5)
 }
 
-/// Whether they know its systemd unit, and leave it to that one at first.
+/// Returns whether the daemons know PostgreSQL's systemd unit, and let that unit start the instance first.
 pub(super) fn knows_unit(seed: u64) -> bool {
     starts_again(seed) && starts(seed, 20).one_in(3)
 }
 
-/// Standbys that can't be started, that another cluster's PostgreSQL answers for, or where a failover would stumble.
+/// Returns faults in which a standby cannot be started, an instance of another cluster answers in its place, or a readiness
+/// check fails.
 pub(super) fn strange_standbys(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x57A2_D3B1, Domain::Swarm) };
     if !dice.one_in(10) {
@@ -105,7 +109,7 @@ pub(super) fn strange_standbys(stage: &Stage) -> Vec<TimedFault> {
     (0..dice.next().between(1, 3)).map(|_| one(dice)).collect()
 }
 
-/// Primaries that die within a record, and PostgreSQLs that their service managers restart.
+/// Returns faults in which a primary dies in the middle of a WAL record, or a service manager restarts an instance.
 pub(super) fn torn_records(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut starts(stage.seed, 1);
     let (tears, bytes, at_ms) = (dice.one_in(5), dice.pick(&[100, 10_000, 1_000_000]), stage.at_ms(dice));
@@ -116,7 +120,8 @@ pub(super) fn torn_records(stage: &Stage) -> Vec<TimedFault> {
     tears.then_some(torn).into_iter().chain(restarts.then_some(restarted)).collect()
 }
 
-/// A daemon that does not see its PostgreSQL, which is tied to its guard, as the units do it. Alone, it is beyond any rule.
+/// Returns a fault in which a daemon cannot see its PostgreSQL instance. The instance is bound to its guard, as in the systemd
+/// units, because no rule can protect an instance that keeps running alone.
 pub(super) fn unseen(stage: &Stage) -> Option<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x1DE2_717F, Domain::Fault);
     if !dice.one_in(20) {
@@ -131,7 +136,7 @@ pub(super) fn unseen(stage: &Stage) -> Option<TimedFault> {
     Some(TimedFault { at_ms, fault })
 }
 
-/// A daemon that can't look who answers, and a promotion that is told too late to count.
+/// Returns a fault in which a daemon cannot identify the instance that answers, or a promotion is reported too late to count.
 pub(super) fn untold(stage: &Stage) -> Option<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x0017_701D, Domain::Fault);
     if !dice.one_in(20) {
@@ -146,7 +151,7 @@ pub(super) fn untold(stage: &Stage) -> Option<TimedFault> {
     Some(TimedFault { at_ms, fault })
 }
 
-/// Names that stop resolving, and primaries that live without serving.
+/// Returns faults in which host names stop resolving, or a running primary does not serve clients.
 pub(super) fn serving_faults(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x5E12_71C3, Domain::Fault);
     let mut faults = Vec::new();
@@ -157,14 +162,14 @@ pub(super) fn serving_faults(stage: &Stage) -> Vec<TimedFault> {
         let at_ms = stage.at_ms(dice);
         let for_ms = dice.next().between(2_000, 60_000);
         let first = dice.pick(&stage.all);
-        // The first with PostgreSQL from there on.
+        // The first member with PostgreSQL, starting from `first`.
         let member = stage.data.iter().find(|m| **m >= first).copied().unwrap_or(stage.data[0]);
         let how = match dice.next().below(5) {
             0 => Unserving::NoCommits,
             1 => Unserving::NoSessions,
             2 => Unserving::StopHangs,
             _ => {
-                // One name server for all, mostly.
+                // Usually all members share one name server.
                 let struck = if dice.next().happens(300) { vec![member] } else { stage.all.clone() };
                 let fails = |member| TimedFault { at_ms, fault: Fault::NamesFail { member, for_ms } };
                 faults.extend(struck.into_iter().map(fails));
@@ -176,7 +181,7 @@ pub(super) fn serving_faults(stage: &Stage) -> Vec<TimedFault> {
     faults
 }
 
-/// An operator who has the primary give over, perhaps to a member that can't.
+/// Returns switchover requests, some of which name a member that cannot take over.
 pub(super) fn switchovers(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0061_7E5F, Domain::Swarm) };
     if !dice.one_in(10) {
@@ -191,7 +196,7 @@ pub(super) fn switchovers(stage: &Stage) -> Vec<TimedFault> {
     (0..dice.next().between(1, 4)).map(|_| asked(dice)).collect()
 }
 
-/// An operator who pauses the cluster, may restart a PostgreSQL, and may end the pause before its time is up.
+/// Returns a pause by the operator, who may restart a PostgreSQL instance and may end the pause early.
 pub(super) fn pauses(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0009_A05E, Domain::Swarm) };
     if !dice.one_in(10) {
@@ -210,7 +215,8 @@ pub(super) fn pauses(stage: &Stage) -> Vec<TimedFault> {
     std::iter::once(paused).chain(resumed).chain(restarted).chain(vouched).collect()
 }
 
-/// Guards that die in company: with their daemon, with their PostgreSQL, again and again, or as the lease runs out.
+/// Returns faults in which a guard dies together with its daemon, together with its PostgreSQL instance, repeatedly, or just as
+/// the lease expires.
 pub(super) fn guards_die(stage: &Stage, lease_ms: u64) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0006_0A2D, Domain::Swarm) };
     if !dice.one_in(5) {
@@ -221,14 +227,14 @@ pub(super) fn guards_die(stage: &Stage, lease_ms: u64) -> Vec<TimedFault> {
     let guard = Fault::KillGuard { member };
     let daemon = Fault::KillDaemon { member, for_ms: dice.next().between(50, 3_000) };
     match dice.next().below(4) {
-        // One that looks for memory, or an upgrade, ends both.
+        // The OOM killer or an upgrade ends both processes.
         0 => vec![timed(at_ms, daemon), timed(at_ms, guard)],
         1 => vec![timed(at_ms, Fault::KillBoundGuard { member })],
         2 => {
             let every_ms = dice.next().between(100, 1_500);
             (0..dice.next().between(2, 6)).map(|n| timed(at_ms + n * every_ms, guard.clone())).collect()
         }
-        // Nobody extends the lease any more, and the guard dies before it ends.
+        // The lease is no longer extended, and the guard dies before the lease expires.
         _ => {
             dice.next = 7;
             let other = stage.all.iter().copied().filter(|m| *m != member).collect();
@@ -241,7 +247,7 @@ pub(super) fn guards_die(stage: &Stage, lease_ms: u64) -> Vec<TimedFault> {
     }
 }
 
-/// An operator who has others vote, and asks again until it is done.
+/// Returns requests to change the voters. The operator repeats each request until the change is complete.
 pub(super) fn changed_voters(stage: &Stage) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0003_3B0E, Domain::Swarm) };
     if !dice.one_in(10) {
@@ -260,7 +266,7 @@ pub(super) fn changed_voters(stage: &Stage) -> Vec<TimedFault> {
     asked
 }
 
-/// Standbys that fall far behind, and then a primary that crashes, is stopped or loses its host.
+/// Returns faults in which standbys fall far behind, and the primary then crashes, is stopped or loses its host.
 pub(super) fn stale_standbys(stage: &Stage, primary: MemberId) -> Vec<TimedFault> {
     let dice = &mut Dice { next: 0, ..Dice::new(stage.seed ^ 0x0057_A1E5, Domain::Swarm) };
     if !dice.one_in(20) {

@@ -1,14 +1,15 @@
-//! What a simulated operator asks for with `pgfo member`: that others vote, or that a member goes or comes back.
+//! Builds the requests that a simulated operator makes with `pgfo member`: to change the voters, to remove a member, or to add
+//! it again.
 
 use crate::core::MemberView;
 use crate::events::{ListedMember, MemberId, MemberList};
 
-/// Returns the list that a member would ask the primary for, so that these vote.
+/// Returns the member list that a member would request from the primary so that the selected members vote.
 pub(super) fn wish_for_voters(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {
     wish_for(view, |number, m| m.votes = votes(number))
 }
 
-/// Returns the list that a member would ask the primary for, so that this one is a member, or is none.
+/// Returns the member list that a member would request from the primary to remove `member` or to add it again.
 pub(super) fn wish_for_member(view: &MemberView, member: MemberId, removed: bool) -> MemberList {
     wish_for(view, |number, m| {
         if number == member {
@@ -23,7 +24,7 @@ fn wish_for(view: &MemberView, change: impl Fn(MemberId, &mut ListedMember)) -> 
         let mut listed = ListedMember {
             name: m.name.clone(),
             address: String::new(),
-            // Who has left counts as a witness for the time being.
+            // A removed member temporarily counts as a witness.
             conninfo: (!m.witness || view.has_left(number)).then(String::new),
             location: String::new(),
             votes: m.votes,

@@ -1,5 +1,5 @@
-//! The simulated world: all members, the network, the clients, one queue. It moves from event to event
-//! and tells facts; it judges nothing.
+//! The simulated world: all members, the network, the clients and a single event queue. The world advances from event to event
+//! and reports facts. It checks no invariants.
 
 use super::clones::ClonedHost;
 use super::course::Course;
@@ -25,10 +25,10 @@ use pgfo_replay::simulation::TraceHash;
 use pgfo_replay::{Answers, Seq};
 use std::hash::Hash;
 
-/// Within so long after it goes on, a process has taken up all that waited for it.
+/// A resumed process handles all of its pending events within this time.
 const WAKING_MAX: Nanos = Nanos::from_millis(2);
 
-/// The world.
+/// The simulated world.
 pub struct World {
     pub scenario: Scenario,
     pub draws: Draws,
@@ -41,39 +41,38 @@ pub struct World {
     pub histories: Histories,
     /// Whether every member's log was lost at once.
     pub every_log_lost: bool,
-    /// Whether a switchover may go wrong without a fault.
+    /// Whether a switchover may fail without an injected fault.
     pub has_mishaps: bool,
-    /// Whether what happens is told: not when a run is only repeated, whose first time was judged.
+    /// Whether facts are reported. This is false for the repetition of a run that was already checked.
     pub(super) told: bool,
-    /// What happened since the invariants looked last.
+    /// The facts since the last check of the invariants.
     pub facts: Vec<Fact>,
-    /// The run so far, in a number.
+    /// A hash of the run so far.
     pub trace: TraceHash,
-    /// Numbers of runs, of writes, of draws.
+    /// The counter that numbers runs, writes and draws.
     pub(super) counter: u64,
     pub healed: bool,
     pub promotions: u64,
     pub batches: u64,
-    /// Lines for machines and tests: records and faults as they are, when asked for.
+    /// The machine-readable lines for tools and tests, if requested: records and faults in raw form.
     pub story: Option<Vec<String>>,
-    /// The same for people, when asked for besides.
+    /// The human-readable story, if it was requested in addition.
     pub(super) telling: Option<Telling>,
-    /// What it came to, when asked for.
+    /// The summary of the run, if requested.
     pub(super) course: Option<Course>,
-    /// The rare states that members' records showed.
+    /// The rare states that were recognized in the members' records.
     pub(super) noted: Noted,
     pub(super) scratch: Scratch,
-    /// Messages on their way, as they will be observed.
+    /// The messages in transit, in the form in which they will be observed.
     pub(super) messages: Parcels<LogEvent>,
-    /// Reports of probes on their way.
+    /// The probe reports in transit.
     pub(super) reports: Parcels<ProbeReport>,
 }
 
-/// Lists that are empty between two observations, kept for their memory. An observation within an
-/// observation takes new ones.
+/// Buffers that are empty between two observations and are kept to reuse their memory. A nested observation allocates new ones.
 #[derive(Default)]
 pub(super) struct Scratch {
-    /// How many of `effects` each record has, in order, that may be performed at once.
+    /// For each record in order, the number of its `effects` that may be performed at once.
     pub(super) at_once: Vec<(Seq, usize)>,
     pub(super) answers: Answers<LogEvent>,
     pub(super) batch: Vec<Record>,
@@ -83,8 +82,8 @@ pub(super) struct Scratch {
 }
 
 impl World {
-    /// Makes the world at the beginning of a scenario: PostgreSQL streams, no daemon has run yet. Logs are
-    /// written into spare memory, if there is any.
+    /// Creates the world at the start of a scenario: replication is running, and no daemon has run yet. The logs reuse the
+    /// buffers in `spare`, if there are any.
     pub fn new(scenario: Scenario, spare: &mut Vec<Vec<Record>>) -> Self {
         let draws = Draws::new(scenario.seed);
         let members = scenario.members.len();
@@ -195,7 +194,7 @@ impl World {
         self.queue.at(SimNanos::from_millis(self.scenario.heal_at_ms), Event::Heal);
     }
 
-    // ---- small questions --------------------------------------------------------------------
+    // ---- queries ----------------------------------------------------------------------------
 
     pub fn now(&self) -> SimNanos {
         self.queue.now()
@@ -220,7 +219,7 @@ impl World {
         self.draws.draw(Domain::Identity, &[u64::from(id.0), number]).bits() | 1
     }
 
-    /// Draws a length between two numbers of microseconds for something PostgreSQL does.
+    /// Draws the duration of a PostgreSQL operation, between `low` and `high` microseconds.
     pub(super) fn takes_us(&mut self, id: MemberId, low: u64, high: u64) -> Nanos {
         let number = self.fresh();
         let draw = self.draws.draw(Domain::Postgres, &[u64::from(id.0), number]);
@@ -240,7 +239,7 @@ impl World {
         }
     }
 
-    /// Tells what happens around the members.
+    /// Adds an event around the members to the story.
     pub(super) fn tell(&mut self, line: impl FnOnce(&Self) -> String) {
         if self.story.is_some() {
             let (at, line) = (self.now(), line(self));
@@ -258,19 +257,19 @@ impl World {
         }
     }
 
-    /// Queues something for a member's running daemon.
+    /// Queues an event for a member's running daemon.
     pub(super) fn for_daemon(&mut self, id: MemberId, after: Nanos, happening: Happening) {
         if let Some(run) = self.node(id).daemon_run() {
             self.queue.after(after, Event::Daemon(id, run, happening));
         }
     }
 
-    // ---- moving -----------------------------------------------------------------------------
+    // ---- event loop -------------------------------------------------------------------------
 
-    /// Does the next thing before `end`; false when there is none.
+    /// Handles the next event before `end`. Returns false if there is none.
     pub fn step(&mut self, end: SimNanos) -> bool {
         match self.queue.next(end) {
-            // Most events by far.
+            // These are by far the most frequent events.
             Some(Event::Daemon(id, run, happening)) => self.handle_daemon(id, run, happening),
             Some(other) => self.handle(other),
             None => return false,
@@ -322,7 +321,8 @@ impl World {
         }
     }
 
-    /// What belongs to a frozen daemon waits, in order, until it goes on; a probe on its way goes on.
+    /// Handles an event of a daemon. The events of a suspended daemon wait in order until it resumes, but a probe in transit
+    /// continues.
     #[inline]
     fn handle_daemon(&mut self, id: MemberId, run: Run, happening: Happening) {
         let node = self.node(id);
@@ -341,7 +341,8 @@ impl World {
         }
     }
 
-    /// A process that goes on after it stood still takes up what waits in any order, but that of each source stays.
+    /// Returns when a resumed process handles the pending events from `source`. The sources are handled in random order, but
+    /// the events of each source stay in order.
     #[cold]
     fn wakes_at(&self, id: MemberId, source: u64) -> SimNanos {
         let until = self.node(id).daemon_holds_until(self.now());
@@ -352,7 +353,7 @@ impl World {
         until.plus(Nanos(later))
     }
 
-    /// What was meant for a run of a daemon that is over, or for a clone.
+    /// Handles an event that was meant for a daemon run that has ended, or for a clone.
     #[cold]
     fn forget(&mut self, run: Run, happening: Happening) {
         match happening {
@@ -367,8 +368,8 @@ impl World {
         }
     }
 
-    /// What belongs to a frozen host or process waits, in order, until it goes on: returns when. Of a daemon's own
-    /// run, see [`Self::handle_daemon`].
+    /// Returns the time until which an event is held back. The events of a suspended host or process wait in order until it
+    /// resumes. For the events of a daemon's own run, see [`Self::handle_daemon`].
     fn held_back(&self, event: &Event) -> SimNanos {
         let now = self.now();
         match event {

@@ -1,4 +1,4 @@
-//! Forced adoptions in sentences (O1, O2).
+//! Describes forced adoptions (O1, O2).
 
 use super::{Level, Scene, Told, grouped, told};
 use crate::events::{MemberId, NoAdoption, Settings, Term};

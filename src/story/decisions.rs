@@ -1,4 +1,4 @@
-//! Owns the telling of decisions: what this member concluded, and why.
+//! Describes decisions: what this member decided, and why.
 
 use super::messages::{candidacy, testimony};
 use super::wording::{fence_reason, grouped, in_term, left, lineage, position, report, verdict};
@@ -12,14 +12,14 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::SuspicionRaised { primary, term, evidence } => {
             let whom = if *primary == w.settings.me { "its own PostgreSQL" } else { w.name(*primary) };
             let text = format!(
-                "{me} suspects {whom}, primary of term {term}: {}; {} heart massages follow",
+                "{me} suspects that {whom}, primary of term {term}, is down: {}; it will retry up to {} times",
                 report(evidence),
                 w.settings.escalation_attempts
             );
             told(Level::Warning, "suspicion raised", text)
         }
         Decision::MassageOrdered { target, attempt } => {
-            let text = format!("{me} tries heart massage {attempt} on {}", w.name(*target));
+            let text = format!("{me} starts retry {attempt} of the probe of {}", w.name(*target));
             told(Level::Debug, "massage ordered", text)
         }
         Decision::VerdictChanged { primary, term: _, from, to, evidence } => {
@@ -35,7 +35,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::LeaseGranted { to, ask, until: _, first } => lease_granted(scene, *to, ask, *first),
         Decision::LeaseRefused { to, ask, why } => {
             let text = format!(
-                "{me} refused {} the lease of term {}: {}",
+                "{me} refused to grant {} the lease of term {}: {}",
                 w.name(*to),
                 ask.term,
                 w.refusal(me, why)
@@ -44,22 +44,26 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         }
         Decision::FreezePromised { term, candidate, .. } => {
             let text = format!(
-                "{me} promised {} to stop receiving WAL for the election of term {term}: it follows only a winner of that term or later",
+                "{me} agreed to stop its WAL receiver for the election in term {term} (candidate: {}): it will \
+                 follow only a winner of that term or a later one",
                 w.itself(me, w.name(*candidate))
             );
             told(Level::Info, "freeze promised", text)
         }
         Decision::FreezeReported { to, term, position: at, .. } => {
-            let at = at.as_ref().map_or("it has no position".to_owned(), position);
+            let at = at.as_ref().map_or("it has no WAL position".to_owned(), position);
             told(
                 Level::Info,
                 "freeze reported",
-                format!("{me} has stopped receiving WAL for term {term}, and told {}: {at}", w.name(*to)),
+                format!(
+                    "{me} stopped its WAL receiver for the election in term {term} and reported to {}: {at}",
+                    w.name(*to)
+                ),
             )
         }
         Decision::FreezeRefused { to, term, why, .. } => {
             let text = format!(
-                "{me} did not stop receiving WAL for {} in term {term}: {}",
+                "{me} did not stop its WAL receiver for the election in term {term} (candidate: {}): {}",
                 w.name(*to),
                 w.refusal(me, why)
             );
@@ -71,7 +75,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         }
         Decision::VoteRefused { candidate, ask, why } => {
             let text = format!(
-                "{me} refused {} its vote in term {}: {}",
+                "{me} refused to vote for {} in term {}: {}",
                 w.name(*candidate),
                 ask.term,
                 w.refusal(me, why)
@@ -80,7 +84,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         }
         Decision::PauseAgreed(pause) => {
             let text = format!(
-                "{me} agreed to pause for {}: it votes for nobody until that is over",
+                "{me} agreed to the pause that {} requested: it will not vote until the pause ends",
                 w.name(pause.primary)
             );
             told(Level::Info, "pause agreed", text)
@@ -88,11 +92,11 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::PauseEnded(pause) => told(
             Level::Info,
             "pause ended",
-            format!("{me} ended the pause of {}: it votes again", w.name(pause.primary)),
+            format!("{me} ended the pause that {} requested, and can vote again", w.name(pause.primary)),
         ),
         Decision::RosterAccepted { to, roster, voted } => {
             let text = format!(
-                "{me} accepted list {} of registered logs from {}; the highest term it saw is {voted}",
+                "{me} accepted list {} of registered event logs from {}; the highest term it has seen is {voted}",
                 roster.number,
                 w.name(*to)
             );
@@ -100,23 +104,27 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         }
         Decision::RosterAdopted(roster) => {
             let registered = roster.incarnations.iter().flatten().count();
-            let text = format!("{me} knows {registered} registered logs now (list {})", roster.number);
+            let text = format!("{me} now knows {registered} registered event logs (list {})", roster.number);
             told(Level::Info, "roster adopted", text)
         }
         Decision::RollbackDetected { peer, remembered, own } => {
             let why = if remembered > own {
-                format!("{} remembers record {remembered}, but only {own} are flushed here", w.name(*peer))
+                format!(
+                    "{} has seen record {remembered}, but the log is flushed only up to {own}",
+                    w.name(*peer)
+                )
             } else {
-                "that was found before, and it was not given another incarnation since".to_owned()
+                "the rollback was detected earlier, and the log has not received a new identity since"
+                    .to_owned()
             };
             let text = format!(
-                "the log of {me} was rolled back: {why}; {me} does not vote until its log is registered again"
+                "the event log of {me} was rolled back: {why}; {me} does not vote until its event log is registered again"
             );
             told(Level::Critical, "rollback detected", text)
         }
         // Promoter: holder of the lease
         Decision::LeaseRequested(ask) | Decision::RenewalRequested(ask) => {
-            let text = format!("{me} asked for the lease of term {} (request {})", ask.term, ask.number);
+            let text = format!("{me} requested the lease of term {} (request {})", ask.term, ask.number);
             told(Level::Debug, "lease requested", text)
         }
         Decision::LeaseExtended { term, until } => {
@@ -124,41 +132,46 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             told(Level::Info, "lease extended", format!("{me} holds the lease of term {term} for {rest}"))
         }
         Decision::LeaseExpired { term, .. } => {
-            let text =
-                format!("the lease of {me} in term {term} ran out: too few voters granted it again in time");
+            let text = format!("the lease of {me} in term {term} ran out: too few voters renewed it in time");
             told(Level::Critical, "lease expired", text)
         }
         Decision::FenceOrdered { term, why } => fence_ordered(me, *term, why),
         Decision::LeaseReleased { term, .. } => {
             let text = format!(
-                "{me} gave up the lease of term {term}: its tenure is over, others may take over at once"
+                "{me} released the lease of term {term}: it is no longer the primary, and another member can take \
+                 over immediately"
             );
             told(Level::Warning, "lease released", text)
         }
         Decision::PauseRequested(pause) => {
-            let text = format!("{me} asks the others to elect nobody for a while{}", in_term(pause.term));
+            let text = format!("{me} asks the other members to pause elections{}", in_term(pause.term));
             told(Level::Info, "pause requested", text)
         }
         Decision::PauseConfirmed { agreed, .. } => {
-            let text =
-                format!("{} agreed to pause, a quorum: the guard of {me} may stand down", w.names(agreed));
+            let text = format!(
+                "a quorum ({}) agreed to the pause: the guard of {me} can be disarmed",
+                w.names(agreed)
+            );
             told(Level::Info, "pause confirmed", text)
         }
-        Decision::StopAllowed => told(Level::Info, "stop allowed", format!("the daemon of {me} may end now")),
+        Decision::StopAllowed => {
+            told(Level::Info, "stop allowed", format!("the daemon of {me} can stop now"))
+        }
         Decision::StopRefused { agreed, needed } => {
             let text = format!(
-                "the daemon of {me} stays, for ending it would stop PostgreSQL: only {} agreed to pause, {needed} are needed",
+                "the daemon of {me} keeps running, because stopping it would fence PostgreSQL: a pause needs \
+                 {needed} voters, and only these agreed: {}",
                 w.names(agreed)
             );
             told(Level::Warning, "stop refused", text)
         }
         Decision::RosterProposed(roster) => {
-            let text = format!("{me} proposes to register a member's new log (list {})", roster.number);
+            let text = format!("{me} proposes to register a member's new event log (list {})", roster.number);
             told(Level::Info, "roster proposed", text)
         }
         Decision::RosterCommitted(roster) => {
             let text = format!(
-                "list {} of registered logs is agreed: enough members have stored it, and {me} tells everybody",
+                "list {} of registered event logs is committed: enough members have stored it, and {me} sends it to all members",
                 roster.number
             );
             told(Level::Info, "roster committed", text)
@@ -166,9 +179,12 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         // Promoter: election
         Decision::TestimonyRequested { about, .. } => {
             let text = match about.0 {
-                0 => format!("{me} asks everybody what they see: no primary is known"),
+                0 => format!("{me} starts a pre-vote: no primary is known"),
                 _ => {
-                    format!("{me} asks everybody whether {}, primary of term {about}, is down", w.primary())
+                    format!(
+                        "{me} starts a pre-vote and asks all members whether {}, primary of term {about}, is down",
+                        w.primary()
+                    )
                 }
             };
             told(Level::Info, "testimony requested", text)
@@ -186,7 +202,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::CandidacyYielded { term, to, position: at } => {
             let to = w.name(*to);
             let text = format!(
-                "{me} gave up term {term} for {to}, which is better placed and can be promoted: {}",
+                "{me} withdrew from the election in term {term} in favor of {to}, which ranks higher and can be promoted: {}",
                 position(at)
             );
             told(Level::Info, "candidacy yielded", text)
@@ -194,34 +210,40 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::CatchUpOrdered { term, from, until } => {
             let from = w.name(*from);
             let text = format!(
-                "{me} gave up term {term} to fetch WAL up to {until} from {from} first, which has more and does not take over"
+                "{me} withdrew from the election in term {term} to first fetch WAL up to {until} from {from}, which \
+                 has more WAL but will not take over"
             );
             told(Level::Info, "catch-up ordered", text)
         }
         Decision::VoteRequested(ask) => {
             let at = ask.position.as_ref().map_or(String::new(), |p| format!(", {}", position(p)));
             let loss = if ask.accepts_loss {
-                "; it accepts a loss, for the member that has more can't be promoted"
+                "; it accepts a loss of WAL, because the member with more WAL cannot be promoted"
             } else {
                 ""
             };
             told(
                 Level::Info,
                 "vote requested",
-                format!("{me} asks for votes in term {}{at}{loss}", ask.ask.term),
+                format!("{me} requests votes in term {}{at}{loss}", ask.ask.term),
             )
         }
         Decision::ElectionWon { term, voters, until, kind, loss_bytes_max } => {
             elections::won(scene, *term, voters, *until, *kind, *loss_bytes_max)
         }
-        Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-            told(Level::Warning, "promotion ordered", format!("{me} is promoted now: it won term {term}"))
-        }
+        Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => told(
+            Level::Warning,
+            "promotion ordered",
+            format!("{me} starts the promotion because it won the election in term {term}"),
+        ),
         Decision::StartOrdered { attempt, unit } => {
             let again = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
-            let unit = unit.as_ref().map_or_else(String::new, |unit| format!("; its unit {unit} did not"));
+            let unit = unit
+                .as_ref()
+                .map_or_else(String::new, |unit| format!("; the service unit {unit} did not start it"));
             let text = format!(
-                "{me} starts its PostgreSQL{again}: it was fenced, crashed, switched over, or has WAL that the standbys lack{unit}"
+                "{me} starts its PostgreSQL{again}: the instance was fenced, crashed, was shut down for a \
+                 switchover, or has WAL that the standbys lack{unit}"
             );
             told(Level::Info, "start ordered", text)
         }
@@ -235,15 +257,16 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::FollowOrdered { term, primary } => told(
             Level::Info,
             "follow ordered",
-            format!("{me} follows {}, primary of term {term}", w.name(*primary)),
+            format!("{me} starts to follow {}, primary of term {term}", w.name(*primary)),
         ),
         Decision::FollowRefused { term, past_fork_bytes } => {
             let why = match past_fork_bytes {
-                Some(bytes) => format!("it has {} bytes past the fork", grouped(*bytes)),
-                None => "it is not on the primary's timeline history".to_owned(),
+                Some(bytes) => format!("it has {} bytes of WAL after the fork point", grouped(*bytes)),
+                None => "its timeline is not in the primary's timeline history".to_owned(),
             };
             let text = format!(
-                "{me} can't follow the primary of term {term} as it is: {why}; it needs a rewind or a new base backup"
+                "{me} cannot follow the primary of term {term} with its current data: {why}; it needs a rewind or a \
+                 new base backup"
             );
             told(Level::Warning, "follow refused", text)
         }
@@ -251,54 +274,60 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             told(Level::Info, "lineage confirmed", format!("{me} is on {}", lineage(line)))
         }
         // Witness
-        Decision::HeartbeatSent(h) => {
-            told(Level::Debug, "heartbeat sent", format!("{me} tells everybody: {}", w.holds(me, h.verdict)))
-        }
+        Decision::HeartbeatSent(h) => told(
+            Level::Debug,
+            "heartbeat sent",
+            format!("{me} sends a heartbeat: {}", w.holds(me, h.verdict)),
+        ),
         Decision::Testified { to, testimony: t } => told(
             Level::Info,
             "testified",
-            format!("{me} answers {}: {}", w.name(*to), testimony(scene, me, t)),
+            format!("{me} sent {} its pre-vote response: {}", w.name(*to), testimony(scene, me, t)),
         ),
         Decision::AdoptionForwarded { to } => told(
             Level::Info,
             "adoption forwarded",
-            format!("{me} passes the operator's wish on to {}", w.name(*to)),
+            format!("{me} forwards the operator's adoption request to {}", w.name(*to)),
         ),
         Decision::ForesightTold { to, foresight } => {
-            let whom = to.map_or("everybody", |to| w.name(to));
+            let whom = to.map_or("all members", |to| w.name(to));
             let found = foresight.found.len();
-            let text = format!("{me} tells {whom} what a failover would stumble over ({found} findings)");
+            let text = format!("{me} sends the result of its readiness checks to {whom} ({found} findings)");
             told(Level::Debug, "foresight told", text)
         }
         Decision::HistoryRequested => told(
             Level::Info,
             "history requested",
-            format!("{me} asks for all winners so far: it does not know the first"),
+            format!(
+                "{me} requests the list of all earlier primaries, because it does not know the first one"
+            ),
         ),
         Decision::VouchForwarded { to } => told(
             Level::Info,
             "adoption forwarded",
             format!(
-                "{me} passes the operator's wish on to {}, and his word that nothing is left of the paused \
-                 primary",
+                "{me} forwards the operator's adoption request to {}, with the confirmation that no process of the \
+                 paused primary is left",
                 w.name(*to)
             ),
         ),
         Decision::ResumeRepeated { to, pause } => told(
             Level::Info,
             "resume repeated",
-            format!("{me} tells {} again that the pause of term {} is over", w.name(*to), pause.term),
+            format!("{me} notifies {} again that the pause of term {} has ended", w.name(*to), pause.term),
         ),
         Decision::CandidacyClosed { term, .. } => told(
             Level::Info,
             "candidacy closed",
-            format!("{me} no longer runs for election in term {term}: its voters need not wait"),
+            format!(
+                "{me} withdrew from the election in term {term}: the votes for it no longer bind the voters"
+            ),
         ),
         Decision::RosterShared { to, roster } => told(
             Level::Info,
             "roster shared",
             format!(
-                "{me} tells {} which logs are registered (list {}), which it missed",
+                "{me} sends {} list {} of registered event logs, which that member missed",
                 w.name(*to),
                 roster.number
             ),
@@ -310,26 +339,31 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::MembersAdopted(listed) => members::adopted(scene, listed),
         Decision::MembersShared { to, .. } => members::shared(scene, *to),
         Decision::HistoryShared { to, history } => {
-            let text =
-                format!("{me} tells {} the {} winners so far, which it missed", w.name(*to), history.len());
+            let text = format!(
+                "{me} sends {} the list of the {} primaries so far, which that member missed",
+                w.name(*to),
+                history.len()
+            );
             told(Level::Info, "history shared", text)
         }
         Decision::AdoptionRefused { why } => told(
             Level::Warning,
             "adoption refused",
-            format!("{me} can't do what the operator asked: {}", w.refusal(me, why)),
+            format!("{me} refused the operator's adoption request: {}", w.refusal(me, why)),
         ),
         Decision::PauseForwarded { primary, .. } | Decision::ResumeForwarded { primary, .. } => {
             pauses::forwarded(scene, *primary)
         }
-        Decision::RestartForwarded { to, .. } => {
-            told(Level::Info, "restart request forwarded", format!("{me} passes it on to {}", w.name(*to)))
-        }
+        Decision::RestartForwarded { to, .. } => told(
+            Level::Info,
+            "restart request forwarded",
+            format!("{me} forwards the restart request to {}", w.name(*to)),
+        ),
         Decision::RestartNoticeSent(_) => super::restarts::sent(scene),
         Decision::RestartOrdered { .. } => told(
             Level::Warning,
             "restart ordered",
-            format!("{me} stops its PostgreSQL in order, and starts it again, as the operator asked"),
+            format!("{me} shuts down its PostgreSQL cleanly and restarts it at the operator's request"),
         ),
         Decision::OthersDeclaredGone { removed, above, missing_bytes } => {
             super::adoptions::others_gone(scene, removed, *above, *missing_bytes)
@@ -353,13 +387,13 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::SwitchoverConfirmed(switchover) => switchovers::confirmed(scene, switchover),
         Decision::SwitchoverTold { to, switchover } => switchovers::told_anew(scene, *to, switchover),
         Decision::SwitchoverGivenUp { term, why } => switchovers::given_up(scene, me, *term, why),
-        // Any role's shell
+        // Decided on behalf of any role
         Decision::RoleFailed { role, why, quarantined } => {
             let role = Actor::from_number(*role).map_or("unknown role", Actor::name);
             let then = if *quarantined {
-                "it is quarantined: no votes, no promotions until the daemon restarts"
+                "the role is quarantined: this member does not vote and cannot be promoted until the daemon restarts"
             } else {
-                "it was rebuilt from the log without that record"
+                "the role was rebuilt from the event log without the record that caused the failure"
             };
             let text = format!("the {role} of {me} failed ({why}); {then}");
             told(Level::Critical, "role failed", text)
@@ -383,16 +417,16 @@ fn verdict_changed(
     let text = match to {
         Verdict::ConfirmedDown => {
             format!(
-                "{me} reports {primary} as confirmed down: the daemon beside it says that no process is left"
+                "{me} reports {primary} as confirmed down: the daemon on that host found no PostgreSQL process left"
             )
         }
         Verdict::Unreachable => format!(
             "{me} reports {primary} as unreachable: {}",
-            seen.unwrap_or_else(|| "nothing answers".to_owned())
+            seen.unwrap_or_else(|| "no response".to_owned())
         ),
         Verdict::Reachable | Verdict::Suspect | Verdict::Unknown => {
             let seen = seen.map_or(String::new(), |seen| format!(": {seen}"));
-            format!("{me} reports {primary} as {} (before: {}){seen}", verdict(to), verdict(from))
+            format!("{me} reports {primary} as {} (previously {}){seen}", verdict(to), verdict(from))
         }
     };
     let level = if to.is_down() { Level::Warning } else { Level::Info };
@@ -404,17 +438,17 @@ fn lease_granted(scene: &Scene<'_>, to: MemberId, ask: &LeaseAsk, first: bool) -
     let to = scene.words.itself(me, scene.words.name(to));
     if first {
         let text = format!(
-            "{me} granted {to} the lease of term {}: it votes for nobody else for {}",
+            "{me} granted the lease of term {} to {to}: it will not vote for another member for {}",
             ask.term, ask.duration
         );
         return told(Level::Info, "lease granted", text);
     }
-    let text = format!("{me} granted {to} the lease of term {} again (request {})", ask.term, ask.number);
+    let text = format!("{me} renewed the lease of term {} for {to} (request {})", ask.term, ask.number);
     told(Level::Debug, "lease granted", text)
 }
 
 fn fence_ordered(me: &str, term: Term, why: &FenceReason) -> Told {
     let text =
-        format!("PostgreSQL on {me} is fenced, sealed and stopped{}: {}", in_term(term), fence_reason(why));
+        format!("{me} fences its PostgreSQL (seals and stops it){}: {}", in_term(term), fence_reason(why));
     told(Level::Critical, "fence ordered", text)
 }

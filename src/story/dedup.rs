@@ -1,5 +1,5 @@
-//! Owns the judgement which records say nothing new. It must leave out no vote, no promise that was
-//! flushed, and nothing that stops or starts a PostgreSQL: what is not named here is told.
+//! Decides which records contain no new information. It must never omit a vote, a flushed promise, or a record that stops or
+//! starts PostgreSQL. Every record that is not named here is shown.
 
 use super::memory::StoryMemory;
 use crate::events::rejoin::{News, Report};
@@ -9,15 +9,15 @@ use crate::events::{
 };
 use std::mem::discriminant;
 
-/// Why a record is left out.
+/// Why a record is omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Noise {
     Heartbeat,
     Renewal,
     Probe,
-    /// A step whose result is told by another record.
+    /// An intermediate step whose result another record shows.
     Step,
-    /// The same was told before.
+    /// A repetition of an earlier line.
     Repeat,
 }
 
@@ -25,7 +25,7 @@ fn if_repeated(repeated: bool) -> Option<Noise> {
     repeated.then_some(Noise::Repeat)
 }
 
-/// Returns why a record says nothing new, `None` if it is to be told.
+/// Returns why a record is omitted, or `None` if the record is shown.
 pub(super) fn noise(record: &Record, memory: &mut StoryMemory) -> Option<Noise> {
     match &record.event {
         Event::Observed(observation) => observed(observation, memory),
@@ -34,7 +34,7 @@ pub(super) fn noise(record: &Record, memory: &mut StoryMemory) -> Option<Noise> 
 }
 
 fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise> {
-    /// The local PostgreSQL and its guard.
+    /// The key for the local PostgreSQL instance and its guard.
     const LOCAL: MemberId = MemberId(u8::MAX);
     match observation {
         Observation::HeartbeatDue { .. } => Some(Noise::Heartbeat),
@@ -80,7 +80,7 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
     }
 }
 
-/// Of a copy, each tenth is told.
+/// The progress of a copy is shown in steps of 10 %.
 fn of_rejoin(member: MemberId, report: &Report, memory: &mut StoryMemory) -> Option<Noise> {
     match &report.news {
         News::Busy(_) => Some(Noise::Repeat),
@@ -105,7 +105,7 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
         Message::Foreseen(foresight) => if_repeated(memory.repeats("foreseen", from, &foresight.found)),
         Message::RejoinReported(report) => of_rejoin(from, report, memory),
         Message::Testified(t) => if_repeated(memory.repeats("testimony heard", from, testimony_key(t))),
-        // What this member answers is told.
+        // This member's response is shown instead.
         Message::TestimonyRequested { .. }
         | Message::FreezeRequested { .. }
         | Message::VoteRequested(_)
@@ -162,13 +162,13 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
         }
         Decision::AdoptionRefused { why } => repeats("adoption refused", nobody, &refusal_key(why)),
         Decision::HeartbeatSent(_) => Some(Noise::Heartbeat),
-        // What it says is told as it is found.
+        // The findings are shown when they are observed.
         Decision::ForesightTold { .. } => Some(Noise::Step),
         _ => None,
     }
 }
 
-/// Anything that can be compared with what was told before.
+/// A value that can be compared with the value of an earlier line.
 trait HashKey {
     fn repeats(&self, memory: &mut StoryMemory, kind: &'static str, member: MemberId) -> bool;
 }
@@ -179,7 +179,7 @@ impl<T: std::hash::Hash> HashKey for T {
     }
 }
 
-// ---- what makes two of a kind the same: not the positions and times that always move ------------
+// ---- Keys that identify a repetition. They exclude positions and times, which always change. ----
 
 fn probe_key(report: &ProbeReport) -> impl std::hash::Hash + use<> {
     match report {
@@ -212,7 +212,7 @@ fn unelectable_key(why: &Unelectable) -> impl std::hash::Hash + use<> {
     discriminant(why)
 }
 
-/// The reason without the time that is left.
+/// Returns the reason without the remaining time.
 fn refusal_key(why: &Refusal) -> impl std::hash::Hash + use<> {
     match why {
         Refusal::PromiseStands { holder, .. } => (Some(*holder), None),

@@ -1,4 +1,4 @@
-//! Owns the telling of elections: who would stand, who voted, who won, and why not.
+//! Describes elections: the candidates, the votes, the winner, and the reasons for a failed election.
 
 use super::wording::{electable, grouped, left, lineage, position, report, unelectable};
 use super::{Level, Scene, Told, told};
@@ -8,7 +8,8 @@ use crate::events::{
 };
 use pgfo_replay::BootNanos;
 
-/// `node2 voted for node3 in term 4: its position ... is at least node2's own ...; node2 reports ...`.
+/// Describes a vote: `node2 voted for node3 in term 4: the candidate's position ... is not behind node2's position ...; node2
+/// reports ...`.
 pub(super) fn voted(
     scene: &Scene<'_>,
     candidate: MemberId,
@@ -22,41 +23,45 @@ pub(super) fn voted(
     let compared = match (theirs, own) {
         (_, Some(own)) if loss_bytes > 0 => {
             format!(
-                "it accepts that {} bytes are lost, for {me} has {} and can't be promoted",
+                "it accepts the loss of {} bytes of WAL, because {me} is at {} but cannot be promoted",
                 grouped(loss_bytes),
                 own.lsn
             )
         }
         (_, None) if loss_bytes > 0 => {
             format!(
-                "it accepts that {} bytes are lost, which {me} had when its PostgreSQL last answered",
+                "it accepts the loss of {} bytes of WAL, which {me} had when its PostgreSQL last responded",
                 grouped(loss_bytes)
             )
         }
         (Some(theirs), Some(own)) if candidate == scene.words.settings.me && theirs == own => {
-            format!("its own {}", position(own))
+            format!("it is at {}", position(own))
         }
         (Some(theirs), Some(own)) if theirs.lineage == own.lineage => {
-            format!("its {} is at least {me}'s own {}", position(theirs), own.lsn)
+            format!("the candidate's {} is not behind {me}'s position {}", position(theirs), own.lsn)
         }
         (Some(theirs), Some(own)) => {
-            format!("its {} is newer than {me}'s own {}", position(theirs), position(own))
+            format!("the candidate's {} is newer than {me}'s {}", position(theirs), position(own))
         }
-        (Some(theirs), None) => format!("its {}; {me} has none to compare", position(theirs)),
-        (None, _) => "positions do not count here".to_owned(),
+        (Some(theirs), None) => {
+            format!("the candidate is at {}; {me} has no position to compare", position(theirs))
+        }
+        (None, _) => "WAL positions are not compared in this election".to_owned(),
     };
     let kind = scene.memory.kind_of(candidate, term);
     let down = match kind {
         Some(CandidacyKind::FirstAdoption) => "all members agree on the first primary".to_owned(),
-        Some(CandidacyKind::OperatorAdoption) => format!("the operator named {name}"),
+        Some(CandidacyKind::OperatorAdoption) => format!("the operator chose {name} as the primary"),
         Some(CandidacyKind::NewHistory) => {
             format!("the operator declared the data of {name} to be the cluster's")
         }
         Some(CandidacyKind::OperatorVouched) => {
-            format!("the operator named {name}, and vouches that nothing is left of the paused primary")
+            format!(
+                "the operator chose {name} as the primary, and confirmed that no process of the paused primary is left"
+            )
         }
         Some(CandidacyKind::Incumbent) => {
-            format!("{name} holds the lease, and is re-elected above a later term")
+            format!("{name} holds the lease and must be re-elected because a later term was started")
         }
         Some(CandidacyKind::Failover) | None => held(scene, me, verdict),
     };
@@ -84,12 +89,12 @@ pub(super) fn planned(
     let wait = left(scene.record, at);
     let promises = left(scene.record, free_at);
     let when = match (wait.0, promises.0) {
-        (0, _) => "at once".to_owned(),
-        (_, 0) => format!("in {wait}, after better placed members had their chance"),
-        _ => format!("in {wait}; promises to the old primary are valid for another {promises}"),
+        (0, _) => "immediately".to_owned(),
+        (_, 0) => format!("in {wait}, after the higher-ranked members"),
+        _ => format!("in {wait}, because the former primary's lease may be valid for another {promises}"),
     };
     let text = format!(
-        "{me} will run for election {when} (rank {rank}): {}; compared {}",
+        "{me} will run for election {when} (rank {rank}): {}; members compared: {}",
         w.hold_down(holders),
         placements_words(scene, placements)
     );
@@ -100,10 +105,9 @@ fn placements_words(scene: &Scene<'_>, placements: &[Placement]) -> String {
     let words: Vec<String> = placements
         .iter()
         .map(|p| {
-            let at = p
-                .position
-                .as_ref()
-                .map_or("no position".to_owned(), |at| format!("{} on {}", at.lsn, lineage(&at.lineage)));
+            let at = p.position.as_ref().map_or("an unknown position".to_owned(), |at| {
+                format!("{} on {}", at.lsn, lineage(&at.lineage))
+            });
             let can = match &p.electable {
                 Ok(()) => String::new(),
                 can => format!(", {}", electable(can)),
@@ -118,28 +122,30 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
     let (me, w) = (scene.me(), &scene.words);
     let what = match term {
         None => format!("{me} did not run for election"),
-        Some(term) => format!("{me} gave up term {term}"),
+        Some(term) => format!("{me} abandoned the election in term {term}"),
     };
     let why = match why {
         NoElection::TooFewHoldItDown { holders, seers, silent, needed } => {
             too_few_hold_it_down(scene, holders, seers, silent, *needed)
         }
         NoElection::TooFewCanVote { unable, needed } => format!(
-            "enough voters report {} as down, but too few can vote, {needed} are needed: {}",
+            "enough voters report {} as down, but fewer than the required {needed} can vote: {}",
             w.primary(),
             refusals(scene, unable)
         ),
         NoElection::PrimaryBack(verdict) => {
             format!("{} is no longer down: {}", w.primary(), w.holds(me, *verdict))
         }
-        NoElection::NotElectable(why) => format!("it can't be promoted any more, {}", unelectable(why)),
+        NoElection::NotElectable(why) => format!("it can no longer be promoted: {}", unelectable(why)),
         NoElection::BetterStarts { member, position } => format!(
-            "{} has more WAL, up to {}, and its PostgreSQL is just starting: it is waited for, a lease at most",
+            "{} has more WAL, up to {}, and its PostgreSQL is starting; the election waits for that member for up to \
+             one lease duration",
             w.name(*member),
             position.lsn
         ),
         NoElection::NotAllBack { member } => format!(
-            "too few members heard each other until now, and {} is not back yet, or has not looked at its data: it is waited for, two leases at most",
+            "the members have only just regained a quorum, and {} has not returned or has not checked its data yet; \
+             the election waits for that member for up to two lease durations",
             w.name(*member)
         ),
         NoElection::OldPrimaryRestarts { member, lacking_bytes } => format!(
@@ -147,14 +153,14 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
             super::grouped(*lacking_bytes),
             w.name(*member)
         ),
-        NoElection::NotFrozen => "it could not be seen to have stopped receiving WAL".to_owned(),
+        NoElection::NotFrozen => "it could not verify that its WAL receiver has stopped".to_owned(),
         NoElection::TooFewVotes { granted, refused, needed } => {
             let refused = match refused.as_slice() {
-                [] => "nobody refused, the others did not answer in time".to_owned(),
+                [] => "no voter refused, but the other voters did not respond in time".to_owned(),
                 some => refusals(scene, some),
             };
             format!(
-                "only {} of {} voters voted for it ({}), {needed} are needed; {refused}",
+                "only {} of {} voters voted for it ({}), and {needed} are needed; {refused}",
                 granted.len(),
                 w.voters(),
                 w.names(granted)
@@ -164,7 +170,7 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
     told(Level::Warning, "election abandoned", format!("{what}: {why}"))
 }
 
-/// `only 1 of 3 voters reports node1 as down (node2); witness1 still sees it; 2 are needed`.
+/// Returns a text such as `only 1 of 3 voters reports node1 as down (node2); witness1 can still reach it; 2 are needed`.
 fn too_few_hold_it_down(
     scene: &Scene<'_>,
     holders: &[MemberId],
@@ -181,10 +187,10 @@ fn too_few_hold_it_down(
             text.push_str(&format!("; {} {}", w.names(who), if who.len() == 1 { sees } else { see }));
         }
     };
-    say(&seeing, "still sees it", "still see it");
-    say(&suspecting, "only suspects it so far", "only suspect it so far");
+    say(&seeing, "can still reach it", "can still reach it");
+    say(&suspecting, "suspects a failure but is still retrying", "suspect a failure but are still retrying");
     if !silent.is_empty() {
-        text.push_str(&format!("; {} did not answer", w.names(silent)));
+        text.push_str(&format!("; {} did not respond", w.names(silent)));
     }
     text.push_str(&format!("; {needed} are needed"));
     text
@@ -201,7 +207,8 @@ pub(super) fn withheld(scene: &Scene<'_>, why: &Unelectable, holders: &[MemberId
     let down = w.hold_down(holders);
     let text = match why {
         Unelectable::Manual => format!(
-            "{me} would have run for election (rank {rank}) but mode is manual: {down}; promote it by `pgfo adopt {me}`, or wait for the primary"
+            "{me} would have run for election (rank {rank}) but mode is manual: {down}; promote it with `pgfo adopt \
+             {me}`, or wait for the primary to return"
         ),
         why => format!("{me} does not run for election: {}; {down}", unelectable(why)),
     };
@@ -219,16 +226,16 @@ pub(super) fn won(
     let (me, w) = (scene.me(), &scene.words);
     let loss = match (kind, loss_bytes_max) {
         (CandidacyKind::Failover, Some(0)) => {
-            "; it has all that the old primary was last heard to have written".to_owned()
+            "; it has all WAL up to the last known position of the former primary".to_owned()
         }
         (CandidacyKind::Failover, Some(bytes)) => {
             format!(
-                "; at least {} bytes are lost, of what the old primary was heard to have written",
+                "; at least {} bytes of WAL are lost, based on the last known position of the former primary",
                 grouped(bytes)
             )
         }
         (CandidacyKind::Failover, None) => {
-            "; how much the old primary had written last is not known".to_owned()
+            "; the last WAL position of the former primary is not known".to_owned()
         }
         (
             CandidacyKind::Incumbent
@@ -240,7 +247,7 @@ pub(super) fn won(
         ) => String::new(),
     };
     let text = format!(
-        "{me} won term {term}: {} of {} voters voted for it ({}); its lease is valid for {}{loss}",
+        "{me} won the election in term {term}: {} of {} voters voted for it ({}); its lease is valid for {}{loss}",
         voters.len(),
         w.voters(),
         w.names(voters),

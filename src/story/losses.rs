@@ -21,7 +21,8 @@ pub fn lost_commits(name: &str, loss: &LostCommits) -> String {
     let LostCommits { fork, term, .. } = loss;
     match loss.count {
         _ if *fork == UNKNOWN_FORK => format!(
-            "commits may be lost: {name} had data of another history than the primary of term {term}, and they can't be counted"
+            "commits may be lost: {name} had data of another timeline history than the primary of term {term}, and \
+             the commits cannot be counted"
         ),
         Count::Uncounted => format!(
             "commits may be lost: the primary of term {term} lacks at least {} bytes of WAL that {name} wrote after {fork}",
@@ -47,7 +48,7 @@ pub fn protection(why: Protection) -> String {
         Protection::UnelectedCommits => {
             "its event log does not show that an elected primary wrote these commits".to_owned()
         }
-        Protection::UnknownAmount => "a part of its WAL past the fork can't be read".to_owned(),
+        Protection::UnknownAmount => "a part of its WAL after the fork point cannot be read".to_owned(),
         Protection::TooLarge { bytes, max } => format!(
             "its commits take {} bytes of WAL, and rejoin.loss_max is {} bytes",
             grouped(bytes),

@@ -1,5 +1,5 @@
-//! Owns what a story told so far, so that it can leave out what says nothing new. Its size is bounded
-//! by the number of members and of event kinds.
+//! Remembers the lines that were already produced, so that records without new information can be omitted. The size is bounded
+//! by the number of members and event kinds.
 
 use super::dedup::{Noise, noise};
 use crate::events::{
@@ -12,34 +12,34 @@ use std::hash::{Hash, Hasher};
 
 const WINNERS_MAX: usize = 16;
 
-/// What a story told so far of one member's log.
+/// The memory of the lines that were produced so far from one member's log.
 #[derive(Clone, Debug, Default)]
 pub struct StoryMemory {
     all: bool,
     primary: Option<(MemberId, Term)>,
-    /// The last winners that were heard of: what comes late is about one of the earlier ones.
+    /// The most recent election winners. A late message may refer to an earlier winner.
     winners: BTreeMap<Term, MemberId>,
     evidence: Option<ProbeReport>,
     asked: Option<(MemberId, Term, CandidacyKind)>,
-    /// What each member said last that it holds of the primary, as it was asked.
+    /// Each member's verdict about the primary in its last pre-vote response.
     testified: BTreeMap<MemberId, Verdict>,
     settings: Option<Settings>,
-    /// A digest of what was last told, by kind and by whom it was about.
+    /// A digest of the last line, by event kind and by the member that the line was about.
     last_told: BTreeMap<(&'static str, MemberId), u64>,
     folded: Folded,
 }
 
-/// How many records were left out of a story, by kind.
+/// The number of omitted records, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Folded {
     pub heartbeats: u64,
-    /// Requests, grants and extensions of a lease that stands.
+    /// Requests, grants and extensions of a valid lease.
     pub renewals: u64,
-    /// Probes with the same result as before, and orders to probe.
+    /// Probes with an unchanged result, and orders to probe.
     pub probes: u64,
-    /// Deadlines, and messages whose answer is told.
+    /// Deadlines, and messages whose response is shown instead.
     pub steps: u64,
-    /// What was told before in the same words.
+    /// Records that repeat an earlier line.
     pub repeats: u64,
 }
 
@@ -55,7 +55,7 @@ impl std::fmt::Display for Folded {
             (self.heartbeats, "heartbeat"),
             (self.renewals, "lease renewal"),
             (self.probes, "probe"),
-            (self.steps, "step"),
+            (self.steps, "intermediate step"),
             (self.repeats, "repetition"),
         ];
         let mut before = "";
@@ -64,22 +64,22 @@ impl std::fmt::Display for Folded {
             write!(f, "{before}{} {name}{s}", super::grouped(count))?;
             before = ", ";
         }
-        if before.is_empty() { f.write_str("nothing folded") } else { f.write_str(" folded") }
+        if before.is_empty() { f.write_str("nothing omitted") } else { f.write_str(" omitted") }
     }
 }
 
 impl StoryMemory {
-    /// Makes the memory of a story that leaves out what says nothing new.
+    /// Creates a memory that omits records without new information.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes the memory of a story that tells all, what says nothing new with level debug.
+    /// Creates a memory that keeps all records. Records without new information get the level debug.
     pub fn telling_all() -> Self {
         Self { all: true, ..Self::default() }
     }
 
-    /// Begins in the middle of a log, under these settings and with this primary.
+    /// Starts in the middle of a log, with the given settings and primary.
     pub fn resume(&mut self, settings: &Settings, primary: Option<(MemberId, Term)>) {
         self.settings = Some(settings.clone());
         self.primary = primary;
@@ -93,12 +93,12 @@ impl StoryMemory {
         }
     }
 
-    /// Who won a term, if the story heard of it.
+    /// Returns the winner of a term, if an earlier record named it.
     pub(super) fn winner_of(&self, term: Term) -> Option<MemberId> {
         self.winners.get(&term).copied()
     }
 
-    /// Returns how many records were left out since this was last asked.
+    /// Returns how many records were omitted since the previous call.
     pub fn take_folded(&mut self) -> Folded {
         std::mem::take(&mut self.folded)
     }
@@ -111,27 +111,27 @@ impl StoryMemory {
         self.primary.map(|(member, _)| member)
     }
 
-    /// What was last seen of the primary that is held down.
+    /// Returns the last probe result of the primary that is reported as down.
     pub(super) const fn evidence(&self) -> Option<&ProbeReport> {
         self.evidence.as_ref()
     }
 
-    /// Why somebody stands in a term, if the story heard of it.
+    /// Returns why a candidate runs for election in a term, if an earlier record stated it.
     pub(super) fn kind_of(&self, candidate: MemberId, term: Term) -> Option<CandidacyKind> {
         self.asked.filter(|(c, t, _)| *c == candidate && *t == term).map(|(_, _, kind)| kind)
     }
 
-    /// Whether a member only suspects the primary, by its last testimony.
+    /// Returns whether a member's last pre-vote response only suspected the primary.
     pub(super) fn suspects(&self, member: MemberId) -> bool {
         self.testified.get(&member) == Some(&Verdict::Suspect)
     }
 
-    /// The settings recorded last.
+    /// Returns the most recently recorded settings.
     pub(super) const fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
     }
 
-    /// Returns whether the same was told of the same kind and member last, and remembers it.
+    /// Returns whether `what` equals the last value for this kind and member, and stores it as the new last value.
     pub(super) fn repeats(&mut self, kind: &'static str, member: MemberId, what: impl Hash) -> bool {
         let mut hasher = DefaultHasher::new();
         what.hash(&mut hasher);
@@ -139,7 +139,7 @@ impl StoryMemory {
         self.last_told.insert((kind, member), digest) == Some(digest)
     }
 
-    /// Returns whether a record is to be left out, and counts it if it is.
+    /// Returns whether a record is omitted, and counts the record if so.
     pub(super) fn take_in(&mut self, record: &Record) -> bool {
         let Some(noise) = noise(record, self) else { return false };
         let count = match noise {
@@ -153,7 +153,7 @@ impl StoryMemory {
         true
     }
 
-    /// Takes in what later lines refer to.
+    /// Stores the facts of a record that later lines refer to.
     pub(super) fn remember(&mut self, record: &Record) {
         if let Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) =
             &record.event
@@ -202,7 +202,7 @@ impl StoryMemory {
         self.last_told.clear();
     }
 
-    /// Refusals and abandonments are news again once the verdict or the primary is another.
+    /// Lets refusals and abandoned elections be shown again after the verdict or the primary has changed.
     fn forget_repeats(&mut self) {
         self.last_told.retain(|(kind, _), _| matches!(*kind, "probe" | "heartbeat" | "postmaster" | "guard"));
     }

@@ -1,4 +1,4 @@
-//! Owns the telling of what peers said. What this member answers is told elsewhere, as its decision.
+//! Describes the messages from other members. This member's responses are decisions, which `decisions.rs` describes.
 
 use super::wording::{electable, position};
 use super::{Level, Scene, Told, members, pauses, rejoins, switchovers, told};
@@ -18,16 +18,22 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             told(Level::Debug, "lease request heard", text)
         }
         Message::LeaseGranted(ask) => {
-            let text = format!("{peer} granted {me} the lease of term {} (request {})", ask.term, ask.number);
+            let text =
+                format!("{peer} granted the lease of term {} to {me} (request {})", ask.term, ask.number);
             told(Level::Debug, "lease grant heard", text)
         }
         Message::LeaseRefused(ask, why) => {
-            let text =
-                format!("{peer} refused {me} the lease of term {}: {}", ask.term, w.refusal(peer, why));
+            let text = format!(
+                "{peer} refused to grant {me} the lease of term {}: {}",
+                ask.term,
+                w.refusal(peer, why)
+            );
             told(Level::Warning, "lease refusal heard", text)
         }
         Message::LeaseReleased { term, .. } => {
-            let text = format!("{peer} gave up the lease of term {term}: nobody need wait for it to run out");
+            let text = format!(
+                "{peer} released the lease of term {term}: the other members do not have to wait for it to expire"
+            );
             told(Level::Info, "lease release heard", text)
         }
         Message::ConfirmedDown { term, .. } => {
@@ -43,27 +49,30 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         Message::Testified(t) => told(
             Level::Info,
             "testimony heard",
-            format!("{peer} answers {me}: {}", testimony(scene, peer, t)),
+            format!("{peer} sent {me} its pre-vote response: {}", testimony(scene, peer, t)),
         ),
         Message::FreezeRequested { term, .. } => {
             let text =
-                format!("{peer} runs for election in term {term}, and asks {me} to stop receiving WAL");
+                format!("{peer} runs for election in term {term} and asks {me} to stop its WAL receiver");
             told(Level::Debug, "freeze request heard", text)
         }
         Message::FreezeReported { term, position: at, electable: can, priority, .. } => {
             let at = match at {
                 Some(at) => format!(
-                    "stopped receiving WAL for term {term} at {}, priority {}, {}",
+                    "stopped its WAL receiver for the election in term {term} at {}, has priority {} and {}",
                     position(at),
                     preference_words(*priority),
                     electable(can)
                 ),
-                None => format!("stopped receiving WAL for term {term}; it has no position"),
+                None => format!("receives no WAL during the election in term {term}; it has no WAL position"),
             };
             told(Level::Info, "freeze heard", format!("{peer} {at}"))
         }
         Message::FreezeRefused { term, why, .. } => {
-            let text = format!("{peer} did not stop receiving WAL for term {term}: {}", w.refusal(peer, why));
+            let text = format!(
+                "{peer} did not stop its WAL receiver for the election in term {term}: {}",
+                w.refusal(peer, why)
+            );
             told(Level::Info, "freeze refusal heard", text)
         }
         Message::VoteRequested(ask) => {
@@ -79,30 +88,33 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             told(Level::Info, "vote heard", format!("{peer} voted for {me} in term {}", ask.term))
         }
         Message::VoteRefused(ask, why) => {
-            let text = format!("{peer} refused {me} its vote in term {}: {}", ask.term, w.refusal(peer, why));
+            let text =
+                format!("{peer} refused to vote for {me} in term {}: {}", ask.term, w.refusal(peer, why));
             told(Level::Info, "vote refusal heard", text)
         }
         Message::CandidacyYielded { term } => {
-            let text = format!("{peer} gave up term {term} for {me}, which is better placed");
+            let text = format!(
+                "{peer} withdrew from the election in term {term} in favor of {me}, which ranks higher"
+            );
             told(Level::Info, "yielding heard", text)
         }
         Message::PrimaryAnnounced(winner) => {
-            told(Level::Debug, "announcement heard", format!("{peer} says: {}", w.winner(winner)))
+            told(Level::Debug, "announcement heard", format!("{peer} announces: {}", w.winner(winner)))
         }
         Message::RosterCommitted(roster) => told(
             Level::Debug,
             "roster heard",
-            format!("{peer} says which logs are registered (list {})", roster.number),
+            format!("{peer} sent list {} of registered event logs", roster.number),
         ),
         Message::RosterProposed(roster) => told(
             Level::Debug,
             "roster proposal heard",
-            format!("{peer} proposes list {} of registered logs", roster.number),
+            format!("{peer} proposes list {} of registered event logs", roster.number),
         ),
         Message::RosterAccepted { number, voted }
         | Message::RosterAgreed { roster: Roster { number, .. }, voted } => {
             let text = format!(
-                "{peer} accepts list {number} of registered logs; the highest term it voted in is {voted}"
+                "{peer} accepts list {number} of registered event logs; the highest term it voted in is {voted}"
             );
             told(Level::Debug, "roster acceptance heard", text)
         }
@@ -111,23 +123,25 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         Message::MembersAgreed { listed, .. } => members::accepted(peer, me, listed),
         Message::MembersCommitted(listed) => members::committed(peer, listed),
         Message::CandidacyEnded { term, .. } => {
-            let text = format!("{peer} no longer runs for election in term {term}: nobody need wait for it");
+            let text = format!(
+                "{peer} withdrew from the election in term {term}: the votes for it no longer bind the voters"
+            );
             told(Level::Info, "candidacy end heard", text)
         }
         Message::PauseRequested(pause) => {
-            let text = format!("{peer} asks {me} to elect nobody for a while (term {})", pause.term);
+            let text = format!("{peer} asks {me} to pause elections (term {})", pause.term);
             told(Level::Debug, "pause request heard", text)
         }
         Message::PauseAgreed(_) => {
-            told(Level::Info, "pause agreement heard", format!("{peer} agreed to elect nobody for a while"))
+            told(Level::Info, "pause agreement heard", format!("{peer} agreed to pause elections"))
         }
         Message::Resumed(_) => {
-            told(Level::Debug, "resumption heard", format!("{peer} says that its pause is over"))
+            told(Level::Debug, "resumption heard", format!("{peer} reports that its pause has ended"))
         }
         Message::AdoptionRequested => told(
             Level::Info,
             "adoption heard",
-            format!("{peer} passes on that the operator named {me} as primary"),
+            format!("{peer} forwarded the operator's request to make {me} the primary"),
         ),
         Message::Foreseen(foresight) => foreseen(peer, foresight),
         Message::PauseWished { wish, .. } => pauses::wished(scene, wish, Some(from)),
@@ -135,7 +149,7 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         Message::RestartWished { .. } => told(
             Level::Info,
             "restart requested",
-            format!("{peer} passes on that the operator wants the PostgreSQL of {me} started anew"),
+            format!("{peer} forwarded the operator's request to restart PostgreSQL on {me}"),
         ),
         Message::RejoinWished(wish) => rejoins::wished(scene, peer, wish),
         Message::RejoinReported(report) => rejoins::reported(peer, &report.news),
@@ -147,21 +161,23 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         Message::SwitchoverRefused(why) => switchovers::refused(scene, peer, why),
         Message::SwitchoverBegun(switchover) => switchovers::begun(scene, from, switchover),
         Message::SwitchoverGivenUp { term, why } => switchovers::given_up(scene, peer, *term, why),
-        Message::HistoryRequested => {
-            told(Level::Info, "history asked for", format!("{peer} asks for all winners so far"))
-        }
+        Message::HistoryRequested => told(
+            Level::Info,
+            "history asked for",
+            format!("{peer} requests the list of all earlier primaries"),
+        ),
         Message::AdoptionVouched => told(
             Level::Info,
             "adoption heard",
             format!(
-                "{peer} passes on that the operator named {me} as primary, and vouches that nothing is left of \
-                 the paused one"
+                "{peer} forwarded the operator's request to make {me} the primary, with the confirmation that no \
+                 process of the paused primary is left"
             ),
         ),
     }
 }
 
-/// What a failover would stumble over, as `who` found it.
+/// Describes the findings of the readiness checks on the member `who`.
 pub(super) fn foreseen(who: &str, foresight: &Foresight) -> Told {
     let all: Vec<String> = foresight.found.iter().map(ToString::to_string).collect();
     let level = match foresight.found.first() {
@@ -170,8 +186,8 @@ pub(super) fn foreseen(who: &str, foresight: &Foresight) -> Told {
         Some(_) => Level::Warning,
     };
     let text = match all.len() {
-        0 => format!("{who} finds nothing that a failover would stumble over"),
-        _ => format!("{who} finds what a failover would stumble over: {}", all.join(" | ")),
+        0 => format!("{who} passed all failover readiness checks"),
+        _ => format!("the failover readiness checks on {who} found: {}", all.join(" | ")),
     };
     told(level, "foreseen", text)
 }
@@ -180,13 +196,13 @@ fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Told {
     let w = &scene.words;
     let writes = h.postgres.is_some_and(|p| p.in_recovery == Some(false));
     let held = match h.announced {
-        None => format!("{peer} knows of no primary yet"),
-        // That it writes says it all.
+        None => format!("{peer} does not know of a primary yet"),
+        // A primary that accepts writes needs no verdict about itself.
         Some(a) if w.name(a.primary) == peer && writes && !h.verdict.is_down() => {
             format!("{peer} is the primary of term {}", a.term)
         }
         Some(a) if Some(a.primary) == scene.memory.primary() => w.holds(peer, h.verdict),
-        Some(a) => format!("{peer} knows {} as the primary of term {}", w.name(a.primary), a.term),
+        Some(a) => format!("{peer} reports {} as the primary of term {}", w.name(a.primary), a.term),
     };
     let pause = if h.paused.is_some() { "; it is paused" } else { "" };
     let lease = h.lease_left.map_or(String::new(), |left| format!("; its lease is valid for {left}"));
@@ -205,27 +221,30 @@ fn postgres(p: &PostgresState) -> String {
     let at = p.received.max(p.replayed).map_or(String::new(), |lsn| format!(" at {lsn}"));
     let sealed = if p.sealed && !p.streaming { ", sealed" } else { "" };
     let state = match (p.alive, p.in_recovery, p.streaming) {
-        (false, _, _) => "is not up",
+        (false, _, _) => "is down",
         (true, Some(false), _) => "is a primary",
-        (true, Some(true), true) => "streams",
-        (true, Some(true), false) => "is a standby that does not stream",
-        (true, None, _) => "is alive",
+        (true, Some(true), true) => "is streaming",
+        (true, Some(true), false) => "is a standby that is not streaming",
+        (true, None, _) => "is running",
     };
     format!("{state}{at}{sealed}")
 }
 
-/// What a testimony says, as clauses.
+/// Returns the content of a pre-vote response, as clauses.
 pub(super) fn testimony(scene: &Scene<'_>, who: &str, t: &Testimony) -> String {
     let w = &scene.words;
     let promise = t.promise.map_or(String::new(), |(holder, left)| {
-        format!("; it promised {} not to vote for another {left}", w.name(holder))
+        format!(
+            "; it granted a lease to {} and cannot vote for another member for the next {left}",
+            w.name(holder)
+        )
     });
     let at = t.position.as_ref().map_or(String::new(), |p| format!("; {}", position(p)));
     let can = match &t.electable {
         Err(Unelectable::Witness | Unelectable::Primary) => String::new(),
         can => format!("; it {}", electable(can)),
     };
-    // It may come late, when another leads already.
+    // The response may arrive late, when another member is already the primary.
     let whom = scene.memory.winner_of(t.about);
     let held = match whom {
         None if t.about.0 > 0 => w.holds_of(who, &format!("the primary of term {}", t.about), t.verdict),
@@ -235,16 +254,18 @@ pub(super) fn testimony(scene: &Scene<'_>, who: &str, t: &Testimony) -> String {
     format!("{held}; {}{promise}{at}{can}", w.ability(who, &t.able))
 }
 
-/// Why somebody stands.
+/// Returns why a member runs for election.
 pub(super) const fn candidacy(kind: CandidacyKind) -> &'static str {
     match kind {
         CandidacyKind::Failover => "the primary is down",
-        CandidacyKind::Incumbent => "it holds the lease, and is re-elected above a later term",
+        CandidacyKind::Incumbent => {
+            "it holds the lease and must be re-elected because a later term was started"
+        }
         CandidacyKind::FirstAdoption => "all members agree on the first primary",
-        CandidacyKind::OperatorAdoption => "the operator named it",
+        CandidacyKind::OperatorAdoption => "the operator chose it as the primary",
         CandidacyKind::NewHistory => "the operator declared its data to be the cluster's",
         CandidacyKind::OperatorVouched => {
-            "the operator named it, and vouches that nothing is left of the paused primary"
+            "the operator chose it as the primary, and confirmed that no process of the paused primary is left"
         }
     }
 }

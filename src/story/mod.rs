@@ -1,5 +1,5 @@
-//! Owns the projection of events to text for people: the only place where text is made from events,
-//! so that the text log and `pgfo replay` say the same. It must never decide or change anything.
+//! Converts events to text for the operator. This is the only module that does so, which keeps the text log and `pgfo replay`
+//! identical. It must never decide or change anything.
 
 mod adoptions;
 mod decisions;
@@ -33,21 +33,21 @@ pub use wording::{
 use crate::events::{Decision, Event, Message, Observation, Record, Settings, Term, printable};
 use wording::Words;
 
-/// How much a line matters to somebody who was paged.
+/// How important a line is to an operator who was paged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// Says nothing new; told only to those who want all.
+    /// The line contains no new information, and is shown only on request.
     Debug,
-    /// The normal course of things.
+    /// Normal operation.
     Info,
-    /// Something is wrong, or somebody was refused.
+    /// Something is wrong, or a request was refused.
     Warning,
-    /// The service is, or may be, interrupted, or a guarantee is at stake.
+    /// The service is or may be interrupted, or a guarantee is at risk.
     Critical,
 }
 
 impl Level {
-    /// Returns the word for machines.
+    /// Returns the machine-readable name.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Debug => "debug",
@@ -58,23 +58,23 @@ impl Level {
     }
 }
 
-/// One event, told in one line.
+/// The description of one event, in one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub level: Level,
-    /// Short kind of what happened, stable, in lower case: "vote granted".
+    /// A short, stable, lower-case name for the kind of event, such as "vote granted".
     pub subject: &'static str,
-    /// What, who and why, in one sentence without line breaks or control characters.
+    /// One sentence that states what happened, to which member and why. It has no line breaks or control characters.
     pub text: String,
-    /// The record's number, actor and cause, for logs that are searched by machines.
+    /// The record's number, actor and cause, for structured logging.
     pub fields: Vec<(&'static str, String)>,
-    /// Whether a role decided it; else it was observed.
+    /// True for a decision of a role, false for an observation.
     pub decision: bool,
-    /// The term it is about, if it is about one.
+    /// The term that the event refers to, if any.
     pub term: Option<Term>,
 }
 
-/// What a teller made of an event, before it becomes a line.
+/// The description of an event, before it becomes a [`Line`].
 struct Told {
     level: Level,
     subject: &'static str,
@@ -85,7 +85,7 @@ const fn told(level: Level, subject: &'static str, text: String) -> Told {
     Told { level, subject, text }
 }
 
-/// What the tellers look at: the record, the settings it was made under, what was told before.
+/// The input for describing an event: the record, the settings in force at that record, and the memory of earlier lines.
 struct Scene<'a> {
     record: &'a Record,
     words: Words<'a>,
@@ -99,9 +99,10 @@ impl Scene<'_> {
     }
 }
 
-/// Tells one record, or folds it: `None` if it says nothing new, unless the memory tells all.
+/// Describes one record. Returns `None` if the record contains no new information, unless the memory is set to keep all
+/// records.
 ///
-/// `settings` are those in force at the record; a process start is told by the settings it brings.
+/// `settings` are the settings in force at the record. A process start is described with the settings that it contains.
 pub fn tell(record: &Record, settings: &Settings, memory: &mut StoryMemory) -> Option<Line> {
     let folded = memory.take_in(record);
     let line = (!folded || memory.tells_all()).then(|| {
@@ -115,7 +116,7 @@ pub fn tell(record: &Record, settings: &Settings, memory: &mut StoryMemory) -> O
     line
 }
 
-/// Tells one record whatever was told before, and remembers nothing.
+/// Describes one record even if it repeats an earlier one, and does not update the memory.
 pub fn describe(record: &Record, settings: &Settings, memory: &StoryMemory) -> Line {
     let settings = match &record.event {
         Event::Observed(Observation::ProcessStarted(start)) => &start.settings,

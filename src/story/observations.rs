@@ -1,4 +1,4 @@
-//! Owns the telling of observations: what this member saw, apart from what peers said.
+//! Describes observations: the facts that this member saw itself. `messages.rs` describes the messages from other members.
 
 use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
@@ -25,11 +25,11 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             let probe = match kind {
                 ProbeKind::Heartbeat => "probe".to_owned(),
                 ProbeKind::Massage(n) => {
-                    format!("heart massage {n} of {}", w.settings.escalation_attempts)
+                    format!("probe (retry {n} of {})", w.settings.escalation_attempts)
                 }
             };
             let late = if stalled.0 > 0 {
-                format!("; the prober itself ran {stalled} late, so this counts less")
+                format!("; the prober itself was delayed by {stalled}, so this result is less reliable")
             } else {
                 String::new()
             };
@@ -45,46 +45,54 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(level, "probe completed", text)
         }
         Observation::ReceiverEnded => {
-            let text = format!("the WAL receiver of {me} ended: {me} lost its stream from upstream");
+            let text = format!(
+                "the WAL receiver of {me} exited: {me} lost the replication connection to its upstream server"
+            );
             told(Level::Warning, "receiver ended", text)
         }
         Observation::PostmasterUnit { unit } => {
             let text = match unit {
-                Some(unit) => format!("PostgreSQL of {me} is run by the unit {unit}, which starts it again"),
-                None => format!("PostgreSQL of {me} is run by no unit of its own: pgfo starts it again"),
+                Some(unit) => format!(
+                    "PostgreSQL on {me} runs in the service unit {unit}, which is expected to restart it"
+                ),
+                None => format!(
+                    "PostgreSQL on {me} has no service unit of its own, so pgfo restarts it when needed"
+                ),
             };
             told(Level::Info, "postmaster unit", text)
         }
         Observation::PostgresLeft { in_order: true, .. } => {
             let text = format!(
-                "PostgreSQL of {me} was stopped in order: pgfo starts it only after a switchover, or if no standby may take over"
+                "PostgreSQL on {me} was shut down cleanly: pgfo restarts it only after a switchover, or if no \
+                 standby can take over"
             );
             told(Level::Info, "postgres left", text)
         }
         Observation::PostgresLeft { in_order: false, end } => {
             let end = end.map_or_else(String::new, |end| format!("; its WAL ends at {end}"));
-            told(Level::Info, "postgres left", format!("PostgreSQL of {me} was killed, or crashed{end}"))
+            told(Level::Info, "postgres left", format!("PostgreSQL on {me} was killed or crashed{end}"))
         }
         Observation::WalEndRead { end: Some(end) } => {
             told(Level::Info, "wal end read", format!("the WAL of {me} ends at {end}"))
         }
         Observation::WalEndRead { end: None } => {
-            let text = format!("the data directory of {me} holds no data that could be started");
+            let text =
+                format!("the data directory of {me} contains no data that PostgreSQL could start with");
             told(Level::Warning, "wal end read", text)
         }
         Observation::StartCompleted { outcome: StartOutcome::Runs } => {
-            told(Level::Info, "start completed", format!("PostgreSQL of {me} runs again"))
+            told(Level::Info, "start completed", format!("PostgreSQL on {me} is running again"))
         }
         Observation::StartCompleted { outcome: StartOutcome::Touched { why } } => {
-            told(Level::Warning, "start completed", format!("PostgreSQL of {me} is not started: {why}"))
+            told(Level::Warning, "start completed", format!("pgfo did not start PostgreSQL on {me}: {why}"))
         }
         Observation::StartCompleted { outcome: StartOutcome::Failed { why } } => {
-            told(Level::Warning, "start completed", format!("PostgreSQL of {me} could not be started: {why}"))
+            told(Level::Warning, "start completed", format!("could not start PostgreSQL on {me}: {why}"))
         }
         Observation::HistoryChecked(check) => {
             let (level, finding) = match check {
                 HistoryCheck::Foreign { why } => {
-                    (Level::Warning, format!("belongs to another history: {why}"))
+                    (Level::Warning, format!("belongs to another timeline history: {why}"))
                 }
                 HistoryCheck::Replaced => {
                     (Level::Info, "was replaced by a rewind or a base backup".to_owned())
@@ -96,7 +104,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(level, "history checked", format!("the data of {me} {finding}"))
         }
         Observation::ReceiverSeen { from } => {
-            let from = from.map_or("no member that is known by that address", |m| w.name(m));
+            let from = from.map_or("an address that belongs to no known member", |m| w.name(m));
             told(Level::Info, "receiver seen", format!("the WAL receiver of {me} streams from {from}"))
         }
         Observation::ServiceSeen { service: seen, .. } => {
@@ -104,23 +112,35 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(level, "service seen", format!("PostgreSQL on {me} {}", service(seen)))
         }
         Observation::PostmasterSeen { pid, sealed } => {
-            let seal = if *sealed { ", standby.signal in place: read-only" } else { "" };
-            told(Level::Info, "postmaster seen", format!("PostgreSQL runs on {me} (postmaster {pid}{seal})"))
+            let seal = if *sealed { ", read-only because standby.signal exists" } else { "" };
+            told(
+                Level::Info,
+                "postmaster seen",
+                format!("PostgreSQL is running on {me} (postmaster {pid}{seal})"),
+            )
         }
         Observation::PostgresIdentified { identity: found, .. } => {
             let level = if *found == PostgresIdentity::Own { Level::Info } else { Level::Critical };
             told(level, "postgres identified", identity(me, found))
         }
         Observation::PostmasterGone { sealed } => {
-            let seal = if *sealed { "; it is sealed and can only come back read-only" } else { "" };
-            let text = format!("the postmaster process of {me} is gone{seal}");
+            let seal = if *sealed {
+                "; PostgreSQL is sealed with standby.signal and can only restart read-only"
+            } else {
+                ""
+            };
+            let text = format!("the postmaster on {me} is not running{seal}");
             told(Level::Warning, "postmaster gone", text)
         }
         Observation::Foreseen(foresight) => messages::foreseen(me, foresight),
         Observation::FenceDated(fence) => {
             let (took, ago) = (fence.took, Nanos(scene.record.boot.nanos_since(fence.ended())));
-            let left = if fence.complete { "sealed, no process was left" } else { "it was not complete" };
-            let text = format!("the guard of {me} had fenced its PostgreSQL {ago} before, in {took}: {left}");
+            let left = if fence.complete {
+                "the instance was sealed, and no process was left"
+            } else {
+                "the fence was incomplete"
+            };
+            let text = format!("the guard of {me} fenced its PostgreSQL {ago} earlier, in {took}: {left}");
             told(Level::Warning, "fence dated", text)
         }
         Observation::MessageReceived { from, message, .. } => messages::tell(scene, *from, message),
@@ -128,8 +148,11 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(Level::Info, "peer connected", format!("{me} is connected to {}", w.name(*member)))
         }
         Observation::PeerDisconnected { member, refused } => {
-            let why =
-                if *refused { "; its host answers that nobody listens: its daemon is down" } else { "" };
+            let why = if *refused {
+                "; the host refuses connections, so the daemon there is not running"
+            } else {
+                ""
+            };
             let text = format!("{me} lost its connection to {}{why}", w.name(*member));
             told(Level::Warning, "peer disconnected", text)
         }
@@ -157,8 +180,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         }
         Observation::OperatorRequested(OperatorRequest::AdoptVouched { member }) => {
             let text = format!(
-                "the operator asked {me} to make {} the primary, and vouches that nothing is left of the paused \
-                 one",
+                "the operator asked {me} to make {} the primary, and confirmed that no process of the paused primary is left",
                 w.name(*member)
             );
             told(Level::Info, "operator request", text)
@@ -174,8 +196,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             pauses::resumed(scene, *vouched, None)
         }
         Observation::OperatorRequested(OperatorRequest::Restart { member, .. }) => {
-            let text =
-                format!("the operator asked {me} to have the PostgreSQL of {} started anew", w.name(*member));
+            let text = format!("the operator asked {me} to restart PostgreSQL on {}", w.name(*member));
             told(Level::Info, "restart requested", text)
         }
         Observation::RestartNoticed(notice) => super::restarts::noticed(scene, me, notice),
@@ -194,7 +215,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         Observation::MembersKept(list) => members::kept(scene, list),
         Observation::RefusedAsDuplicate { original } => {
             let text = format!(
-                "this daemon is a copy of {me}, which runs at {original}: the other members refuse it"
+                "this daemon is a clone of {me}, which runs at {original}: the other members reject its connections"
             );
             told(Level::Critical, "duplicate member", text)
         }
@@ -204,27 +225,29 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         }
         Observation::LogStalled { why } => {
             let text = format!(
-                "the event log of {me} can't be written ({why}): {me} neither votes nor runs for election until it can; \
-                 free space on its disk"
+                "could not write the event log of {me} ({why}): until the log is writable, {me} does not vote or run \
+                 for election; free up space on its disk"
             );
             told(Level::Critical, "log stalled", text)
         }
         Observation::LogRecovered => {
-            told(Level::Info, "log recovered", format!("the event log of {me} can be written again"))
+            told(Level::Info, "log recovered", format!("the event log of {me} is writable again"))
         }
         Observation::UpstreamRecorded { primary_conninfo } => {
-            let text = format!("{me} saved its upstream before it stops receiving WAL: {primary_conninfo}");
+            let text = format!(
+                "{me} saved its primary_conninfo before stopping its WAL receiver: {primary_conninfo}"
+            );
             told(Level::Info, "upstream recorded", text)
         }
         Observation::SettingsChanged { settings, .. } => {
             let changes =
                 scene.memory.settings().map_or(Vec::new(), |old| describe_settings_changes(old, settings));
             let what = if changes.is_empty() {
-                "nothing that decisions depend on".to_owned()
+                "none that affect failover decisions".to_owned()
             } else {
                 changes.join(", ")
             };
-            let text = format!("{me} read its configuration again; changed settings: {what}");
+            let text = format!("{me} reloaded its configuration; changed settings: {what}");
             told(Level::Info, "settings changed", text)
         }
     }
@@ -234,18 +257,20 @@ fn started(scene: &Scene<'_>, start: &ProcessStart) -> Told {
     let s = &start.settings;
     let kind = if s.has_postgres() { "data member" } else { "witness" };
     let (level, log) = match &start.log {
-        LogFound::Fresh => (Level::Info, "a fresh log".to_owned()),
-        LogFound::Intact => (Level::Info, "an intact log".to_owned()),
+        LogFound::Fresh => (Level::Info, "a new event log".to_owned()),
+        LogFound::Intact => (Level::Info, "an intact event log".to_owned()),
         LogFound::TailLost { head } => (
             Level::Critical,
             format!(
-                "a log that lost its tail: records up to {head} were flushed; it may have forgotten votes"
+                "an event log that lost its last records: records up to {head} had been flushed, so votes may be \
+                 missing from it"
             ),
         ),
         LogFound::PutAside { path, why } => (
             Level::Critical,
             format!(
-                "a new log, for the old one can't be read ({why}) and is kept as {path}; it may have forgotten votes"
+                "a new event log, because the old one could not be read ({why}) and was moved to {path}; earlier \
+                 votes may be missing"
             ),
         ),
     };
@@ -270,25 +295,25 @@ fn started(scene: &Scene<'_>, start: &ProcessStart) -> Told {
 
 const fn deadline_words(deadline: Deadline) -> &'static str {
     match deadline {
-        Deadline::MassageDue => "the next heart massage is due",
-        Deadline::TestimonyEnds => "no more waiting for answers",
+        Deadline::MassageDue => "the next retry is due",
+        Deadline::TestimonyEnds => "stop waiting for pre-vote responses",
         Deadline::StandDue => "time to run for election",
-        Deadline::FreezeEnds => "no more waiting for the others' positions",
-        Deadline::CandidacyEnds => "no more waiting for votes",
-        Deadline::LeaseEnds => "the lease ends",
-        Deadline::PromotionEnds => "the promotion takes too long",
-        Deadline::FollowDue => "time to try again to follow",
-        Deadline::PauseEnds => "no more waiting for the others to pause",
-        Deadline::ElectionDue => "time to try again to be elected",
+        Deadline::FreezeEnds => "stop waiting for the WAL positions of the other members",
+        Deadline::CandidacyEnds => "stop waiting for votes",
+        Deadline::LeaseEnds => "the lease expires",
+        Deadline::PromotionEnds => "the promotion timed out",
+        Deadline::FollowDue => "time to retry following the primary",
+        Deadline::PauseEnds => "stop waiting for the other members to agree to the pause",
+        Deadline::ElectionDue => "time to retry the election",
     }
 }
 
 fn fenced(me: &str, outcome: &FenceOutcome) -> Told {
     let FenceOutcome { sealed, nothing_left, killed, took, trouble } = outcome;
     let seal = if *sealed { "sealed" } else { "NOT sealed" };
-    let rest = if *nothing_left { "no process is left" } else { "processes ARE LEFT" };
-    let trouble = trouble.as_ref().map_or(String::new(), |why| format!("; trouble: {why}"));
-    let text = format!("the fence of {me} ended after {took}: {seal}, {rest} ({killed} killed){trouble}");
+    let rest = if *nothing_left { "no process is left" } else { "processes are STILL RUNNING" };
+    let trouble = trouble.as_ref().map_or(String::new(), |why| format!("; error: {why}"));
+    let text = format!("fencing of {me} finished in {took}: {seal}, {rest} ({killed} killed){trouble}");
     let level = if *nothing_left { Level::Warning } else { Level::Critical };
     told(level, "fence completed", text)
 }
@@ -302,22 +327,26 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Told {
             let counts = if *settled {
                 ""
             } else {
-                "; that does not count: PostgreSQL was restarted, and has not replayed all of its WAL"
+                "; this position is not reliable yet: PostgreSQL was restarted and has not replayed all of its WAL"
             };
             let level = if *settled { Level::Info } else { Level::Warning };
             told(
                 level,
                 "frozen",
-                format!("{me} stopped receiving WAL at {at}, for the election of term {term}{counts}"),
+                format!("{me} stopped its WAL receiver at {at} for the election in term {term}{counts}"),
             )
         }
         FreezeOutcome::NothingRuns => told(
             Level::Info,
             "frozen",
-            format!("{me} receives no WAL in term {term}: no PostgreSQL runs there"),
+            format!(
+                "{me} has no WAL receiver to stop for the election in term {term}: PostgreSQL is not running"
+            ),
         ),
         FreezeOutcome::NotObserved { why } => {
-            let text = format!("{me} could not be seen to have stopped receiving WAL for term {term}: {why}");
+            let text = format!(
+                "{me} could not verify that its WAL receiver stopped for the election in term {term}: {why}"
+            );
             told(Level::Warning, "not frozen", text)
         }
     }
@@ -327,7 +356,7 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
     match outcome {
         PromotionOutcome::Promoted { timeline, switched_at, system_id: _ } => {
             let text = format!(
-                "{me} was promoted in term {term}: it writes timeline {timeline}, forked off at {switched_at}{commands}"
+                "{me} was promoted in term {term}: it writes timeline {timeline}, which starts at {switched_at}{commands}"
             );
             told(Level::Info, "promoted", text)
         }
@@ -337,7 +366,7 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
         }
         PromotionOutcome::Unknown { why } => {
             let text = format!(
-                "the promotion of {me} in term {term} has an unknown outcome, it may have happened: {why}{commands}"
+                "the outcome of the promotion of {me} in term {term} is unknown, and it may have succeeded: {why}{commands}"
             );
             told(Level::Critical, "promotion unknown", text)
         }
@@ -347,8 +376,8 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
         }
         PromotionOutcome::Refused { .. } => {
             let text = format!(
-                "the promotion of {me} in term {term} was refused: PostgreSQL was started anew since it was \
-                 ordered{commands}"
+                "the promotion of {me} in term {term} was refused: PostgreSQL was restarted after the promotion was \
+                 requested{commands}"
             );
             told(Level::Warning, "promotion refused", text)
         }
@@ -358,13 +387,14 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
 fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Told {
     match outcome {
         FollowOutcome::Streaming { timeline, lsn } => {
-            let at = lsn.map_or(String::new(), |lsn| format!(" and reached {lsn}"));
-            let text = format!("{me} was able to {what}: it streams on timeline {timeline}{at}{commands}");
+            let at = lsn.map_or(String::new(), |lsn| format!(" at {lsn}"));
+            let text =
+                format!("{me} was able to {what}: it is streaming on timeline {timeline}{at}{commands}");
             told(Level::Info, "streaming", text)
         }
         FollowOutcome::Diverged { why } => {
             let text = format!(
-                "{me} can't {what} as it is ({why}): it needs a rewind or a new base backup{commands}"
+                "{me} cannot {what} with its current data ({why}): it needs a rewind or a new base backup{commands}"
             );
             told(Level::Critical, "diverged", text)
         }
@@ -372,7 +402,7 @@ fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> To
             told(Level::Warning, "following failed", format!("{me} could not {what}: {why}{commands}"))
         }
         FollowOutcome::Unknown { why } => {
-            let text = format!("it is not known whether {me} could {what}: {why}{commands}");
+            let text = format!("it is not known whether {me} was able to {what}: {why}{commands}");
             told(Level::Warning, "following unknown", text)
         }
     }
@@ -382,43 +412,51 @@ fn guard(scene: &Scene<'_>, said: &GuardReport) -> Told {
     let me = scene.me();
     match said {
         GuardReport::Present { armed: None } => {
-            told(Level::Info, "guard present", format!("the guard of {me} runs and holds no deadline"))
+            told(Level::Info, "guard present", format!("the guard of {me} is running and is not armed"))
         }
         GuardReport::Present { armed: Some((term, until)) } => {
             let rest = left(scene.record, *until);
-            let text = format!("the guard of {me} runs and holds a deadline in {rest} for term {term}");
+            let text = format!(
+                "the guard of {me} is running and holds a deadline for term {term}, which expires in {rest}"
+            );
             told(Level::Info, "guard present", text)
         }
         GuardReport::Armed { term, until } => {
             let rest = left(scene.record, *until);
-            let text =
-                format!("the guard of {me} is armed for term {term}: it fences in {rest} unless extended");
+            let text = format!(
+                "the guard of {me} is armed for term {term}: it fences PostgreSQL in {rest} unless the lease is extended"
+            );
             told(Level::Info, "guard armed", text)
         }
         GuardReport::Refused { term } => {
-            let text =
-                format!("the guard of {me} refused the deadline of term {term}, so nothing is promoted");
+            let text = format!(
+                "the guard of {me} refused the deadline of term {term}, so PostgreSQL is not promoted"
+            );
             told(Level::Critical, "guard refused", text)
         }
         GuardReport::Lost => {
-            let text = format!("the guard of {me} does not answer; it still fences at the deadline it holds");
+            let text = format!(
+                "the guard of {me} does not respond; it will still fence PostgreSQL at its current deadline"
+            );
             told(Level::Critical, "guard lost", text)
         }
         GuardReport::StoodDown => {
-            told(Level::Info, "guard stood down", format!("the guard of {me} stood down"))
+            told(Level::Info, "guard stood down", format!("the guard of {me} was disarmed"))
         }
         GuardReport::Fenced { term } => {
-            let text = format!("the guard of {me} runs, has fenced term {term}, and keeps it so");
+            let text = format!(
+                "the guard of {me} is running, has fenced the primary of term {term}, and keeps it fenced"
+            );
             told(Level::Info, "guard present", text)
         }
         GuardReport::FenceBegun { lease_over } => {
             let why = if *lease_over { ": the lease ran out" } else { "" };
-            told(Level::Critical, "guard fences", format!("the guard of {me} fences its PostgreSQL{why}"))
+            told(Level::Critical, "guard fences", format!("the guard of {me} is fencing its PostgreSQL{why}"))
         }
     }
 }
 
-/// The term that the guard spoke of.
+/// Returns the term that a report of the guard refers to.
 pub(super) fn guard_term(said: &GuardReport) -> Option<Term> {
     match said {
         GuardReport::Present { armed } => armed.map(|(term, _)| term),

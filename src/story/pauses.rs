@@ -1,18 +1,18 @@
-//! Owns the telling of pauses that an operator asked for: who wants one, until when, and how it ended.
+//! Describes the pauses that an operator requests: who requested a pause, when it expires, and how it ended.
 
 use super::{Level, Scene, Told, told};
 use crate::events::{MemberId, PauseWish, PlannedPause};
 use pgfo_replay::WallNanos;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Returns a moment for people, in UTC.
+/// Formats a time for the operator, in UTC.
 pub fn moment(at: WallNanos) -> String {
     let since = Duration::from_nanos(u64::try_from(at.0).unwrap_or(0));
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string();
     text.replace('T', " ").replace('Z', " UTC")
 }
 
-/// Returns who paused until when, and why, as the end of a sentence.
+/// Returns who paused the cluster, until when and why, as the end of a sentence.
 pub fn planned(planned: &PlannedPause) -> String {
     format!("by {} until {}{}", planned.by, moment(planned.until), because(&planned.why))
 }
@@ -23,44 +23,44 @@ fn because(why: &str) -> String {
 
 pub(super) fn wished(scene: &Scene<'_>, wish: &PauseWish, passed_on_by: Option<MemberId>) -> Told {
     let (me, by, lasts, why) = (scene.me(), &wish.by, wish.lasts, because(&wish.why));
-    let asked = format!("asks {me} to pause the cluster for {lasts}{why}");
+    let asked = format!("asked {me} to pause the cluster for {lasts}{why}");
     let text = match passed_on_by {
-        Some(member) => format!("{} passes on that {by} {asked}", scene.words.name(member)),
+        Some(member) => format!("{} forwarded a request: {by} {asked}", scene.words.name(member)),
         None => format!("{by} {asked}"),
     };
     told(Level::Info, "pause requested", text)
 }
 
 pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId) -> Told {
-    let text = format!("{} passes it on to {}, the primary", scene.me(), scene.words.name(primary));
+    let text = format!("{} forwards the request to the primary {}", scene.me(), scene.words.name(primary));
     told(Level::Info, "pause request forwarded", text)
 }
 
 pub(super) fn announced(scene: &Scene<'_>, pause: &PlannedPause) -> Told {
     let primary = scene.words.name(pause.pause.primary);
     let text = match pause.until > pause.since {
-        true => format!("{primary} has the cluster paused {}", planned(pause)),
-        false => format!("{primary} ends the pause once everybody has seen its PostgreSQL"),
+        true => format!("{primary} announces a pause requested {}", planned(pause)),
+        false => format!("{primary} will end the pause once all members have seen its PostgreSQL"),
     };
     told(Level::Info, "pause planned", text)
 }
 
 pub(super) fn begun(scene: &Scene<'_>) -> Told {
     let text = format!(
-        "the cluster is paused: nobody takes over, and PostgreSQL of {} may be restarted",
+        "the cluster is paused: automatic failover is disabled, and PostgreSQL on {} may be restarted",
         scene.me()
     );
     told(Level::Warning, "pause begun", text)
 }
 
 pub(super) fn stand_down_repeated(scene: &Scene<'_>) -> Told {
-    let text = format!("{} orders its guard to stand down, because the cluster is paused", scene.me());
+    let text = format!("{} disarms its guard because the cluster is paused", scene.me());
     told(Level::Info, "stand-down repeated", text)
 }
 
 pub(super) fn not_agreed(scene: &Scene<'_>, agreed: &[MemberId], needed: u8) -> Told {
     let text = format!(
-        "the cluster is not paused: {} of the {needed} needed members agreed, or the guard of {} did not stand down",
+        "could not pause the cluster: {} of the {needed} required members agreed, or the guard of {} was not disarmed",
         agreed.len(),
         scene.me()
     );
@@ -68,13 +68,17 @@ pub(super) fn not_agreed(scene: &Scene<'_>, agreed: &[MemberId], needed: u8) -> 
 }
 
 pub(super) fn told_anew(scene: &Scene<'_>, whom: MemberId) -> Told {
-    let text =
-        format!("{} tells {} of the pause, which it may have missed", scene.me(), scene.words.name(whom));
+    let text = format!(
+        "{} notifies {} of the pause, in case that member missed it",
+        scene.me(),
+        scene.words.name(whom)
+    );
     told(Level::Info, "pause told", text)
 }
 
 pub(super) fn over(scene: &Scene<'_>) -> Told {
-    let text = format!("{} ends the pause: its time is up, or the operator said so", scene.me());
+    let text =
+        format!("{} ends the pause because it expired or the operator resumed the cluster", scene.me());
     told(Level::Info, "pause over", text)
 }
 
@@ -82,12 +86,12 @@ pub(super) fn resumed(scene: &Scene<'_>, vouched: bool, passed_on_by: Option<Mem
     let me = scene.me();
     let text = match (passed_on_by, vouched) {
         (Some(member), _) => {
-            format!("{} passes on that the operator ends the pause", scene.words.name(member))
+            format!("{} forwarded the operator's request to end the pause", scene.words.name(member))
         }
         (None, false) => format!("the operator asked {me} to end the pause"),
         (None, true) => {
             format!(
-                "the operator asked {me} to end the pause, and vouches that nothing is left of the primary"
+                "the operator asked {me} to end the pause, and confirmed that no process of the primary is left"
             )
         }
     };
@@ -96,7 +100,7 @@ pub(super) fn resumed(scene: &Scene<'_>, vouched: bool, passed_on_by: Option<Mem
 
 pub(super) fn vouched_over(scene: &Scene<'_>, who: &str, primary: MemberId) -> Told {
     let text = format!(
-        "{who} ends the pause: the operator vouches that nothing is left of {}",
+        "{who} ends the pause: the operator confirmed that no process of {} is left",
         scene.words.name(primary)
     );
     told(Level::Warning, "pause vouched over", text)

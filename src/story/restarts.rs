@@ -3,7 +3,7 @@
 use super::{Level, Scene, Told, told};
 use crate::events::{RestartNotice, StartCheck};
 
-/// `who` recorded the notice, and may be another member.
+/// Describes a notice. `who` is the member that recorded the notice, and may be another member.
 pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> Told {
     let (level, text) = match notice {
         RestartNotice::CheckRequested { member, .. } => (
@@ -27,5 +27,9 @@ pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> T
 }
 
 pub(super) fn sent(scene: &Scene<'_>) -> Told {
-    told(Level::Debug, "restart notice sent", format!("{} sends the notice to the other members", scene.me()))
+    told(
+        Level::Debug,
+        "restart notice sent",
+        format!("{} sends the restart notice to the other members", scene.me()),
+    )
 }

@@ -1,11 +1,11 @@
-//! Owns the telling of what changed between two settings, under the names of the configuration file.
+//! Describes the differences between two sets of settings, using the key names of the configuration file.
 
 use crate::events::{Fencing, Settings, preference_words};
 use pgfo_replay::Nanos;
 
 /// Returns one phrase for each setting that differs, such as `escalation.attempts 3 -> 5`.
 pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> {
-    // Destructured, so that a new setting can't be forgotten here.
+    // The settings are destructured so that the compiler reports a new setting that is missing here.
     let Settings {
         cluster,
         members,

@@ -1,43 +1,43 @@
-//! Owns the telling of switchovers: who asked for one, what was ordered, and why it came to nothing.
+//! Describes switchovers: the request, the steps, and the reason for a refusal or failure.
 
 use super::wording::unelectable;
 use super::{Level, Scene, Told, told};
 use crate::events::{MemberId, NoSwitchover, Settings, Switchover, SwitchoverFailure, Term, WentOn};
 use pgfo_replay::Nanos;
 
-/// Returns why a switchover can't begin, as a clause.
+/// Returns why a switchover cannot start, as a clause.
 pub fn no_switchover(settings: &Settings, why: &NoSwitchover) -> String {
     let name = |member: &MemberId| settings.name(*member);
     match why {
         NoSwitchover::NotPrimary => {
-            "the member that was asked holds no valid lease as the primary".to_owned()
+            "the member that received the request is not a primary with a valid lease".to_owned()
         }
-        NoSwitchover::IsPrimary => "it is the primary already".to_owned(),
-        NoSwitchover::UnderWay { to } => format!("a switchover to {} is under way", name(to)),
+        NoSwitchover::IsPrimary => "the target is already the primary".to_owned(),
+        NoSwitchover::UnderWay { to } => format!("a switchover to {} is in progress", name(to)),
         NoSwitchover::Paused => "the cluster is paused".to_owned(),
-        NoSwitchover::Ending => "the primary's PostgreSQL or daemon is being stopped".to_owned(),
-        NoSwitchover::LogStalled => "the primary's event log can't be written".to_owned(),
+        NoSwitchover::Ending => "PostgreSQL or the daemon on the primary is shutting down".to_owned(),
+        NoSwitchover::LogStalled => "the primary cannot write its event log".to_owned(),
         NoSwitchover::TooFewCanVote { able, needed } => {
             format!("only {able} members can vote now, and an election needs {needed}")
         }
-        NoSwitchover::NobodyElse => "no standby could take over".to_owned(),
-        NoSwitchover::NotHeard { member } => format!("{} is not heard", name(member)),
+        NoSwitchover::NobodyElse => "no standby can take over".to_owned(),
+        NoSwitchover::NotHeard { member } => format!("{} is unreachable", name(member)),
         NoSwitchover::NotElectable { member, why } => {
-            format!("{} can't be promoted: {}", name(member), unelectable(why))
+            format!("{} cannot be promoted: {}", name(member), unelectable(why))
         }
-        NoSwitchover::NotStreaming { member } => format!("{} does not stream", name(member)),
+        NoSwitchover::NotStreaming { member } => format!("{} is not streaming", name(member)),
     }
 }
 
 fn whom(scene: &Scene<'_>, to: Option<MemberId>) -> String {
-    to.map_or("the best placed standby".to_owned(), |to| scene.words.name(to).to_owned())
+    to.map_or("the highest-ranked standby".to_owned(), |to| scene.words.name(to).to_owned())
 }
 
 pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId>) -> Told {
     let (me, whom) = (scene.me(), whom(scene, to));
     let text = match by {
         Some(by) => {
-            format!("{} passes on that the operator asked for a switchover to {whom}", scene.words.name(by))
+            format!("{} forwarded the operator's request for a switchover to {whom}", scene.words.name(by))
         }
         None => format!("the operator asked {me} for a switchover to {whom}"),
     };
@@ -46,7 +46,7 @@ pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId
 
 pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId, to: Option<MemberId>) -> Told {
     let (primary, whom) = (scene.words.name(primary), whom(scene, to));
-    let text = format!("{} asks {primary}, the primary, to give over to {whom}", scene.me());
+    let text = format!("{} asks the primary {primary} to switch over to {whom}", scene.me());
     told(Level::Info, "switchover forwarded", text)
 }
 
@@ -57,21 +57,22 @@ pub(super) fn refused(scene: &Scene<'_>, who: &str, why: &NoSwitchover) -> Told 
 
 pub(super) fn ordered(scene: &Scene<'_>, switchover: &Switchover, drain: Nanos) -> Told {
     let (me, to, term) = (scene.me(), scene.words.name(switchover.to), switchover.term);
-    let drained = if drain.0 > 0 { format!("open transactions have {drain} to end") } else { String::new() };
+    let drained =
+        if drain.0 > 0 { format!("open transactions get {drain} to finish") } else { String::new() };
     let first = if drained.is_empty() { drained } else { drained + "; then " };
     let text = format!(
-        "{me}, primary of term {term}, gives over to {to}: {first}its PostgreSQL is stopped in order"
+        "{me}, primary of term {term}, starts a switchover to {to}: {first}its PostgreSQL will be shut down cleanly"
     );
     told(Level::Warning, "switchover ordered", text)
 }
 
 pub(super) fn begun(scene: &Scene<'_>, from: MemberId, switchover: &Switchover) -> Told {
     let (from, to) = (scene.words.name(from), scene.words.name(switchover.to));
-    let text = format!("{from}, primary of term {}, is about to give over to {to}", switchover.term);
+    let text = format!("{from}, primary of term {}, is about to switch over to {to}", switchover.term);
     told(Level::Info, "switchover heard", text)
 }
 
-/// Why a primary that was to give over goes on.
+/// Returns why a switchover was cancelled and the primary kept its role.
 pub fn went_on(settings: &Settings, why: &WentOn) -> String {
     match why {
         WentOn::Failed(why) => why.clone(),
@@ -80,13 +81,13 @@ pub fn went_on(settings: &Settings, why: &WentOn) -> String {
 }
 
 pub(super) fn prepared(scene: &Scene<'_>) -> Told {
-    let text = format!("{} is ready to stop its PostgreSQL for the switchover", scene.me());
+    let text = format!("{} is ready to shut down its PostgreSQL for the switchover", scene.me());
     told(Level::Info, "switchover prepared", text)
 }
 
 pub(super) fn confirmed(scene: &Scene<'_>, switchover: &Switchover) -> Told {
     let (me, to) = (scene.me(), scene.words.name(switchover.to));
-    let text = format!("{me} stops its PostgreSQL in order, so that {to} takes over");
+    let text = format!("{me} shuts down its PostgreSQL cleanly so that {to} can take over");
     told(Level::Warning, "switchover confirmed", text)
 }
 
@@ -95,7 +96,7 @@ pub(super) fn told_anew(scene: &Scene<'_>, whom: MemberId, switchover: &Switchov
     told(
         Level::Info,
         "switchover told",
-        format!("{me} tells {whom}, just connected, that it gives over to {to}"),
+        format!("{me} notifies {whom}, which has just connected, of the switchover to {to}"),
     )
 }
 
@@ -104,7 +105,7 @@ pub(super) fn given_up(scene: &Scene<'_>, who: &str, term: Term, why: &WentOn) -
     told(
         Level::Warning,
         "switchover given up",
-        format!("{who} goes on as the primary of term {term}, and does not give over: {why}"),
+        format!("{who} cancelled the switchover and remains the primary of term {term}: {why}"),
     )
 }
 
@@ -112,10 +113,10 @@ pub(super) fn failed(scene: &Scene<'_>, failure: &SwitchoverFailure) -> Told {
     let me = scene.me();
     let text = match failure {
         SwitchoverFailure::GoesOn { why } => {
-            format!("{me} did not stop its PostgreSQL for the switchover: {why}")
+            format!("{me} did not shut down its PostgreSQL for the switchover: {why}")
         }
         SwitchoverFailure::Hangs { why } => {
-            format!("the PostgreSQL of {me} was told to stop for the switchover, and did not: {why}")
+            format!("PostgreSQL on {me} did not complete its shutdown for the switchover: {why}")
         }
     };
     told(Level::Warning, "switchover failed", text)

@@ -1,5 +1,5 @@
-//! Owns the words for facts that many events share: names, positions, verdicts, reasons. It must
-//! never look at more than the fact it is given and the settings.
+//! Wording for the facts that many events share: names, positions, verdicts and reasons. The functions here must use only the
+//! given fact and the settings.
 
 use crate::events::{
     Announcement, Answer, CommandRun, FenceReason, Lineage, MemberId, Position, PostgresIdentity,
@@ -7,7 +7,8 @@ use crate::events::{
 };
 use pgfo_replay::Nanos;
 
-/// Words of one member: settings resolve numbers to names, and "the primary" is the announced one.
+/// The wording from one member's point of view. The settings resolve member numbers to names, and "the primary" is the
+/// announced primary.
 pub(super) struct Words<'a> {
     pub(super) settings: &'a Settings,
     primary: Option<MemberId>,
@@ -31,12 +32,12 @@ impl<'a> Words<'a> {
         self.primary.map_or("the primary", |p| self.settings.name(p))
     }
 
-    /// `node2, node3 and witness1`; `nobody` if there is none.
+    /// Returns a list such as `node2, node3 and witness1`, or `no member` for an empty list.
     pub(super) fn names(&self, members: &[MemberId]) -> String {
         listed(&members.iter().map(|m| self.name(*m)).collect::<Vec<_>>())
     }
 
-    /// `whom`, or `itself` if that is who does it.
+    /// Returns `whom`, or `itself` if `whom` is the acting member `who`.
     pub(super) fn itself<'b>(&self, who: &str, whom: &'b str) -> &'b str {
         self.unless_itself(who, whom, "itself")
     }
@@ -49,87 +50,87 @@ impl<'a> Words<'a> {
         self.settings.members.iter().filter(|m| m.votes).count()
     }
 
-    /// `2 of 3 voters report node1 as down (node2 and witness1)`.
+    /// Returns a clause such as `2 of 3 voters report node1 as down (node2 and witness1)`.
     pub(super) fn hold_down(&self, holders: &[MemberId]) -> String {
         let s = if holders.len() == 1 { "s" } else { "" };
         let (count, voters) = (holders.len(), self.voters());
         format!("{count} of {voters} voters report{s} {} as down ({})", self.primary(), self.names(holders))
     }
 
-    /// What `who` holds of the primary, as a clause.
+    /// Returns the verdict of `who` about the announced primary, as a clause.
     pub(super) fn holds(&self, who: &str, verdict: Verdict) -> String {
         self.holds_of(who, self.primary(), verdict)
     }
 
-    /// What `who` holds of a primary, as a clause.
+    /// Returns the verdict of `who` about the given primary, as a clause.
     pub(super) fn holds_of(&self, who: &str, primary: &str, verdict: Verdict) -> String {
         let primary = self.unless_itself(who, primary, "its own PostgreSQL");
         match verdict {
             Verdict::Unknown => format!("{who} does not know yet whether {primary} is up"),
-            Verdict::Reachable => format!("{who} still sees {primary}"),
-            Verdict::Suspect => format!("{who} only suspects {primary} so far"),
+            Verdict::Reachable => format!("{who} can still reach {primary}"),
+            Verdict::Suspect => format!("{who} suspects that {primary} is down but is still retrying"),
             Verdict::Unreachable => format!("{who} reports {primary} as unreachable"),
             Verdict::ConfirmedDown => format!("{who} reports {primary} as confirmed down"),
         }
     }
 
-    /// Why `who` refused, as a clause.
+    /// Returns why the member `who` refused a request, as a clause.
     pub(super) fn refusal(&self, who: &str, why: &Refusal) -> String {
         match why {
-            Refusal::NoVoter => format!("{who} has no vote in this cluster"),
+            Refusal::NoVoter => format!("{who} is not a voter in this cluster"),
             Refusal::SeesPrimary(verdict) => self.holds(who, *verdict),
             Refusal::VotedInTerm { term, candidate } => {
-                format!("{who} voted for {} in term {term} already", self.name(*candidate))
+                format!("{who} has already voted for {} in term {term}", self.name(*candidate))
             }
             Refusal::PromiseStands { holder, left } => {
-                format!("{who} promised {} not to vote for another {left}", self.name(*holder))
+                format!("{who} granted a lease to {} and cannot vote for another member for the next {left}", self.name(*holder))
             }
             Refusal::SilentAfterRestart { left } => {
-                format!("{who} restarted, and may have promised somebody not to vote for another {left}")
+                format!("the daemon of {who} was restarted, and a lease that it granted earlier may be valid for another {left}")
             }
-            Refusal::FrozenForTerm(term) => format!("{who} stopped receiving WAL for the later term {term}"),
+            Refusal::FrozenForTerm(term) => format!("{who} has stopped its WAL receiver for an election in the later term {term}"),
             Refusal::OtherWinner { primary, term } => {
-                format!("{who} knows {} as the winner of term {term}", self.name(*primary))
+                format!("{who} knows that {} won the election in term {term}", self.name(*primary))
             }
-            Refusal::Released(term) => format!("{who} knows that the terms up to {term} are over"),
+            Refusal::Released(term) => format!("{who} knows that all terms up to {term} have ended"),
             Refusal::LineageOlder { known } => {
-                format!("the candidate's history is older than {}, which {who} knows", lineage(known))
+                format!("the candidate's timeline is older than {}, which {who} already knows", lineage(known))
             }
             Refusal::PositionBehind { own, electable } => {
-                let can = if *electable { "can" } else { "can't" };
+                let can = if *electable { "can" } else { "cannot" };
                 format!(
-                    "the candidate is behind {who}'s own {}; {who} {can} be promoted itself",
+                    "the candidate is behind {who}, which is at {}; {who} {can} be promoted itself",
                     position(own)
                 )
             }
             Refusal::Unsettled => {
-                "a position does not count yet: PostgreSQL was restarted, and has not replayed all of its WAL"
+                "the WAL position is not reliable yet: PostgreSQL was restarted and has not replayed all of its WAL"
                     .to_owned()
             }
-            Refusal::FreezeNotObserved => format!("{who} could not be seen to have stopped receiving WAL"),
+            Refusal::FreezeNotObserved => format!("{who} could not verify that its WAL receiver has stopped"),
             Refusal::OtherConfiguration { own } => {
-                format!("{who} knows another list of registered logs, number {own}")
+                format!("{who} has a different version ({own}) of the list of registered event logs")
             }
-            Refusal::NotRegistered => format!("the log of {who}, or of who asked, is not registered"),
+            Refusal::NotRegistered => format!("the event log of {who} or of the requesting member is not registered"),
             Refusal::Paused => "the cluster is paused".to_owned(),
-            Refusal::LogStalled => format!("{who}'s event log can't be written"),
-            Refusal::Quarantined => format!("a role of {who} is quarantined"),
+            Refusal::LogStalled => format!("{who} cannot write its event log"),
+            Refusal::Quarantined => format!("a role in the daemon of {who} is quarantined after repeated failures"),
             Refusal::QuorumHoldsDown { holders } => {
                 format!("{holders} of {} voters, a quorum, report {} as down", self.voters(), self.primary())
             }
             Refusal::OtherSystem => "the candidate belongs to another PostgreSQL cluster".to_owned(),
-            Refusal::HistoryExists => "the cluster has a history already".to_owned(),
-            Refusal::NotHeardYet => "its heartbeat was not heard yet since this member's start".to_owned(),
+            Refusal::HistoryExists => "the cluster has already had a primary".to_owned(),
+            Refusal::NotHeardYet => "the voter has received no heartbeat from the requesting member since the voter's daemon started".to_owned(),
             Refusal::MemberUnheard { member } => {
-                format!("{} is not heard, and may remember a primary", self.name(*member))
+                format!("{} is unreachable and may know of a primary", self.name(*member))
             }
             Refusal::PostgresUnknown { member } => {
-                format!("it is not known yet whether the PostgreSQL of {} accepts writes", self.name(*member))
+                format!("it is not known yet whether PostgreSQL on {} accepts writes", self.name(*member))
             }
             Refusal::PostgresNotShown { member } => {
                 let name = self.name(*member);
                 format!(
-                    "the PostgreSQL that answers {name} was not shown to be the one that {name} would fence"
+                    "{name} cannot verify that the PostgreSQL instance it connects to is the one it would fence"
                 )
             }
             Refusal::MoreWalElsewhere { member, lsn } => {
@@ -139,19 +140,19 @@ impl<'a> Words<'a> {
                 )
             }
             Refusal::CandidateBeingRemoved => "a pending membership change removes the candidate".to_owned(),
-            Refusal::CatchingUp => format!("{who} comes before it, and is streaming what it lacks"),
+            Refusal::CatchingUp => format!("{who} ranks before the candidate and is still fetching missing WAL"),
             Refusal::Overtaken { term } => {
-                format!("it comes late: {who} has promised its vote for the later term {term} already")
+                format!("the request is outdated: {who} has already granted a lease or a vote for the later term {term}")
             }
-            Refusal::WinnerUnknown => format!("{who} does not know yet that the asker was announced"),
+            Refusal::WinnerUnknown => format!("{who} has not yet received the announcement that the requesting member is the primary"),
         }
     }
 
-    /// `node2 can vote`, or why not.
+    /// Returns `node2 can vote`, or a clause that states why the member cannot vote.
     pub(super) fn ability(&self, who: &str, able: &Result<(), Refusal>) -> String {
         match able {
             Ok(()) => format!("{who} can vote"),
-            Err(why) => format!("{who} can't vote: {}", self.refusal(who, why)),
+            Err(why) => format!("{who} cannot vote: {}", self.refusal(who, why)),
         }
     }
 
@@ -159,11 +160,11 @@ impl<'a> Words<'a> {
         super::no_adoption(self.settings, why)
     }
 
-    /// `node2 won term 4 and writes timeline 2, forked off timeline 1 at 1/30001A8`.
+    /// Returns a clause such as `node2 is the primary of term 4 on timeline 2, forked from timeline 1 at 1/30001A8`.
     pub(super) fn winner(&self, winner: &Announcement) -> String {
         let fork = match &winner.forked {
             Some(_) if winner.replaces_history() => ", which replaces the cluster's history".to_owned(),
-            Some((parent, at)) => format!(", forked off timeline {} at {at}", parent.timeline),
+            Some((parent, at)) => format!(", forked from timeline {} at {at}", parent.timeline),
             None => String::new(),
         };
         format!(
@@ -175,110 +176,117 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Returns `node2, node3 and witness1`; `nobody` if there is none.
+/// Returns a list such as `node2, node3 and witness1`, or `no member` for an empty list.
 pub fn listed(names: &[impl AsRef<str>]) -> String {
     let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
     match names.as_slice() {
-        [] => "nobody".to_owned(),
+        [] => "no member".to_owned(),
         [one] => (*one).to_owned(),
         [firsts @ .., last] => format!("{} and {last}", firsts.join(", ")),
     }
 }
 
-/// Returns `node2 can vote`, or why it can't.
+/// Returns `node2 can vote`, or a clause that states why the member cannot vote.
 pub fn ability(settings: &Settings, member: MemberId, able: &Result<(), Refusal>) -> String {
     Words::new(settings, None).ability(settings.name(member), able)
 }
 
-/// Returns why a member refuses, as a clause.
+/// Returns why a member refuses a request, as a clause.
 pub fn refusal(settings: &Settings, member: MemberId, why: &Refusal) -> String {
     Words::new(settings, None).refusal(settings.name(member), why)
 }
 
-/// Returns `timeline 2 (opened in term 4)`.
+/// Returns a phrase such as `timeline 2 (created in term 4)`.
 pub fn lineage(lineage: &Lineage) -> String {
     if *lineage == Lineage::UNKNOWN {
-        return "a line of history that nobody knows".to_owned();
+        return "a timeline of unknown origin".to_owned();
     }
-    format!("timeline {} (opened in term {})", lineage.timeline, lineage.opened)
+    format!("timeline {} (created in term {})", lineage.timeline, lineage.opened)
 }
 
-/// Returns `position 1/30001A8 on timeline 2 (opened in term 4)`.
+/// Returns a phrase such as `position 1/30001A8 on timeline 2 (created in term 4)`.
 pub fn position(position: &Position) -> String {
     format!("position {} on {}", position.lsn, lineage(&position.lineage))
 }
 
-/// Returns `can be promoted`, or why not.
+/// Returns `can be promoted`, or `cannot be promoted` with the reason.
 pub fn electable(electable: &Result<(), Unelectable>) -> String {
     match electable {
         Ok(()) => "can be promoted".to_owned(),
-        Err(why) => format!("can't be promoted: {}", unelectable(why)),
+        Err(why) => format!("cannot be promoted: {}", unelectable(why)),
     }
 }
 
-/// Returns why a member can't be promoted, as a clause that fits behind "but" and a colon.
+/// Returns why a member cannot be promoted, as a clause that can follow "but" or a colon.
 pub fn unelectable(why: &Unelectable) -> String {
     match why {
         Unelectable::Witness => "it is a witness".to_owned(),
         Unelectable::PriorityZero => "priority is 0".to_owned(),
         Unelectable::Manual => "mode is manual".to_owned(),
         Unelectable::Paused => "the cluster is paused".to_owned(),
-        Unelectable::PostgresDown => "its PostgreSQL does not answer as a standby".to_owned(),
+        Unelectable::PostgresDown => "its PostgreSQL does not respond as a standby".to_owned(),
         Unelectable::OtherSystem => "its PostgreSQL belongs to another cluster".to_owned(),
-        Unelectable::LineageUnknown => "its line of history is not known yet".to_owned(),
-        Unelectable::Diverged => "its data has left the cluster's history".to_owned(),
+        Unelectable::LineageUnknown => "its timeline history is not known yet".to_owned(),
+        Unelectable::Diverged => "its data has diverged from the cluster's timeline history".to_owned(),
         Unelectable::Unsettled => {
-            "PostgreSQL was restarted, and has not replayed all of its WAL yet".to_owned()
+            "PostgreSQL was restarted and has not replayed all of its WAL yet".to_owned()
         }
         Unelectable::Lagging { behind_bytes } => {
-            format!("it is {} bytes behind the primary, more than lag_max", grouped(*behind_bytes))
+            format!(
+                "it is {} bytes behind the primary, which exceeds failover.lag_max",
+                grouped(*behind_bytes)
+            )
         }
-        Unelectable::NotRegistered => "its event log is not registered, or may have forgotten".to_owned(),
-        Unelectable::LogStalled => "its event log can't be written".to_owned(),
-        Unelectable::Quarantined => "one of its roles is quarantined".to_owned(),
-        Unelectable::Primary => "it is the primary itself".to_owned(),
+        Unelectable::NotRegistered => "its event log is not registered, or may have lost records".to_owned(),
+        Unelectable::LogStalled => "its event log cannot be written".to_owned(),
+        Unelectable::Quarantined => "a role in its daemon is quarantined after repeated failures".to_owned(),
+        Unelectable::Primary => "it is already the primary".to_owned(),
         Unelectable::PromotionFailed => "its last promotion failed".to_owned(),
         Unelectable::PostgresNotShown => {
-            "its PostgreSQL was not shown to be the one that would be fenced".to_owned()
+            "it cannot verify that the PostgreSQL instance it connects to is the one it would fence"
+                .to_owned()
         }
         Unelectable::Restarting { wal_end } => {
             format!(
-                "its PostgreSQL does not answer as a standby, or still replays its WAL, which ends at {wal_end}"
+                "its PostgreSQL does not respond as a standby, or is still replaying its WAL, which ends at {wal_end}"
             )
         }
-        Unelectable::Unguarded => "its guard is missing".to_owned(),
+        Unelectable::Unguarded => "its guard process does not respond".to_owned(),
         Unelectable::BeingRemoved => "a pending membership change removes it".to_owned(),
-        Unelectable::PrimaryNotServing => "it is the primary itself, and does not serve".to_owned(),
+        Unelectable::PrimaryNotServing => {
+            "it is already the primary, and its PostgreSQL is not serving clients".to_owned()
+        }
         Unelectable::DataChanged => "its data was restored or upgraded during a pause".to_owned(),
-        Unelectable::FormerData => "its data is from before the history was replaced".to_owned(),
-        Unelectable::AdoptionUnderWay => "a forced adoption is under way".to_owned(),
+        Unelectable::FormerData => "its data dates from before the cluster's history was replaced".to_owned(),
+        Unelectable::AdoptionUnderWay => "a forced adoption is in progress".to_owned(),
     }
 }
 
-/// Returns what the PostgreSQL that answers `member` is, what follows from that, and what to change (I1, I2).
+/// Describes the PostgreSQL instance that `member` connects to, the consequence for the member, and the remedy (I1, I2).
 pub fn identity(member: &str, identity: &PostgresIdentity) -> String {
-    let so = format!("{member} neither leads nor vouches for it");
+    let so = format!("{member} cannot act as the primary or report on that instance");
     match identity {
         PostgresIdentity::Own => {
-            format!("the PostgreSQL that answers {member} is the one in its data_directory")
+            format!("the PostgreSQL instance that {member} connects to runs in the configured data_directory")
         }
         PostgresIdentity::Elsewhere { directory } => format!(
-            "the PostgreSQL that answers {member} runs in {directory}, which is not its data_directory: {so}; correct \
-             data_directory or conninfo in [postgres], and start its guard and daemon anew"
+            "the PostgreSQL instance that {member} connects to runs in {directory}, which is not the configured \
+             data_directory, so {so}; correct data_directory or conninfo in [postgres], then restart the guard and \
+             the daemon"
         ),
         PostgresIdentity::OutOfSight { why } => format!(
-            "the PostgreSQL that answers {member} can't be seen by its daemon, nor fenced: {why}: {so}; run daemon, guard \
-             and PostgreSQL in one PID namespace (Docker: `pid: \"service:...\"`, Kubernetes: `shareProcessNamespace: \
-             true`), or the daemon in PostgreSQL's container"
+            "the daemon of {member} cannot see or fence the PostgreSQL instance that it connects to: {why}; {so}; \
+             run the daemon, the guard and PostgreSQL in one PID namespace (Docker: `pid: \"service:...\"`, \
+             Kubernetes: `shareProcessNamespace: true`), or run the daemon in PostgreSQL's container"
         ),
         PostgresIdentity::Unknown { why } => format!(
-            "it could not be found out whether the PostgreSQL that answers {member} is the one in its data_directory: \
-             {why}: {so}; run the daemon as the user that PostgreSQL runs as, beside it"
+            "could not verify that the PostgreSQL instance that {member} connects to runs in the configured \
+             data_directory: {why}; {so}; run the daemon on the same host and as the same user as PostgreSQL"
         ),
     }
 }
 
-/// `unreachable`.
+/// Returns the name of a verdict, such as `unreachable`.
 pub(super) const fn verdict(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Unknown => "unknown",
@@ -289,20 +297,20 @@ pub(super) const fn verdict(verdict: Verdict) -> &'static str {
     }
 }
 
-/// What a probe met, as a short clause.
+/// Returns the result of a probe, as a short clause.
 pub(super) fn report(report: &ProbeReport) -> String {
     match report {
         ProbeReport::Answered(a) => answer(a),
-        ProbeReport::Alive(sign) => format!("alive, but no answer ({})", sign_of_life(sign)),
+        ProbeReport::Alive(sign) => format!("running, but rejected the probe ({})", sign_of_life(sign)),
         ProbeReport::Failed(failure) => probe_failure(failure),
     }
 }
 
 fn answer(a: &Answer) -> String {
     let role = match (a.in_recovery, a.streaming) {
-        (false, _) => "answered as a primary",
-        (true, true) => "answered as a streaming standby",
-        (true, false) => "answered as a standby that does not stream",
+        (false, _) => "responded as a primary",
+        (true, true) => "responded as a streaming standby",
+        (true, false) => "responded as a standby that is not streaming",
     };
     let at = a.lsn().map_or(String::new(), |lsn| format!(" at {lsn}"));
     let timeline = a.timeline.map_or(String::new(), |t| format!(" on timeline {t}"));
@@ -315,7 +323,7 @@ fn sign_of_life(sign: &SignOfLife) -> String {
         SignOfLife::AuthenticationFailed => "authentication failed".to_owned(),
         SignOfLife::StartingUp => "starting up".to_owned(),
         SignOfLife::ShuttingDown => "shutting down".to_owned(),
-        SignOfLife::TlsFailed => "TLS could not be agreed".to_owned(),
+        SignOfLife::TlsFailed => "TLS handshake failed".to_owned(),
         SignOfLife::ServerError(state) => format!("SQLSTATE {}", String::from_utf8_lossy(state)),
     }
 }
@@ -325,86 +333,92 @@ fn probe_failure(failure: &ProbeFailure) -> String {
         ProbeFailure::Refused => "connection refused".to_owned(),
         ProbeFailure::Reset => "connection reset".to_owned(),
         ProbeFailure::TimedOut => "timed out".to_owned(),
-        ProbeFailure::Unreachable => "its host can't be reached".to_owned(),
-        ProbeFailure::OtherSystem(id) => format!("another cluster's PostgreSQL, system identifier {}", id.0),
-        ProbeFailure::InRecovery => "in recovery, so no primary".to_owned(),
+        ProbeFailure::Unreachable => "host unreachable".to_owned(),
+        ProbeFailure::OtherSystem(id) => {
+            format!("the instance is part of another cluster (system identifier {})", id.0)
+        }
+        ProbeFailure::InRecovery => "the instance is in recovery, so it is not a primary".to_owned(),
         ProbeFailure::ReceiverLost => "the WAL receiver lost its connection".to_owned(),
-        ProbeFailure::PostmasterGone => "its postmaster process ended".to_owned(),
-        ProbeFailure::Other => "an error that is no sign of life".to_owned(),
-        ProbeFailure::NotAsked => "it could not be asked from here".to_owned(),
-        ProbeFailure::NotServing => "it lives, but does not serve".to_owned(),
+        ProbeFailure::PostmasterGone => "the postmaster exited".to_owned(),
+        ProbeFailure::Other => "an error that does not show that PostgreSQL is running".to_owned(),
+        ProbeFailure::NotAsked => "this member could not send the probe".to_owned(),
+        ProbeFailure::NotServing => "PostgreSQL is running but not serving clients".to_owned(),
     }
 }
 
-/// Returns why a node is fenced, as a clause.
+/// Returns why a PostgreSQL instance is fenced, as a clause. `explain` quotes only the part before a semicolon.
 pub fn fence_reason(why: &FenceReason) -> String {
     match why {
         FenceReason::DataNotElected => "its data is not the data that the cluster elected".to_owned(),
-        FenceReason::LeaseExpired => "its lease ran out".to_owned(),
-        FenceReason::PostmasterGone => "the postmaster process ended; what is left of it is swept".to_owned(),
-        FenceReason::HungAndQuorumAgrees => "it does not answer, and a quorum reports it as down".to_owned(),
-        FenceReason::NoLease => "it runs as a primary without a valid lease of this boot".to_owned(),
+        FenceReason::LeaseExpired => "its lease expired".to_owned(),
+        FenceReason::PostmasterGone => "the postmaster exited; any remaining processes are killed".to_owned(),
+        FenceReason::HungAndQuorumAgrees => "it does not respond, and a quorum reports it as down".to_owned(),
+        FenceReason::NoLease => {
+            "it runs as a primary without a valid lease granted since the host booted".to_owned()
+        }
         FenceReason::PromotionFailed => "its promotion failed".to_owned(),
         FenceReason::PromotionUnknown => {
-            "its promotion's outcome is unknown; it may yet leave recovery".to_owned()
+            "the outcome of its promotion is unknown; it may still leave recovery".to_owned()
         }
-        FenceReason::Superseded { term } => format!("another member won the later term {term}"),
-        FenceReason::GuardDecided => "the guard did so by itself at the lease's end".to_owned(),
-        FenceReason::FoundDown => "PostgreSQL was down already when the daemon started".to_owned(),
-        FenceReason::NotServing => "it lives, but does not serve, and another can take over".to_owned(),
+        FenceReason::Superseded { term } => {
+            format!("another member won the election in the later term {term}")
+        }
+        FenceReason::GuardDecided => "the lease expired and the guard acted without the daemon".to_owned(),
+        FenceReason::FoundDown => "PostgreSQL was already down when the daemon started".to_owned(),
+        FenceReason::NotServing => {
+            "it is running but not serving clients, and another member can take over".to_owned()
+        }
         FenceReason::SwitchedOver => {
-            "it was stopped for a switchover; what is left of it is swept".to_owned()
+            "it was shut down for a switchover; any remaining processes are killed".to_owned()
         }
     }
 }
 
-/// How a PostgreSQL that lives does not serve.
+/// Returns whether and how a running PostgreSQL instance serves clients, as the predicate of a sentence.
 pub fn service(seen: &Service) -> String {
     match seen {
-        Service::Given => "takes sessions and commits".to_owned(),
+        Service::Given => "accepts connections and commits transactions".to_owned(),
         Service::Refused(SignOfLife::ServerError(state)) => {
-            format!(
-                "serves nobody: every session or commit ends with SQLSTATE {}",
-                String::from_utf8_lossy(state)
-            )
+            format!("fails every connection or commit with SQLSTATE {}", String::from_utf8_lossy(state))
         }
-        Service::Refused(sign) => format!("takes no session: {}", sign_of_life(sign)),
-        Service::NoCommit => "does not finish a commit: its disk hangs, or is full".to_owned(),
+        Service::Refused(sign) => format!("rejects connections: {}", sign_of_life(sign)),
+        Service::NoCommit => "cannot complete a commit: its disk is hanging or full".to_owned(),
         Service::Stopped => {
-            "was stopped, and what is left of it can't write; its archive_command may hang".to_owned()
+            "has been shutting down and can no longer write; its archive_command may be hanging".to_owned()
         }
     }
 }
 
-/// `; promote_command exited with 0 after 1.200 s`, for each command; empty without any.
+/// Returns a clause such as `; promote_command exited with 0 after 1.200 s` for each command, or an empty string if no command
+/// ran.
 pub(super) fn commands(runs: &[CommandRun]) -> String {
     let mut text = String::new();
     for run in runs {
         let end = match (run.exit_code, run.signal) {
-            _ if run.timed_out => "ran into its deadline".to_owned(),
+            _ if run.timed_out => "timed out".to_owned(),
             (Some(code), _) => format!("exited with {code}"),
             (None, Some(signal)) => format!("was killed by signal {signal}"),
-            (None, None) => "ended in an unknown way".to_owned(),
+            (None, None) => "ended with an unknown status".to_owned(),
         };
         text.push_str(&format!("; {} {end} after {}", run.name, run.took));
         if run.exit_code != Some(0) && !run.output.is_empty() {
-            text.push_str(&format!(" and said: {}", run.output.trim()));
+            text.push_str(&format!(" and printed: {}", run.output.trim()));
         }
     }
     text
 }
 
-/// The time from a record to a later instant of the same clock.
+/// Returns the time from a record to a later instant on the same clock.
 pub(super) fn left(record: &crate::events::Record, until: pgfo_replay::BootNanos) -> Nanos {
     Nanos(until.nanos_since(record.boot))
 }
 
-/// ` in term 4`; empty for term 0.
+/// Returns a phrase such as ` in term 4`, or an empty string for term 0.
 pub(super) fn in_term(term: Term) -> String {
     if term.0 == 0 { String::new() } else { format!(" in term {term}") }
 }
 
-/// Returns a number with its thousands set apart: `12 345`.
+/// Returns a number with a space as the thousands separator, such as `12 345`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);

@@ -25,7 +25,7 @@ fn a_standby_streams_from_another_while_that_one_follows_the_primary() {
         support::pgfo(one, &["member", "set", "node3", upstream, "--config", &config])
     };
     let (code, text) = set("upstream=node3");
-    assert!(code == 5 && text.contains("no other member with PostgreSQL"), "{code}: {text}");
+    assert!(code == 5 && text.contains("which is not another member with PostgreSQL"), "{code}: {text}");
     assert_eq!(set("upstream=node2").0, 0);
     streams_from(&cluster, three, two);
 

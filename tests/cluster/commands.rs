@@ -77,7 +77,7 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
     cluster.node("node2").start_postgres().unwrap();
     let refused = cluster.wait_until("node2 to be told as diverged", within(20), || {
         let said = node5.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
-        if said.contains("node2 can't follow node5 as it is") { Ok(()) } else { Err(said) }
+        if said.contains("node2 cannot follow node5: ") { Ok(()) } else { Err(said) }
     });
     refused.unwrap();
     let given = std::fs::read_to_string(node5.dir().join("promote.arguments")).unwrap();
@@ -149,7 +149,7 @@ fn a_promotion_that_a_command_held_up_may_be_tried_again() {
     let mark = standby.log_mark();
     cluster.node("node1").kill_postmaster().unwrap();
     let postmaster = support::postmaster_pid(standby);
-    await_said(&cluster, standby, mark, "validation_command was killed at its deadline");
+    await_said(&cluster, standby, mark, "validation_command timed out and was killed");
     script(standby, "validate", "exit 0\n");
     let after = await_primary_above(&cluster, before.term.0 + 1, false, within(30));
     assert_eq!(after.primary.as_deref(), Some("node2"));
@@ -172,7 +172,7 @@ fn a_fence_before_the_promotion_leaves_the_data_where_it_is() {
     for other in cluster.nodes().iter().filter(|node| node.name() != "node2") {
         other.kill_daemon().unwrap();
     }
-    await_said(&cluster, standby, mark, "it was stopped before it left recovery");
+    await_said(&cluster, standby, mark, "PostgreSQL was stopped before it left recovery");
     script(standby, "validate", "exit 0\n");
     cluster.start_daemons().unwrap();
     standby.start_postgres().unwrap();
@@ -211,7 +211,7 @@ fn a_report_on_the_standby_does_not_hold_up_its_promotion() {
     primary.kill_postmaster().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(20)).unwrap();
     assert_eq!(new.query_one("SELECT count(*) FROM t").unwrap(), "0");
-    await_said(&cluster, standby, mark, "held up its promotion");
+    await_said(&cluster, standby, mark, "were blocking its promotion");
     drop(report);
     finish(cluster);
 }

@@ -96,7 +96,7 @@ fn an_orderly_stop_without_a_quorum_is_refused_once() {
     let (mark, postmaster) = (primary.log_mark(), postmaster_pid(primary));
     let pid = primary.daemon_pid().unwrap();
     signal(pid, Signal::TERM);
-    await_said(&cluster, primary, mark, "staying: no quorum agreed to pause");
+    await_said(&cluster, primary, mark, "shutdown refused: no quorum agreed to pause");
     assert_eq!(primary.daemon_pid(), Some(pid), "it stays");
     assert_eq!(cluster.writable_nodes().len(), 1, "and the primary goes on");
     let ended = primary.stop_daemon().unwrap();

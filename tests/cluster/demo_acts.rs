@@ -81,7 +81,11 @@ fn every_act_is_played_measured_and_judged() {
     for (told, act) in told.iter().zip(&report.acts) {
         let outage = format!("node2 took over in term 2; write outage {} ms\n", act.outage_ms.unwrap());
         // This daemon has no `explain`.
-        assert!(told.contains("who voted is not known: pgfo explain") && told.contains(&outage), "{told}");
+        assert!(
+            told.contains("could not determine which members detected the fault and voted: pgfo explain")
+                && told.contains(&outage),
+            "{told}"
+        );
     }
     let json = serde_json::to_value(&report).unwrap();
     assert_eq!(json["acts"][1]["fault"], "node_killed");

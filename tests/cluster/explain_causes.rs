@@ -81,10 +81,10 @@ fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
     let complaints = said["complaints"].to_string();
     println!("{complaints}");
     assert!(
-        said["out_of_touch"] == true && complaints.contains("another may have taken over since"),
+        said["out_of_touch"] == true && complaints.contains("another member may have taken over since"),
         "{said}"
     );
-    assert!(!complaints.contains("nobody can take over") && !complaints.contains("is down"), "{said}");
+    assert!(!complaints.contains("no standby can take over") && !complaints.contains("is down"), "{said}");
     cluster.reconnect("node1").unwrap();
     wait_member(&cluster, (new, "node1"), "sealed", within(20), |m| m["sealed"] == true);
     let page = page(&cluster);
@@ -124,10 +124,10 @@ fn two_primaries_are_the_first_thing_on_the_page() {
     let begins = text.find("Two primaries: node1 and node").unwrap_or_else(|| panic!("{text}"));
     assert!(text.find("Incident ").is_some_and(|page| begins < page), "{text}");
     for says in [
-        "and still did when these logs end",
+        "and were still doing so at the end of these logs",
         "Stop PostgreSQL on node1, and keep its data",
-        "PostgreSQL on node1, the old primary, still took writes when these logs end",
-        "those that still reached node1, cut off as it was, went on",
+        "PostgreSQL on node1, the former primary, was still accepting writes at the end of these logs",
+        "clients that could still reach the isolated node1 kept writing to it",
     ] {
         assert!(text.contains(says), "{says}: {text}");
     }

@@ -252,7 +252,7 @@ fn a_promotion_that_was_cut_short_is_made_up_for() {
     let mark = standby.log_mark();
     // Killed, it would be started again, and win meanwhile.
     old.stop_postgres(StopMode::Fast).unwrap();
-    await_said(&cluster, standby, mark, "it was stopped before it left recovery");
+    await_said(&cluster, standby, mark, "PostgreSQL was stopped before it left recovery");
     let said = std::fs::read_to_string(standby.dir().join("postgres.log")).unwrap();
     let reloads = said.matches("received SIGHUP").count();
     assert!(reloads < 25, "{reloads} reloads in 3 s");

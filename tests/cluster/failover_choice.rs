@@ -177,7 +177,7 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
         let told = cluster.wait_until("the setting that is too low to be told", within(20), || {
             let status = node.status().map_err(|e| e.to_string())?;
             let said = status.raw["complaints"].to_string();
-            let why = "node3 can't be promoted: it has paused replay over max_connections = 60";
+            let why = "node3 cannot be promoted: it has paused replay because max_connections = 60";
             let about_it = |complaint: &serde_json::Value| complaint.to_string().contains("max_connections");
             let alone = status.raw["complaints"].as_array().is_some_and(|all| all.iter().all(about_it));
             if alone && said.contains(why) && status.exit_code == 1 { Ok(()) } else { Err(said) }
@@ -189,7 +189,7 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
     primary.kill_postmaster().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(30)).unwrap();
     assert_eq!(new.name(), "node2");
-    await_said(&cluster, stuck, mark, "max_connections = 60, and its primary had 90");
+    await_said(&cluster, stuck, mark, "max_connections = 60 is lower than its primary's value of 90");
     assert!(stuck.is_in_recovery().unwrap());
     finish(&cluster);
 }

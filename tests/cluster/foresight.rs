@@ -69,7 +69,7 @@ const CASES: [Case; 8] = [
     },
     Case {
         told: [
-            "node1, node2: if node3 led",
+            "node1, node2: if node3 became the primary",
             "no pg_hba.conf entry for replication",
             "`host replication pgfo 127.0.0.1/32",
         ],
@@ -77,27 +77,31 @@ const CASES: [Case; 8] = [
         mends: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
     },
     Case {
-        told: ["can't ask node3's PostgreSQL", "pg_hba.conf rejects connection", "into pg_hba.conf there"],
+        told: [
+            "cannot query PostgreSQL on node3",
+            "pg_hba.conf rejects connection",
+            "to pg_hba.conf on that server",
+        ],
         breaks: |c| allow(c.node("node3"), "host all all 127.0.0.1/32 reject"),
         mends: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
     },
     Case {
-        told: ["if node1 led", "to start", "ALTER ROLE pgfo REPLICATION"],
+        told: ["if node1 became the primary", "to start", "ALTER ROLE pgfo REPLICATION"],
         breaks: |c| sql(c.node("node1"), &["ALTER ROLE pgfo NOREPLICATION"]),
         mends: |c| sql(c.node("node1"), &["ALTER ROLE pgfo REPLICATION"]),
     },
     Case {
-        told: ["node2: ", "takes nothing of its configuration", "mend that line"],
+        told: ["node2: ", "applies no configuration changes at a reload", "fix that line"],
         breaks: |c| own_line(c.node("node2"), "work_mem 4 MB is enough"),
         mends: |c| own_line(c.node("node2"), ""),
     },
     Case {
-        told: ["node2: ", "would refuse its clients' writes", "default_transaction_read_only = off"],
+        told: ["node2: ", "would reject its clients' writes", "default_transaction_read_only = off"],
         breaks: |c| own_line(c.node("node2"), "default_transaction_read_only = on"),
         mends: |c| own_line(c.node("node2"), ""),
     },
     Case {
-        told: ["node1: ", "archive_command fails, since WAL file 0000", "command's own words"],
+        told: ["node1: ", "archive_command is failing for WAL file 0000", "command's output"],
         breaks: |c| {
             own_line(c.node("node1"), "archive_command = 'false'");
             sql(

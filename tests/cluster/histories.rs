@@ -44,7 +44,9 @@ fn status_has(node: &Node, words: &str) -> bool {
 
 fn await_diverged(cluster: &Cluster, asked: &Node, name: &str) {
     wait_member(cluster, (asked, name), "diverged", within(20), |member| {
-        member["unelectable_because"].as_str().is_some_and(|why| why.contains("left the cluster's history"))
+        member["unelectable_because"]
+            .as_str()
+            .is_some_and(|why| why.contains("diverged from the cluster's timeline history"))
     });
     eventually(cluster, "a fault that names the way out", || {
         status_has(asked, &format!("pgfo rejoin {name}"))

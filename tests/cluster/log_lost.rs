@@ -37,7 +37,9 @@ fn after_every_log_is_lost_a_former_primary_starts_read_only() {
     cluster
         .wait_until("all members to say that they know of no primary", within(30), || {
             match support::pgfo(primary, &["guard", "--dry-run", "--config", &config]) {
-                (0, text) if text.contains("would be sealed") && text.contains("pgfo.guarded is in it") => {
+                (0, text)
+                    if text.contains("would be sealed") && text.contains("it contains pgfo.guarded") =>
+                {
                     Ok(())
                 }
                 (code, text) => Err(format!("{code}: {text}")),
@@ -73,7 +75,7 @@ fn a_lost_log_votes_once_it_is_registered() {
     assert!(told.0 == 0 && told.1.contains("identical"), "{told:?}");
     let mark = lost.log_mark();
     lost.start_daemon().unwrap();
-    await_said(&cluster, lost, mark, "registered logs now (list 2)");
+    await_said(&cluster, lost, mark, "registered event logs (list 2)");
     // Healthy means that everybody can vote again, after the longest promise.
     let healthy = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(healthy.term, before.term);
@@ -143,13 +145,13 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     let full = std::io::copy(&mut std::io::repeat(7), &mut file).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
     drop(file);
-    let stalled = |line: &serde_json::Value| line.to_string().contains("the event log can't be written");
+    let stalled = |line: &serde_json::Value| line.to_string().contains("could not write the event log");
     cluster.wait_log(primary, mark, "the alarm", within(90), stalled).unwrap();
     cluster
         .wait_until("a complaint", within(20), || {
             let status = primary.status().map_err(|e| e.to_string())?;
             let said = status.raw["complaints"].to_string();
-            let named = said.contains(primary.name()) && said.contains("can't vote");
+            let named = said.contains(primary.name()) && said.contains("cannot vote");
             if named && status.exit_code == 1 { Ok(()) } else { Err(said) }
         })
         .unwrap();
@@ -157,7 +159,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     writes_for(&client, Duration::from_secs(15));
     let mark = primary.log_mark();
     std::fs::remove_file(&filler).unwrap();
-    await_said(&cluster, primary, mark, "can be written again");
+    await_said(&cluster, primary, mark, "is writable again");
     let after = cluster.wait_healthy(within(30)).unwrap();
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(50, within(20)).unwrap();

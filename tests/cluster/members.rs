@@ -65,7 +65,7 @@ fn members_leave_and_come_back_and_the_lease_stands() {
     refused(
         two,
         &["member", "add", "node4", "--address", address, "--conninfo", "host=a password=b"],
-        "holds a password",
+        "contains a password",
     );
     done(two, &["member", "add", "node3", "--address", address, "--conninfo", conninfo]);
     let votes = cluster.wait_until("node3 to have joined again", within(40), || {
@@ -88,8 +88,9 @@ fn members_leave_and_come_back_and_the_lease_stands() {
     let after = one.status().unwrap();
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(20, within(20)).unwrap();
-    let fenced = cluster
-        .wait_log(one, mark, "fence", Deadline::secs(0), |line| line.to_string().contains("is fenced"));
+    let fenced = cluster.wait_log(one, mark, "fence", Deadline::secs(0), |line| {
+        line.to_string().contains("fences its PostgreSQL")
+    });
     assert!(fenced.is_err(), "{fenced:?}");
 
     // Who came back votes, and a failover needs it.

@@ -80,7 +80,7 @@ fn one_of_two_voters_never_promotes() {
     wait_said(&cluster, standby, mark, Reason::TooFewHoldItDown, 20);
     nobody_is_promoted(&cluster);
     let said = standby.status().unwrap().raw["complaints"].to_string();
-    assert!(said.contains("node2 hears too few members to know who leads now"), "{said}");
+    assert!(said.contains("node2 cannot reach a quorum and does not know the current primary"), "{said}");
     finish(&cluster);
 }
 

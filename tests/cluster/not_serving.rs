@@ -64,7 +64,11 @@ fn a_primary_that_nobody_could_replace_is_left_alone() {
     stop_in_vain(&cluster, primary);
     let complains = || {
         let said = primary.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
-        if said.contains("does not serve") && said.contains("left alone") { Ok(()) } else { Err(said) }
+        if said.contains("does not serve") && said.contains("pgfo leaves it running") {
+            Ok(())
+        } else {
+            Err(said)
+        }
     };
     cluster.wait_until("the complaint", within(10), complains).unwrap();
     assert_eq!(postmaster_pid(primary), postmaster);

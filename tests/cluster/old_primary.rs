@@ -163,7 +163,11 @@ fn a_diverged_primary_says_what_it_needs() {
     let said = cluster.wait_until("its status to say what it needs", within(20), || {
         let status = old.status().map_err(|error| error.to_string())?;
         let complaints = status.raw["complaints"].to_string();
-        if complaints.contains("past the fork; it needs a rewind") { Ok(()) } else { Err(complaints) }
+        if complaints.contains("past the timeline fork; it needs a rewind") {
+            Ok(())
+        } else {
+            Err(complaints)
+        }
     });
     said.unwrap();
     // It is refused once a freeze has looked at it: the status tells what the last probe saw.
@@ -288,7 +292,7 @@ fn a_standby_whose_data_is_deleted_makes_room_for_the_next() {
         Err(_) => Ok(()),
     };
     cluster.wait_until("its PostgreSQL to end", Deadline::secs(15), gone).unwrap();
-    await_said(&cluster, standby, mark, "runs on in a data directory that was deleted");
+    await_said(&cluster, standby, mark, "stopping PostgreSQL because its data directory was deleted");
     standby.base_backup_from(primary).unwrap();
     wait_followed(&cluster, primary, &["node2", "node3"], within(30));
     // What another member found there meanwhile it looks at again after a minute.

@@ -55,7 +55,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     // The silent third one may know of a primary: a start would be read-only.
     let (code, text) = run(node1, &["guard", "--dry-run"]);
     assert!(
-        code == 0 && text.contains("would be sealed") && text.contains("not all others"),
+        code == 0 && text.contains("would be sealed") && text.contains("some other members are unreachable"),
         "{code}: {text}"
     );
     assert!(!is_sealed(node1));
@@ -64,7 +64,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     assert!(code == 2 && text.contains("did you mean node1?"), "{code}: {text}");
     // Nor is the operator believed: the logs at hand can't tell whether they are new or were lost.
     let (code, text) = run(node2, &["adopt", "node1"]);
-    assert!(code == 5 && text.contains("node3 is not heard"), "{code}: {text}");
+    assert!(code == 5 && text.contains("node3 is unreachable"), "{code}: {text}");
     assert!(text.contains("start the daemon of node3"), "{text}");
 
     // The third one's file is mended, but its PostgreSQL does not run: nobody adopts a primary by itself, and the
@@ -125,16 +125,16 @@ fn from_the_first_adoption_to_a_guarded_start() {
 
     // The guard's question before a start.
     let (code, text) = run(node1, &["guard"]);
-    assert!(code == 0 && text.contains("standing lease") && !is_sealed(node1), "{code}: {text}");
+    assert!(code == 0 && text.contains("holds a valid lease") && !is_sealed(node1), "{code}: {text}");
     let (code, text) = run(node2, &["guard"]);
-    assert!(code == 0 && text.contains("standby.signal is there"), "{code}: {text}");
+    assert!(code == 0 && text.contains("standby.signal exists"), "{code}: {text}");
 
     node1.kill_node().unwrap();
     let after = await_primary_above(&cluster, 1, false, within(60));
     assert_ne!(after.primary.as_deref(), Some("node1"));
     assert!(!is_sealed(node1), "nobody was left to seal it");
     let (code, text) = run(node1, &["status"]);
-    assert!(code == 7 && text.contains("can't be asked"), "{code}: {text}");
+    assert!(code == 7 && text.contains("could not query the daemon"), "{code}: {text}");
     let (code, text) = run(node1, &["guard", "--dry-run"]);
     assert!(code == 0 && text.contains("would be sealed") && !is_sealed(node1), "{code}: {text}");
     // The daemon is down and can't say that a lease stands: PostgreSQL comes up read-only.
@@ -155,7 +155,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     std::fs::remove_file(node1.data_directory().unwrap().join("standby.signal")).unwrap();
     let (code, text) = run(node1, &["guard"]);
     assert!(code == 0 && is_sealed(node1), "{code}: {text}");
-    assert!(text.contains("holds no lease") || text.contains("is there"), "{text}");
+    assert!(text.contains("holds no lease") || text.contains("standby.signal exists"), "{text}");
     finish(cluster);
 }
 
@@ -177,7 +177,7 @@ fn a_standby_that_does_not_answer_is_complained_of() {
     assert_eq!(code, 0, "{text}");
     cluster
         .wait_until("the standby to be missed", within(20), || match run(primary, &["status"]) {
-            (1, text) if text.contains("! node2: PostgreSQL does not let pgfo in: ") => Ok(()),
+            (1, text) if text.contains("! node2: pgfo cannot log in to PostgreSQL: ") => Ok(()),
             (code, text) => Err(format!("{code}: {text}")),
         })
         .unwrap();

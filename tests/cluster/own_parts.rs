@@ -45,13 +45,19 @@ fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_told_by_every_member() {
         let guards = cluster.node(name).guard_pids();
         let [guard] = guards[..] else { panic!("{guards:?}") };
         signal(guard, Signal::STOP);
-        let end = format!("end it there (process {guard})");
-        all_complain(&cluster, &[&format!("{name}: unguarded: its guard runs, but does not answer"), &end]);
+        let end = format!("kill the guard there (process {guard})");
+        all_complain(
+            &cluster,
+            &[&format!("{name}: unguarded: its guard is running but not responding"), &end],
+        );
         signal(guard, Signal::CONT);
         cluster.wait_healthy(within(60)).unwrap();
     }
     set_mode(&hook, 0o644);
-    all_complain(&cluster, &["node2: failover.validation_command can't be run", "may not be run by user"]);
+    all_complain(
+        &cluster,
+        &["node2: failover.validation_command cannot be run", "is not executable by user"],
+    );
     set_mode(&hook, 0o755);
     cluster.wait_healthy(within(60)).unwrap();
     // A witness has none of these, and looks at the others all the same.
@@ -65,7 +71,7 @@ fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_told_by_every_member() {
     signal(witness.daemon_pid().unwrap(), Signal::HUP);
     let told = cluster.wait_until("the witness's word", within(40), || {
         let said = cluster.node("node1").status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
-        let own = said.contains(witness.name()) && said.contains("can't ask node2's PostgreSQL");
+        let own = said.contains(witness.name()) && said.contains("cannot query PostgreSQL on node2");
         if own { Ok(()) } else { Err(said) }
     });
     told.unwrap();

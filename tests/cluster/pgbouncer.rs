@@ -149,7 +149,7 @@ fn after_a_failover_nobody_stays_behind_or_waits_for_a_login_retry() {
     // What binds nobody goes to the log with the next heartbeat.
     let explained = cluster.wait_until("the explanation to tell of the pooler", within(20), || {
         let (_, told) = support::pgfo(new, &["explain", &logs[0], &logs[1]]);
-        if told.contains(&format!("leads to {}", new.name())) { Ok(()) } else { Err(told) }
+        if told.contains(&format!("was redirected to {}", new.name())) { Ok(()) } else { Err(told) }
     });
     explained.unwrap();
 

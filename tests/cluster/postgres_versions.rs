@@ -22,10 +22,10 @@ fn takes_over(major: u32, acts: &[Act]) {
     let told = watcher.short_acts();
     assert_eq!(told.len(), acts.len());
     let all =
-        ["kill -9 of ", "seen by ", "voted for node", " took over in term ", "the floor, took ", " lost"];
+        ["kill -9 of ", "seen by ", "voted for node", " took over in term ", "(the floor) took ", " lost"];
     for (told, act) in told.iter().zip(&report.acts) {
         assert!(all.iter().all(|said| told.contains(said)), "{told}");
-        let awaited_lease = told.contains(": the lease of node1 had to end first\n");
+        let awaited_lease = told.contains(", once the lease of node1 had expired\n");
         assert_eq!(awaited_lease, act.fault == "node_killed", "{told}");
     }
 

@@ -118,7 +118,7 @@ fn an_old_primary_rejoins_by_itself_where_it_may() {
     let mark = old.log_mark();
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
     wait_followed(&cluster, primary, &["node1"], within(60));
-    support::await_said(&cluster, old, mark, "node1 rejoined, and streams");
+    support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
     cluster.wait_healthy(within(40)).unwrap();
     finish(&cluster);
 }
@@ -139,7 +139,7 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     }
     let mark = old.log_mark();
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT generate_series(1, 3)");
-    support::await_said(&cluster, old, mark, "can't follow the primary");
+    support::await_said(&cluster, old, mark, "cannot follow the primary");
     let named = cluster.wait_until("the witness to name the remedy", within(20), || {
         let complaints = witness.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
         if complaints.contains("`pgfo rejoin node1`") { Ok(()) } else { Err(complaints) }
@@ -182,7 +182,7 @@ fn a_second_rejoin_waits_for_the_first() {
     for node in [old, other] {
         let mark = node.log_mark();
         node.start_daemon().unwrap();
-        support::await_said(&cluster, node, mark, "can't follow the primary");
+        support::await_said(&cluster, node, mark, "cannot follow the primary");
     }
 
     let checkpointer = hold_rewinds(primary);
@@ -221,7 +221,7 @@ fn wal_that_a_rewind_lacks_comes_from_the_primary() {
     support::wait_received(&cluster, old, cluster.node("node2"));
     let mark = old.log_mark();
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
-    support::await_said(&cluster, old, mark, "can't follow the primary");
+    support::await_said(&cluster, old, mark, "cannot follow the primary");
     fs::remove_file(old.data_directory().unwrap().join("pg_wal").join(begins)).unwrap();
     let (code, lines) = rejoin(old, &[]);
     assert_eq!((code, &said(&lines, "result")["method"]), (0, &"rewind".into()), "{lines:?}");
@@ -390,11 +390,15 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     old.start_daemon().unwrap();
     let told = cluster.wait_until("the witness to tell what is left to do", within(30), || {
         let complaints = witness.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
-        if complaints.contains("node1: its rejoin broke off (rewinding)") { Ok(()) } else { Err(complaints) }
+        if complaints.contains("node1: the rejoin was aborted (rewinding)") {
+            Ok(())
+        } else {
+            Err(complaints)
+        }
     });
     told.unwrap();
     let (code, lines) = rejoin(witness, &["node1", "--dry-run"]);
-    assert!(code == 0 && said(&lines, "note").to_string().contains("would go on"), "{lines:?}");
+    assert!(code == 0 && said(&lines, "note").to_string().contains("would continue"), "{lines:?}");
     old.kill_daemon().unwrap();
     let config = fs::read_to_string(old.config_file()).unwrap();
     fs::write(old.config_file(), config + "\n[rejoin]\nmode = \"rewind\"\n").unwrap();
@@ -515,7 +519,7 @@ fn a_twin_that_streams_is_not_taken_for_whole() {
     await_told_of(&cluster, old, primary);
     let (code, lines) = rejoin(old, &[]);
     let why = said(&lines, "result")["why"].to_string();
-    assert!(code == 5 && why.contains("the same timeline number"), "{code}: {lines:?}");
+    assert!(code == 5 && why.contains("the same timeline ID"), "{code}: {lines:?}");
     finish(&cluster);
 }
 
@@ -531,10 +535,7 @@ fn a_twin_of_the_new_primarys_timeline_is_rebuilt() {
     await_told_of(&cluster, old, primary);
     let (code, lines) = rejoin(old, &[]);
     let why = said(&lines, "result")["why"].as_str().unwrap().to_owned();
-    assert!(
-        code == 5 && why.contains("the same timeline number") && why.contains("--rebuild"),
-        "{code}: {why}"
-    );
+    assert!(code == 5 && why.contains("the same timeline ID") && why.contains("--rebuild"), "{code}: {why}");
     let (code, lines) = rejoin(old, &["--rebuild"]);
     let result = said(&lines, "result");
     assert_eq!((code, &result["method"]), (0, &"base-backup".into()), "{lines:?}");

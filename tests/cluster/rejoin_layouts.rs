@@ -116,7 +116,7 @@ fn a_resumed_rewind_whose_wal_is_gone_is_refused_and_a_rebuild_keeps_the_copy() 
     });
     recycled.unwrap();
     let why = refusal(old);
-    assert!(why.contains("nor an archive has the WAL file") && why.contains("--rebuild"), "{why}");
+    assert!(why.contains("is no longer available from") && why.contains("--rebuild"), "{why}");
     let (code, lines) = rejoin(old, &["--rebuild"]);
     assert_eq!(code, 0, "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));

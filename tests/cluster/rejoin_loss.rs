@@ -45,7 +45,7 @@ fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledge
     let lost = "TRUNCATE emptied; DROP TABLE gone; CREATE TABLE orders AS SELECT generate_series(1, 5000)";
     let primary = past_the_fork(&cluster, lost);
 
-    let complaint = await_complaint(&cluster, witness, "node1 waits for the operator");
+    let complaint = await_complaint(&cluster, witness, "node1 is waiting for the operator");
     assert!(
         complaint.contains("rejoin.loss_max") && complaint.contains("`pgfo rejoin node1 --rebuild`"),
         "{complaint}"
@@ -76,7 +76,7 @@ fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledge
     let (_, page) = support::pgfo(primary, &["explain", &primary.event_log().to_string_lossy()]);
     let headline = page.lines().find(|line| line.contains("took over from node1")).unwrap();
     assert!(headline.ends_with(&format!("; {transactions} committed transactions lost")), "{page}");
-    assert!(!page.contains("not known, at least"), "{page}");
+    assert!(!page.contains("not known, possibly nothing"), "{page}");
 
     // A member that is away learns of the acknowledgement when it is back.
     witness.kill_daemon().unwrap();
@@ -121,7 +121,7 @@ fn commits_without_an_election_are_only_rewound_after_a_copy() {
     let config = fs::read_to_string(old.config_file()).unwrap();
     fs::write(old.config_file(), config.replace("[rejoin]\n", "[rejoin]\nkeep = \"copy\"\n")).unwrap();
     old.start_daemon().unwrap();
-    support::await_said(&cluster, old, mark, "node1 rejoined, and streams");
+    support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
     assert!(kept_directories(old)[0].join("data/base").exists());
     finish(&cluster);
 }

@@ -80,14 +80,14 @@ fn a_certificate_is_renewed_by_a_reload() {
     assert_eq!(complaints(), "[]");
 
     make("5");
-    reload("the certificates were loaded again");
+    reload("the certificates were reloaded");
     // Days begin at midnight.
     assert!(complaints().contains("certificate expires in less than"), "{}", complaints());
     std::fs::write(tls.join("node1.crt"), "half").unwrap();
     reload("the certificates were not reloaded");
     assert!(complaints().contains("certificate expires in less than"), "{}", complaints());
     make("365");
-    reload("the certificates were loaded again");
+    reload("the certificates were reloaded");
     assert_eq!(complaints(), "[]");
     finish(cluster);
 }

@@ -22,10 +22,12 @@ fn each_member_gets_its_settings_and_nothing_is_lost() {
     let (code, text) = run(node3, &["--all", "--dry-run"]);
     assert!(
         code == 0
-            && text.contains("node2 would be restarted; waiting for it: max_logical_replication_workers"),
+            && text.contains(
+                "node2 would be restarted; settings pending restart: max_logical_replication_workers"
+            ),
         "{code}: {text}"
     );
-    assert!(text.contains("node1 would give over"), "{text}");
+    assert!(text.contains("node1 would be restarted by a switchover"), "{text}");
 
     let client = support::writing(&cluster);
     let (code, text) = run(node3, &["--all"]);
@@ -60,7 +62,10 @@ fn a_limit_is_raised_on_all_and_a_pause_keeps_the_primary() {
     let allowed = || [node1, node2].map(|node| node.query_one("SHOW max_connections").unwrap());
     allow(node2, 150);
     let (code, text) = run(node1, &["--all"]);
-    assert!(code == 5 && text.contains("node1 could not follow: max_connections is"), "{code}: {text}");
+    assert!(
+        code == 5 && text.contains("node1 could not follow the new primary: max_connections is"),
+        "{code}: {text}"
+    );
     assert!(!node1.is_in_recovery().unwrap());
 
     allow(node1, 150);

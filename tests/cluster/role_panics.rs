@@ -78,7 +78,7 @@ fn a_role_that_keeps_failing_is_quarantined() {
                 let status = node.status().map_err(|e| e.to_string())?;
                 let said = status.raw["complaints"].to_string();
                 let named =
-                    said.contains(&format!("{} can't vote", sick.name())) && said.contains("uarantine");
+                    said.contains(&format!("{} cannot vote", sick.name())) && said.contains("uarantine");
                 if named && status.exit_code == 1 { Ok(()) } else { Err(said) }
             })
             .unwrap();
@@ -126,8 +126,9 @@ fn a_daemon_that_ends_at_once_says_why() {
         assert_eq!(ended.status.code(), Some(70), "{said}");
         assert!(said.lines().any(|line| line.starts_with(why)), "{said}");
     };
-    ends_with("", "pgfo: the daemon ends: listening for the other members: ");
+    ends_with("", "pgfo: the daemon is exiting: could not listen for the other members: ");
     drop(taken);
-    let why = "pgfo: ending, to be started anew from the log: the voter failed: on the start of the process";
+    let why = "pgfo: exiting, to be restarted and recover from the event log: the voter failed: the failure occurred while the \
+         process was starting";
     ends_with("voter:ProcessStarted", why);
 }

@@ -43,15 +43,16 @@ fn a_shadow_tells_what_it_would_have_done_and_does_nothing() {
     assert!(settings().contains("4000000000"));
     one.kill_postmaster().unwrap();
     let won = cluster.wait_until("a shadow to win the election", within(40), || {
-        let won =
-            |node: &&Node| std::fs::read_to_string(node.daemon_log()).unwrap().contains("is promoted now");
+        let won = |node: &&Node| {
+            std::fs::read_to_string(node.daemon_log()).unwrap().contains("starts the promotion")
+        };
         cluster.data_nodes().find(won).ok_or_else(|| "nobody".to_owned())
     });
     let won = won.unwrap();
     assert!(cluster.writable_nodes().is_empty(), "nobody promotes a standby, or starts a primary");
     assert!(settings().contains("4000000000"));
     let (code, text) = support::pgfo(won, &["switchover", "--config", &won.config_file().to_string_lossy()]);
-    assert!(code != 0 && text.contains("is a shadow, and changes nothing"), "{code}: {text}");
+    assert!(code != 0 && text.contains("runs in shadow mode and makes no changes"), "{code}: {text}");
 
     // Somebody promotes the other one, and has the rest follow it.
     let other = cluster.data_nodes().find(|node| ![one.name(), won.name()].contains(&node.name())).unwrap();
@@ -63,7 +64,7 @@ fn a_shadow_tells_what_it_would_have_done_and_does_nothing() {
     agree(&cluster, &[won, other], other.name());
     let page = explained(&cluster);
     assert!(page.contains(&format!("It would have promoted {} ", won.name())), "{page}");
-    assert!(page.contains(&format!("; {} was seen to lead ", other.name())), "{page}");
+    assert!(page.contains(&format!("; {} was seen as the primary ", other.name())), "{page}");
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn shadows_watch_a_repmgr_and_take_over_from_it_and_go_back() {
     support::wait_followed(&cluster, new, &[standby.name()], within(60));
     agree(&cluster, &all, new.name());
     let page = explained(&cluster);
-    assert!(page.contains("pgfo has changed nothing. It would have promoted "), "{page}");
+    assert!(page.contains("pgfo changed nothing. It would have promoted "), "{page}");
     println!("{}", page.lines().find(|line| line.contains("would have promoted")).unwrap());
 
     // Nothing acts before the last shadow is gone.
@@ -93,7 +94,7 @@ fn shadows_watch_a_repmgr_and_take_over_from_it_and_go_back() {
     let alone = || {
         let status = new.status().map_err(|e| e.to_string())?;
         let text = status.raw.to_string();
-        if text.contains("only one of both is a shadow") { Ok(status) } else { Err(text) }
+        if text.contains("only one of the two members runs in shadow mode") { Ok(status) } else { Err(text) }
     };
     let status = cluster.wait_until("the first to say why it is alone", within(40), alone).unwrap();
     assert_eq!(status.primary, None);

@@ -29,7 +29,10 @@ fn the_named_standby_leads_and_the_old_primary_follows_it() {
     let old = cluster.node("node1");
     takeover::prepare(&cluster, old).unwrap();
     let text = ready(old, "node3");
-    assert!(text.contains("node1 (term 1) gives over to node3") && text.contains("node3 streams"), "{text}");
+    assert!(
+        text.contains("switchover from node1 (term 1) to node3") && text.contains("node3 is streaming"),
+        "{text}"
+    );
     assert!(!old.is_in_recovery().unwrap(), "a dry run changes nothing");
 
     let client = support::writing(&cluster);
@@ -51,7 +54,7 @@ fn the_named_standby_leads_and_the_old_primary_follows_it() {
 fn what_speaks_against_it_is_said() {
     let cluster = support::healthy(support::cluster_with_daemons().data(2).witness(1));
     let asked = cluster.nodes().last().unwrap();
-    for (to, why) in [("witness1", "it is a witness"), ("node1", "it is the primary already")] {
+    for (to, why) in [("witness1", "it is a witness"), ("node1", "the target is already the primary")] {
         let (code, text) = switch_over(asked, &["--to", to]);
         assert_eq!(code, 5, "{text}");
         assert!(text.contains(why), "{text}");
@@ -60,7 +63,7 @@ fn what_speaks_against_it_is_said() {
     ready(cluster.node("node1"), "node2");
     standby.query("SELECT pg_wal_replay_pause()").unwrap();
     let (code, text) = switch_over(asked, &["--to", "node2"]);
-    assert!(code == 5 && text.contains("node2 has paused its replay"), "{code}: {text}");
+    assert!(code == 5 && text.contains("WAL replay is paused on node2"), "{code}: {text}");
     standby.query("SELECT pg_wal_replay_resume()").unwrap();
     let (code, text) = switch_over(asked, &["--to", "node3"]);
     assert_eq!(code, 2, "{text}");

@@ -68,7 +68,7 @@ fn said_of(section: &str, key: &str, value: &str) -> String {
 /// The keys that the code names when it meets one that it doesn't know.
 fn known(section: &str) -> Vec<String> {
     let remedy = said_of(section, "?", "1");
-    remedy.strip_prefix("remove it; known here: ").unwrap().split(", ").map(str::to_owned).collect()
+    remedy.strip_prefix("remove it; valid keys here: ").unwrap().split(", ").map(str::to_owned).collect()
 }
 
 #[test]

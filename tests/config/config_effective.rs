@@ -201,7 +201,7 @@ fn a_reload_with_one_key_that_needs_a_restart_is_refused_whole() {
     assert_eq!(reload_changes(&old, &live).unwrap()[0].to_string(), "escalation.attempts: 4 -> 5");
     let mixed = load(&EVERY_KEY.replace("attempts = 4", "attempts = 5").replace("1m 7s", "68s"));
     let refused = reload_changes(&old, &mixed).unwrap_err().to_string();
-    assert!(refused.starts_with("nothing was reloaded; restart the daemon"), "{refused}");
+    assert!(refused.starts_with("no changes were applied; restart the daemon"), "{refused}");
     assert!(refused.ends_with("\n  lease.duration: \"67s\" -> \"68s\" (needs a restart)"), "{refused}");
     assert!(!refused.contains("attempts"), "{refused}");
     let rotated = load(&EVERY_KEY.replace("secret1", "secret9"));
@@ -283,7 +283,9 @@ fn files_are_checked_apart_from_loading() {
         .replace("\"/t/", &format!("\"{}/", at("tls").display()));
     let file = Path::new("/etc/pgfo.toml");
     let errors = load(&text).check_files(file).unwrap_err().to_string();
-    for word in ["tls.ca", "tls.key", "`pgfo cert`", "pg_rewind", "leads into the data directory"] {
+    for word in
+        ["tls.ca", "tls.key", "`pgfo cert`", "pg_rewind", "resolves to a path inside the data directory"]
+    {
         assert!(errors.contains(word), "{word} in {errors}");
     }
     for name in
@@ -294,7 +296,8 @@ fn files_are_checked_apart_from_loading() {
     std::fs::remove_file(at("log")).unwrap();
     let errors = load(&text).check_files(file).unwrap_err().to_string();
     assert!(
-        errors.contains("is open to others (mode 0644); chmod 0600") && errors.lines().count() == 1,
+        errors.contains("has group or world access (mode 0644); run chmod 0600")
+            && errors.lines().count() == 1,
         "{errors}"
     );
     let private = std::fs::Permissions::from_mode(0o600);

@@ -49,7 +49,7 @@ fn every_mistake_names_its_place_and_remedy() {
             "priority = 100",
             "priority = \"100\"",
             "15:12: failover.priority",
-            &["an integer is expected, not a string", "without quotes"],
+            &["expected an integer, found a string", "without quotes"],
         ),
         ("priority = 100", "priority = -1", "15:12: failover.priority", &["out of range", "0 to 1000000"]),
         ("attempts = 3", "attempts = 0", "21:12: escalation.attempts", &["out of range", "1 to 100"]),
@@ -57,19 +57,19 @@ fn every_mistake_names_its_place_and_remedy() {
             "mode = \"automatic\"",
             "mode = true",
             "14:8: failover.mode",
-            &["a string is expected, not a boolean", "\"automatic\", \"manual\""],
+            &["expected a string, found a boolean", "\"automatic\", \"manual\""],
         ),
         (
             "mode = \"automatic\"",
             "mode = \"automatc\"",
             "14:8: failover.mode",
-            &["not possible", "did you mean \"automatic\"?"],
+            &["not valid for this key", "did you mean \"automatic\"?"],
         ),
         (
             "mode = \"asynchronous\"",
             "mode = \"quorum\"",
             "28:8: replication.mode",
-            &["quorum commit is not available", "write \"asynchronous\""],
+            &["quorum commit is not available", "use \"asynchronous\""],
         ),
         (
             "interval = \"1s\"",
@@ -90,7 +90,12 @@ fn every_mistake_names_its_place_and_remedy() {
             "18:12: heartbeat.interval",
             &["not a duration", "\"300ms\""],
         ),
-        ("interval = \"1s\"", "interval = \"0s\"", "18:12: heartbeat.interval", &["zero", "above zero"]),
+        (
+            "interval = \"1s\"",
+            "interval = \"0s\"",
+            "18:12: heartbeat.interval",
+            &["zero", "greater than zero"],
+        ),
         (
             "interval = \"1s\"",
             "interval = \"2d\"",
@@ -103,7 +108,7 @@ fn every_mistake_names_its_place_and_remedy() {
             "lag_max = \"16MB\"",
             "lag_max = \"16KB\"",
             "16:11: failover.lag_max",
-            &["not a unit", "write \"16kB\""],
+            &["not a valid size unit", "write \"16kB\""],
         ),
         ("lag_max = \"16MB\"", "lag_max = \"MB\"", "16:11: failover.lag_max", &["not a size", "\"16MB\""]),
         (
@@ -116,13 +121,13 @@ fn every_mistake_names_its_place_and_remedy() {
             "lag_max = \"16MB\"",
             "promote_command = \" \"",
             "16:19: failover.promote_command",
-            &["empty", "leave the key out"],
+            &["empty", "omit the key"],
         ),
         (
             "[cluster]\nname = \"main\"",
             "[cluster]\nname = \"a/b\"",
             "2:8: cluster.name",
-            &["not a name", "a-z"],
+            &["not a valid name", "a-z"],
         ),
         (
             "name = \"node1\"\nrun",
@@ -159,19 +164,19 @@ fn every_mistake_names_its_place_and_remedy() {
             "\"host=/tmp user=pgfo\"",
             "\"host\"",
             "10:12: postgres.conninfo",
-            &["no \"=\"", "as libpq takes it"],
+            &["missing \"=\"", "write a libpq connection string"],
         ),
         (
             "name = \"node2\"",
             "name = \"NODE1\"",
             "34:8: member[2].name",
-            &["taken by the member at line 30", "a name of its own"],
+            &["already used by the member at line 30", "a unique name"],
         ),
         (
             "127.0.0.1:7002",
             "127.0.0.1:7001",
             "35:11: member[2].address",
-            &["taken by the member at line 31", "of its own"],
+            &["already used by the member at line 31", "a unique host and port"],
         ),
         ("127.0.0.1:7002", "127.0.0.1", "35:11: member[2].address", &["has no port", "write host:port"]),
         ("127.0.0.1:7002", "127.0.0.1:0", "35:11: member[2].address", &["no valid port", "write host:port"]),
@@ -179,14 +184,14 @@ fn every_mistake_names_its_place_and_remedy() {
             "127.0.0.1:7002",
             "0.0.0.0:7002",
             "35:11: member[2].address",
-            &["peers could connect", "write host:port"],
+            &["other members cannot connect", "write host:port"],
         ),
         ("127.0.0.1:7002", "::1:7002", "35:11: member[2].address", &["without brackets", "[::1]:7654"]),
         (
             "127.0.0.1:7002",
             "10.0.0.2:7002",
             "35:11: member[2].address",
-            &["not on loopback", "`pgfo cert`", "[tls]"],
+            &["not a loopback address", "`pgfo cert`", "[tls]"],
         ),
         (
             "conninfo = \"host=127.0.0.1 port=5002\"\n",
@@ -204,7 +209,7 @@ fn every_mistake_names_its_place_and_remedy() {
             "name = \"node1\"\nrun",
             "name = \"node3\"\nrun",
             "9:1: postgres",
-            &["is a witness", "remove the section [postgres]"],
+            &["is a witness", "remove the [postgres] section"],
         ),
         (
             "duration = \"5s\"",
@@ -220,24 +225,29 @@ fn every_mistake_names_its_place_and_remedy() {
             "reserve = \"500ms\"",
             "reserve = \"2500ms\"",
             "26:11: fencing.reserve",
-            &["reserve 2500ms is not below half of lease.duration 5s", "lower it below 2500ms"],
+            &["reserve 2500ms is not less than half of lease.duration 5s", "lower it below 2500ms"],
         ),
         (
             "priority = 100",
             "validation_command = \"v\"\npromote_timeout = \"20s\"\nvalidation_timeout = \"15s\"",
             "17:22: failover.validation_timeout",
             &[
-                "the validation may take 15s, more than half of failover.promote_timeout 20s",
+                "the validation may take 15s, which is more than half of failover.promote_timeout 20s",
                 "lower it to \"10s\" or less, or raise failover.promote_timeout",
             ],
         ),
-        ("level = \"info\"", "level = info", "8:9", &["not TOML", "correct the line"]),
-        ("level = \"info\"", "directory = \"/x\"", "8:1", &["not TOML: duplicate key", "correct the line"]),
+        ("level = \"info\"", "level = info", "8:9", &["invalid TOML", "correct the line"]),
+        (
+            "level = \"info\"",
+            "directory = \"/x\"",
+            "8:1",
+            &["invalid TOML: duplicate key", "correct the line"],
+        ),
         (
             "[lease]\nduration = \"5s\"",
             "[[lease]]\nduration = \"5s\"",
             "22:1: lease",
-            &["a section is expected, not an array", "[lease]"],
+            &["expected a section, found an array", "[lease]"],
         ),
     ];
     for (old, new, place, words) in cases {
@@ -274,7 +284,7 @@ fn a_cluster_that_can_never_elect_is_an_error() {
         (witness(GOOD), &["no data member: there is nothing to promote", "role = \"data\""]),
         (GOOD.replace("port=500", "port=600").replace("host=127.0.0.1 port=6001\"", "host=a\"\nvotes = false")
             .replace("host=127.0.0.1 port=6002\"", "host=b\"\nvotes = false"),
-            &["no data member votes (1 of 3 members do)", "write votes = true"]),
+            &["no data member has a vote (1 of 3 members vote)", "set votes = true"]),
         (GOOD.replace("name = \"node3\"\naddress = \"127.0.0.1:7003\"\nrole = \"witness\"", "name = \"node3\"\naddress = \"127.0.0.1:7003\"\nconninfo = \"host=c\"")
             .replace("[postgres]\nconninfo = \"host=/tmp user=pgfo\"\ndata_directory = \"/data\"\nbin_directory = \"/usr/lib/postgresql/15/bin\"\n", ""),
             &[":4:8: postgres: \"node1\" is a data member", "add [postgres] with conninfo"]),
@@ -295,7 +305,7 @@ fn more_members_than_numbers_are_an_error() {
         );
     }
     let error = load(&text).unwrap_err();
-    assert!(error.contains("member[251]: 251 members are more than 250; register fewer"), "{error}");
+    assert!(error.contains("member[251]: 251 members exceed the maximum of 250; configure fewer"), "{error}");
 }
 
 #[test]
@@ -305,12 +315,12 @@ fn warnings_say_what_is_at_risk() {
         (GOOD.replace(third, ""), "two voters", "add a witness"),
         (
             format!("{GOOD}{}", third.replace("node3", "node4").replace("7003", "7004")),
-            "4 voters need 3 for a quorum and so survive the loss of 1, no more than 3 voters would",
+            "4 voters need 3 for a quorum, so they tolerate the loss of 1, the same as 3 voters",
             "add a witness",
         ),
-        (format!("{GOOD}votes = false\n"), "a witness without a vote does nothing", "votes = true"),
-        (changed("\"guard\"", "\"daemon\""), "the daemon is the only guard", "write \"guard\""),
-        (changed("\"guard\"", "\"off\""), "neither lease nor seal", "write \"guard\""),
+        (format!("{GOOD}votes = false\n"), "a witness without a vote has no effect", "votes = true"),
+        (changed("\"guard\"", "\"daemon\""), "only the daemon fences", "set it to \"guard\""),
+        (changed("\"guard\"", "\"off\""), "fencing is disabled", "set it to \"guard\""),
         (changed("host=/tmp", "password=hunter2 host=/tmp"), "a password is written", "~/.pgpass"),
         (
             changed("host=127.0.0.1 port=5002", "postgresql://u:hunter2@h/db"),
@@ -322,7 +332,11 @@ fn warnings_say_what_is_at_risk() {
             "a password is written in the command",
             "~/.pgpass",
         ),
-        (changed("attempts = 3", "attempts = 30"), "noticed after up to 11700ms", "faster failover"),
+        (
+            changed("attempts = 3", "attempts = 30"),
+            "detecting a failed host takes up to 11700ms",
+            "faster failover",
+        ),
     ];
     for (text, problem, remedy) in cases {
         let (config, warnings) = load(text).unwrap();
@@ -341,8 +355,8 @@ fn files_that_cannot_be_read_name_the_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pgfo.toml");
     let error = |path: &Path| Config::load(path).unwrap_err().to_string();
-    assert!(error(&path).contains("cannot be read: No such file"), "{}", error(&path));
-    assert!(error(&path).ends_with("name a readable configuration file with --config"));
+    assert!(error(&path).contains("could not read the file: No such file"), "{}", error(&path));
+    assert!(error(&path).ends_with("specify a readable configuration file with --config"));
     std::fs::write(&path, b"[cluster]\nname = \"\xff\"").unwrap();
     assert!(
         error(&path).ends_with("pgfo.toml:2:9: is not UTF-8 from here on; save the file as UTF-8"),
@@ -357,8 +371,8 @@ fn files_that_cannot_be_read_name_the_remedy() {
 fn one_bracket_is_not_two() {
     let text = format!("{}[member]\nname = \"node1\"\n", &GOOD[..GOOD.find("[[member]]").unwrap()]);
     let error = load(&text).unwrap_err();
-    let expected = "/etc/pgfo.toml:29:1: member: a list of sections is expected, not a section; \
-                    write one section [[member]] for each, in two brackets";
+    let expected = "/etc/pgfo.toml:29:1: member: expected a list of sections, found a section; write one [[member]] section for \
+         each entry, with double brackets";
     assert_eq!(error, expected);
 }
 
@@ -401,21 +415,29 @@ fn mistakes_about_poolers_name_their_place_and_remedy() {
     // What stands behind the address, in which line and column, and what is said of it.
     let cases: &[(&str, &str, &[&str])] = &[
         ("adress = \"x\"", "2:1: pooler[1].adress", &["unknown key", "did you mean `address`?"]),
-        ("databases = \"app\"", "2:13: pooler[1].databases", &["a list of names", "leave the key out"]),
-        ("databases = []", "2:13: pooler[1].databases", &["empty", "leave the key out"]),
+        ("databases = \"app\"", "2:13: pooler[1].databases", &["a list of names", "omit the key"]),
+        ("databases = []", "2:13: pooler[1].databases", &["empty", "omit the key"]),
         (
             "databases = [\"a\", 1]",
             "2:13: pooler[1].databases",
-            &["a list of names is expected, not an integer"],
+            &["expected a list of names, found an integer"],
         ),
         ("databases = [\"a\", \"a\"]", "2:13: pooler[1].databases", &["twice"]),
-        ("databases = [\"pgbouncer\"]", "2:13: pooler[1].databases", &["no database of a pooler"]),
-        ("databases = [\"a\\u0000\"]", "2:13: pooler[1].databases", &["no database of a pooler"]),
+        ("databases = [\"pgbouncer\"]", "2:13: pooler[1].databases", &["not a valid pooler database"]),
+        ("databases = [\"a\\u0000\"]", "2:13: pooler[1].databases", &["not a valid pooler database"]),
         ("config_file = \"%a.ini\"", "2:15: pooler[1].config_file", &["relative path"]),
-        ("config_file = \"/x.ini\"", "2:15: pooler[1].config_file", &["same file for every member", "%a"]),
+        (
+            "config_file = \"/x.ini\"",
+            "2:15: pooler[1].config_file",
+            &["the path is the same for every member", "%a"],
+        ),
         ("config_file = \"/%m/%a.ini\"", "2:15: pooler[1].config_file", &["unknown placeholder %m"]),
-        ("conninfo = \"host=x\"", "2:12: pooler[1].conninfo", &["\"host\"", "leave it out: address says"]),
-        ("conninfo = \"user=x dbname=y\"", "2:12: pooler[1].conninfo", &["\"dbname\"", "leave it out"]),
+        (
+            "conninfo = \"host=x\"",
+            "2:12: pooler[1].conninfo",
+            &["\"host\"", "remove it: the address key specifies"],
+        ),
+        ("conninfo = \"user=x dbname=y\"", "2:12: pooler[1].conninfo", &["\"dbname\"", "remove it"]),
         ("conninfo = \"usr=x\"", "2:12: pooler[1].conninfo", &["\"usr\"", "user"]),
     ];
     for (line, place, words) in cases {
@@ -428,7 +450,7 @@ fn mistakes_about_poolers_name_their_place_and_remedy() {
         assert_eq!(error.lines().count(), 1, "{line}: one slip, one error: {error}");
     }
     let error = load(&format!("{GOOD}{good}{good}")).unwrap_err();
-    assert!(error.contains(&format!("taken by the pooler at line {}", first + 1)), "{error}");
+    assert!(error.contains(&format!("already used by the pooler at line {}", first + 1)), "{error}");
     let (config, warnings) = load(&format!("{GOOD}{good}conninfo = \"user=x password=hunter2\"\n")).unwrap();
     assert!(warnings.len() == 1 && warnings[0].to_string().contains("~/.pgpass"), "{warnings:?}");
     assert!(!format!("{config:?}{warnings:?}{}", config.effective().text).contains("hunter2"));

@@ -98,11 +98,11 @@ fn what_the_check_passes_the_daemon_takes_and_what_it_refuses_it_refuses() {
         ("sslmode=required", "did you mean require?"),
         ("sslcrl=/nowhere/crl.pem sslmode=verify-ca sslrootcert={at}/ca.crt", "/nowhere/crl.pem"),
         ("sslmode=verify-full sslrootcert=/nowhere/root.crt", "/nowhere/root.crt"),
-        ("sslmode=verify-full sslrootcert=root.crt", "is no whole path"),
+        ("sslmode=verify-full sslrootcert=root.crt", "is not an absolute path"),
         ("service=main", "[main]"),
         ("sslpassword=x", "passphrase"),
         ("gssencmode=require", "sslmode"),
-        ("target_session_attrs=read-write", "leave it out"),
+        ("target_session_attrs=read-write", "remove it"),
         ("host=a\u{a0}port=1", "non-breaking space"),
         ("passfile={at}/ca.crt", "chmod 0600"),
     ] {
@@ -128,11 +128,11 @@ fn what_the_check_passes_the_daemon_takes_and_what_it_refuses_it_refuses() {
         wrong += &host.refused("[[member]]", &pooler, &["pooler.10.0.0.5:6432.conninfo", word]);
     }
     for (from, to, word) in [
-        ("/data\"", "/old\"", "14 and later"),
+        ("/data\"", "/old\"", "version 14 or later"),
         ("/data\"", "/etc\"", "not its data"),
         ("/log\"", "/data/log\"", "data directory"),
-        ("/log\"", "/file/log\"", "no directory"),
-        ("/run\"", "/file\"", "no directory"),
+        ("/log\"", "/file/log\"", "is not a directory"),
+        ("/run\"", "/file\"", "is not a directory"),
         ("/node1.crt", "/PG-Node.02.crt", "does not name"),
         ("/node1.key", "/PG-Node.02.key", "do not belong together"),
         ("/node1.key", "/file", "tls.key"),

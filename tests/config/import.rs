@@ -56,8 +56,8 @@ fn repmgr_conf_becomes_a_configuration_however_it_was_saved() {
     assert_eq!(first.status.code(), Some(0), "{told}");
     assert_eq!(members(&config), ["node1", "node2", "node3"]);
     assert!(told.contains("more:1: reconnect_attempts: not copied"), "{told}");
-    assert!(told.contains("repmgr.conf:4: conninfo: the password is left out"), "{told}");
-    assert!(told.contains("the nodes are those of nodes.csv"), "{told}");
+    assert!(told.contains("repmgr.conf:4: conninfo: the password was not copied"), "{told}");
+    assert!(told.contains("the nodes were read from nodes.csv"), "{told}");
     assert!(!(config.clone() + &told).contains("s3cret"));
     for other in ["windows.conf", "marked.conf"] {
         let again = import(dir.path(), &[other, "--nodes", "nodes.csv"]);
@@ -104,7 +104,7 @@ fn a_file_that_is_there_is_never_written_over() {
     std::fs::write(dir.path().join("pgfo.toml"), "mine").unwrap();
     let second = import(dir.path(), &args);
     assert_eq!(second.status.code(), Some(2));
-    assert!(text(&second.stderr).contains("pgfo.toml exists"), "{}", text(&second.stderr));
+    assert!(text(&second.stderr).contains("pgfo.toml already exists"), "{}", text(&second.stderr));
     assert_eq!(std::fs::read_to_string(dir.path().join("pgfo.toml")).unwrap(), "mine");
 }
 
@@ -121,14 +121,17 @@ fn what_is_no_file_of_theirs_is_refused_with_its_line() {
         ("large", &large),
     ]);
     for (args, says) in [
-        (["none", "--json"].as_slice(), "none: can't be read"),
-        (&["pgfo.toml"], "a configuration of pgfo already"),
+        (["none", "--json"].as_slice(), "none: could not read the file"),
+        (&["pgfo.toml"], "is already a pgfo configuration"),
         (&["broken.yml"], "broken.yml:"),
         (&["latin"], "latin: line 1, column 15"),
         (&["large"], "larger than 1 MB"),
-        (&["repmgr.conf", "--nodes", "nodes.csv"], "nodes.csv:1: `repmgr cluster show --csv` writes neither"),
-        (&["repmgr.conf", "--member", "a=b"], "repmgr knows its nodes"),
-        (&["patroni.yml", "--nodes", "nodes.csv"], "name Patroni's members by --member"),
+        (
+            &["repmgr.conf", "--nodes", "nodes.csv"],
+            "nodes.csv:1: the output of `repmgr cluster show --csv` contains neither",
+        ),
+        (&["repmgr.conf", "--member", "a=b"], "repmgr's nodes come from its database"),
+        (&["patroni.yml", "--nodes", "nodes.csv"], "specify Patroni's members with --member"),
         (&["patroni.yml", "--member", "a"], "NAME=HOST"),
     ] {
         let out = import(dir.path(), args);

@@ -220,7 +220,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
 
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
     assert_eq!(exit, pgfo::cli::exit::Exit::Ok, "{out}");
-    assert!(out.contains(&format!("begins    behind record {}", base.seq)), "{out}");
+    assert!(out.contains(&format!("begins    after record {}", base.seq)), "{out}");
     let (opened, recovered) = open_log(dir.path(), options, &settings).unwrap();
     assert!(opened.condition == Condition::Intact && recovered.states == whole);
 

@@ -89,14 +89,14 @@ fn a_failover_that_did_not_happen() {
     let (exit, page, _) = explain(&page_args(&logs));
     assert_eq!(exit, Exit::Ok, "{page}");
     assert!(
-        page.contains("no failover: node1 stayed the primary of term 1; it was held down, and seen again"),
+        page.contains("no failover: node1 remained the primary of term 1; it was reported as down, and then became reachable again"),
         "{page}"
     );
-    let why = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 still see it; 2 are needed; \
-               node1 had its last answer from node1 ";
+    let why = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 can still \
+         reach it; 2 are needed; node1 last got a response from node1 ";
     assert!(page.contains(why), "{page}");
-    assert!(page.contains("; node3 had its last answer from node1 "), "{page}");
-    assert!(!page.contains("\nLost\n"), "{page}");
+    assert!(page.contains("; node3 last got a response from node1 "), "{page}");
+    assert!(!page.contains("\nData loss\n"), "{page}");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn one_members_log_tells_of_no_outage_that_there_was_not() {
     let logs = one_sided(dir.path());
     for log in [&logs[0], &logs[2]] {
         let (_, page, _) = explain(&page_args(std::slice::from_ref(log)));
-        let says = "no failover: node1 stayed the primary of term 1; others only asked about it\n";
+        let says = "no failover: node1 remained the primary of term 1; other members only asked whether it was down\n";
         assert!(page.contains(says), "{page}");
         assert!(page.contains("node2 asked node"), "{page}");
     }
@@ -128,10 +128,12 @@ fn a_failover_is_told_before_what_led_to_nothing() {
     let logs = write_all(&mut cluster, dir.path());
     let (_, page, _) = explain(&page_args(&logs));
     assert!(page.starts_with("Incident 1 of cluster main, "), "{page}");
-    assert!(page.contains("\n1 more incident in these logs: --list\n"), "{page}");
+    assert!(page.contains("\nthese logs contain 1 more incident; use --list to see it\n"), "{page}");
     let (_, list, _) = explain(&ExplainArgs { list: true, ..page_args(&logs) });
     assert!(
-        list.contains("no failover: node3 stayed the primary of term 2; it was suspected only"),
+        list.contains(
+            "no failover: node3 remained the primary of term 2; a failure was suspected but not confirmed"
+        ),
         "{list}"
     );
 }
@@ -154,10 +156,13 @@ fn several_incidents_are_told_apart() {
     let (_, list, _) = explain(&ExplainArgs { list: true, ..args.clone() });
     let lines: Vec<&str> = list.lines().collect();
     assert_eq!(lines.len(), 2, "{list}");
-    assert!(lines[0].contains("node3 took over from node1, primary of term 1, by winning term 2"), "{list}");
+    assert!(
+        lines[0].contains("node3 took over from node1, primary of term 1, by winning the election in term 2"),
+        "{list}"
+    );
     assert!(
         lines[1].contains(
-            "nobody took over from node3, primary of term 2: at the end of these logs node2 held it down"
+            "no member took over from node3, primary of term 2: at the end of these logs, node2 reported it as down"
         ),
         "{list}"
     );
@@ -257,9 +262,12 @@ fn logs_that_do_not_belong_together_are_refused() {
     let twice = [logs[0].clone(), logs[1].clone(), dirs[1].path().join("copy")];
     cluster.node(NODE1).write(&twice[2]);
     for (logs, says) in [
-        (&past, "is of another past than the others: all "),
-        (&mixed, "two clusters of one name, or of different times; name the logs of one of them together"),
-        (&twice, "are both the log of node1, and hold records of the same time; name only one of them"),
+        (&past, "does not belong with the other logs: all "),
+        (
+            &mixed,
+            "two clusters with the same name, or the cluster was recreated; specify the logs of one of them only",
+        ),
+        (&twice, "are both event logs of node1 and cover the same period; specify only one of them"),
     ] {
         let (exit, out, err) = explain(&page_args(logs));
         assert_eq!((exit, out.as_str()), (Exit::Usage, ""), "{err}");
@@ -287,10 +295,10 @@ fn what_may_be_lost_is_bounded_only_by_who_saw_the_end() {
     assert_eq!(loss["heard_before_end_ns"], 1_237_000_000_i64, "{loss:#}");
     let (_, page, _) = explain(&page_args(&logs));
     for says in [
-        "\nLost\n  not known, at least 0 bytes: the new primary has all that node1 was last heard to have written\n",
-        "  node1 was last heard at 0/3000220 by node3, 1.237 s before it stopped; the new timeline begins at 0/3000220\n",
-        "  what node1 wrote after that is not known until it comes back, unless replication was synchronous: no upper \
-         bound follows from these logs\n",
+        "\nData loss\n  not known, possibly nothing: the new primary has all WAL up to the last known position of node1\n",
+        "  node3 last saw node1 at 0/3000220, 1.237 s before the writes stopped; the new timeline begins at 0/3000220\n",
+        "  any WAL that node1 wrote after that is unknown until it returns, so these logs give no upper bound for \
+         the loss, unless replication was synchronous\n",
     ] {
         assert!(page.contains(says), "{says}\n{page}");
     }
@@ -315,10 +323,12 @@ fn what_may_be_lost_is_bounded_only_by_who_saw_the_end() {
     assert_eq!((&loss["bytes_min"], &loss["bytes_max"]), (&184.into(), &184.into()), "{page:#}");
     let became = page["old_primary"].as_str().unwrap();
     assert!(
-        became.starts_with("PostgreSQL on node1, the old primary, stays read-only: its WAL went past"),
+        became.starts_with(
+            "PostgreSQL on node1, the former primary, remains read-only: it has WAL after the fork point"
+        ),
         "{became}"
     );
-    assert!(became.ends_with("its daemon was there until these logs end"), "{became}");
+    assert!(became.ends_with("its daemon was running at the end of these logs"), "{became}");
 }
 
 #[test]
@@ -332,8 +342,8 @@ fn what_became_of_a_primary_that_was_lost_with_its_host() {
     let (_, page, _) = explain(&page_args(&logs));
     assert!(
         page.contains(
-            "PostgreSQL on node1, the old primary, is not told of: nobody saw it end, or come back, within these \
-             logs; its daemon was last heard at -"
+            "PostgreSQL on node1, the former primary, is in an unknown state: these logs do not show that it stopped \
+             or restarted; its daemon was last seen at -"
         ),
         "{page}"
     );
@@ -349,7 +359,10 @@ fn the_time_without_writes_is_told_beside_the_first_sign() {
     // From the postmaster's end, which its daemon saw, to the end of the promotion.
     assert_eq!(outage["at_least_ns"], outage["at_most_ns"], "{outage:#}");
     assert_eq!(outage["at_least_ns"], 512_000_000, "{outage:#}");
-    assert!(page["headline"].as_str().unwrap().ends_with("; nobody could write for 512.0 ms"), "{page:#}");
+    assert!(
+        page["headline"].as_str().unwrap().ends_with("; writes were unavailable for 512.0 ms"),
+        "{page:#}"
+    );
 
     // Of a host that was lost nobody saw the end.
     let other = tempfile::tempdir().unwrap();
@@ -378,7 +391,7 @@ fn what_the_winners_log_alone_could_tell_is_told_to_be_missing() {
     let named = |name: &str| phases.iter().find(|p| p["name"] == name);
     assert!(named("undecided").is_none(), "{phases:#?}");
     let gap = named("not told").unwrap_or_else(|| panic!("{phases:#?}"));
-    assert_eq!(gap["what"], "election and promotion: the log of node3 is not at hand");
+    assert_eq!(gap["what"], "election and promotion: the event log of node3 is not available");
     let ends =
         |phase: &serde_json::Value| phase["begins_ns"].as_i64().unwrap() + phase["took_ns"].as_i64().unwrap();
     // It ends where somebody heard first that node3 leads.
@@ -410,7 +423,10 @@ fn who_learns_late_of_a_failover_makes_no_second_one() {
     let logs = write_all(&mut cluster, dir.path());
     let (_, list, _) = explain(&ExplainArgs { list: true, ..page_args(&logs) });
     assert_eq!(list.lines().count(), 1, "{list}");
-    assert!(list.contains("node3 took over from node1, primary of term 1, by winning term 2"), "{list}");
+    assert!(
+        list.contains("node3 took over from node1, primary of term 1, by winning the election in term 2"),
+        "{list}"
+    );
 }
 
 #[test]
@@ -426,7 +442,7 @@ fn logs_that_end_too_early_tell_no_outcome() {
     assert_eq!(page["kind"], "logs-end", "{page:#}");
     assert_eq!(
         page["headline"],
-        "not known: these logs end while node1, primary of term 1, was suspected by node2"
+        "outcome not known: at the end of these logs, node1, primary of term 1, was suspected to be down by node2"
     );
     // Alone, a log tells only that it holds no take-over.
     for massage in 1..=3 {
@@ -438,7 +454,7 @@ fn logs_that_end_too_early_tell_no_outcome() {
     let (_, json) = explain_json(&page_args(&[log]));
     let headline = json["incidents"][0]["headline"].as_str().unwrap();
     assert!(
-        headline.starts_with("nobody took over from node1, primary of term 1, as far as these logs tell"),
+        headline.starts_with("no member took over from node1, primary of term 1, as far as these logs show"),
         "{headline}"
     );
 }
@@ -504,7 +520,7 @@ fn an_incident_is_found_by_the_second_that_its_page_shows() {
         assert_eq!((at.first.0 % 1_000_000_000, at.last.0 - at.first.0), (first, length - 1), "{text}");
     }
     let wrong = "37".parse::<Moment>().unwrap_err();
-    assert!(wrong.starts_with("\"37\" is no time like 2026-01-31T12:00:00Z"), "{wrong}");
+    assert!(wrong.starts_with("\"37\" is not a valid time; write it as 2026-01-31T12:00:00Z"), "{wrong}");
 }
 
 #[test]
@@ -577,5 +593,5 @@ fn nothing_is_told_of_a_calm_log() {
     let logs = write_all(&mut cluster, dir.path());
     let (exit, page, _) = explain(&page_args(&logs));
     assert_eq!(exit, Exit::Ok);
-    assert_eq!(page, "no incident: nobody held a primary down within these logs\n");
+    assert_eq!(page, "no incident: no member reported a primary as down in these logs\n");
 }

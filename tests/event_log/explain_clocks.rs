@@ -44,7 +44,7 @@ fn the_time_of_most_members_is_the_one_that_pages_have() {
     assert_eq!(json["incidents"][0]["began"], "2026-01-31T12:00:03.237Z");
     assert_eq!(
         json["incidents"][0]["clocks"][0],
-        "the clock of node1 was 3600.000 s ahead; times on this page are corrected"
+        "the clock of node1 was 3600.000 s ahead; the times in this report are corrected"
     );
 }
 
@@ -121,8 +121,8 @@ fn no_time_is_told_between_clocks_that_no_message_ties() {
     let (_, json) = explain_json(&page_args(&logs));
     let page = &json["incidents"][0];
     assert_eq!((&page["primary"], &page["winner"]), (&"node1".into(), &"node3".into()), "{page:#}");
-    let says =
-        "the clock of node1 can't be compared with the others': no message between them is in these logs; ";
+    let says = "the clock of node1 cannot be compared with the other clocks, because these logs contain no message between \
+         that member and the others; ";
     assert!(page["clocks"][0].as_str().unwrap().starts_with(says), "{page:#}");
     let seen = page["seen"].as_array().unwrap();
     assert!(seen.iter().any(|l| l["member"] == "node1"), "{page:#}");

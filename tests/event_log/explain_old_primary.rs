@@ -37,8 +37,8 @@ fn came_back(pid_found: u32) -> Cluster {
 #[test]
 fn a_daemon_that_starts_anew_does_not_start_the_postgresql_beside_it() {
     for (pid, says) in [
-        (4_700, "PostgreSQL on node1, the old primary, follows the new primary since +"),
-        (4_701, "PostgreSQL on node1, the old primary, runs again, read-only, since +"),
+        (4_700, "PostgreSQL on node1, the former primary, has followed the new primary since +"),
+        (4_701, "PostgreSQL on node1, the former primary, has been running again, read-only, since +"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let logs = write_all(&mut came_back(pid), dir.path());
@@ -46,8 +46,8 @@ fn a_daemon_that_starts_anew_does_not_start_the_postgresql_beside_it() {
         let page = &json["incidents"][0];
         let became = page["old_primary"].as_str().unwrap();
         assert!(became.starts_with(says), "{became}");
-        assert!(became.contains("; its daemon started again at +"), "{became}");
-        assert!(became.ends_with(" and was there until these logs end"), "{became}");
+        assert!(became.contains("; its daemon was restarted at +"), "{became}");
+        assert!(became.ends_with(" and was running at the end of these logs"), "{became}");
     }
 }
 
@@ -78,19 +78,23 @@ fn each_log_alone_tells_of_a_failover_what_its_member_can_know() {
     // node1 only heard that it was over.
     let own = page(&logs.join("node1"));
     let headline = own["headline"].as_str().unwrap();
-    let says = "node2 took over from node1, primary of term 1, by winning term 2, while node1 was away: when is not in this \
-                log; nobody could write for ";
+    let says = "node2 took over from node1, primary of term 1, by winning the election in term 2, while node1 was out of \
+         contact, so the time is not recorded in this log; writes were unavailable for ";
     assert!(headline.starts_with(says) && headline.ends_with(" s at most"), "{headline}");
     assert_eq!((&own["write_outage"]["at_least_ns"], &own["phases"]), (&Value::Null, &json!([])), "{own:#}");
 
     // node2 heard node1 come back, and follow.
     let others = page(&logs.join("node2"));
-    assert!(others["headline"].as_str().unwrap().contains(" s after the first sign; "), "{others:#}");
+    assert!(
+        others["headline"].as_str().unwrap().contains(" s after the first sign of failure; "),
+        "{others:#}"
+    );
     let became = others["old_primary"].as_str().unwrap();
-    let says = "PostgreSQL on node1, the old primary, runs again, and follows the new primary since +";
+    let says =
+        "PostgreSQL on node1, the former primary, is running again and has followed the new primary since +";
     assert!(became.starts_with(says), "{became}");
     let (_, text, _) = explain(&page_args(&[logs.join("node2")]));
-    assert!(!text.contains("until it comes back"), "{text}");
+    assert!(!text.contains("until it returns"), "{text}");
 }
 
 /// All hosts lose power: node1 is back, read-only, before another takes over.
@@ -120,7 +124,7 @@ fn a_log_that_begins_after_a_failover_says_so() {
     let logs = simulated(&scenario, dir.path());
     let (log, before) = (logs.join("node1"), logs.join("node1.before-1"));
     let begins =
-        "no incident: nobody held a primary down within these logs, which begin at 2023-11-14T22:14:";
+        "no incident: no member reported a primary as down in these logs, which begin at 2023-11-14T22:14:";
     let told = |how: &str| {
         let what_if = WhatIfArgs { changes: vec!["lease.duration=8s".to_owned()], ..WhatIfArgs::default() };
         let asked = ReplayArgs { what_if, ..args(std::slice::from_ref(&log)) };
@@ -130,9 +134,14 @@ fn a_log_that_begins_after_a_failover_says_so() {
             assert!(out.contains(begins) && out.ends_with(&ends), "{out}");
         }
     };
-    told(&format!("an earlier log of node1, {}, tells of that, or another member's", before.display()));
+    told(&format!(
+        "that takeover is recorded in an earlier event log of node1, {}, or in another member's log",
+        before.display()
+    ));
     std::fs::rename(&before, dir.path().join("elsewhere")).unwrap();
-    told("an earlier log of node1, if it was kept, tells of that, or another member's");
+    told(
+        "that takeover is recorded in an earlier event log of node1, if it was kept, or in another member's log",
+    );
     // Who was there from the beginning knows of no other time.
     let (_, page, _) = explain(&page_args(&[logs.join("node2")]));
     assert!(page.contains("node2 took over from node1"), "{page}");
@@ -160,7 +169,7 @@ fn causes_that_come_together_are_all_told() {
 
     let both = page_of(&json!([kill(15_000), gone]));
     let (kind, words) = cause(&both);
-    assert!(kind == "ended" && words.contains("its daemon was gone, too, for "), "{kind}: {words}");
+    assert!(kind == "ended" && words.contains("its daemon was also down for "), "{kind}: {words}");
     // The guard ended PostgreSQL, which had lived until then.
     let daemon = page_of(&json!([gone]));
     assert_eq!(cause(&daemon).0, "daemon-gone", "{daemon:#}");
@@ -168,7 +177,7 @@ fn causes_that_come_together_are_all_told() {
     let apart = page_of(&json!([split, kill(16_000)]));
     let (kind, words) = cause(&apart);
     assert!(
-        kind == "ended" && words.contains("; besides, node1 was cut off from node2 and node3"),
+        kind == "ended" && words.contains("; in addition, node1 was cut off from node2 and node3"),
         "{words}"
     );
 }
@@ -182,8 +191,5 @@ fn what_kept_the_others_from_voting_is_told_with_the_time_that_it_took() {
     ]));
     let phases = page["phases"].as_array().unwrap();
     let undecided = phases.iter().find(|p| p["name"] == "undecided").unwrap_or_else(|| panic!("{page:#}"));
-    assert!(
-        undecided["what"].as_str().unwrap().contains("node2's event log can't be written"),
-        "{undecided}"
-    );
+    assert!(undecided["what"].as_str().unwrap().contains("node2 cannot write its event log"), "{undecided}");
 }

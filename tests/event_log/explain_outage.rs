@@ -47,17 +47,18 @@ fn who_took_writes_without_a_word_took_over() {
     let mut cluster = promoted_silently();
     let pages = incidents(&mut cluster);
     assert_eq!(pages.len(), 1, "{pages:#?}");
-    let says = "node3 took over from node1, primary of term 1, by winning term 2, but never announced it, ";
+    let says = "node3 took over from node1, primary of term 1, by winning the election in term 2 (never announced), ";
     assert!(headline(&pages[0]).starts_with(says), "{}", headline(&pages[0]));
 
     lose_postgres(&mut cluster, NODE3);
     cluster.advance_millis(100);
     let pages = incidents(&mut cluster);
     assert_eq!(pages.len(), 2, "{pages:#?}");
-    let says = "nobody took over from node3, primary of term 2, which it never announced; nobody could write since 12:00:";
+    let says = "no member took over from node3, primary of term 2 (never announced); writes have been unavailable since 12:00:";
     assert!(headline(&pages[1]).starts_with(says), "{}", headline(&pages[1]));
     let why = pages[1]["why_not"].as_array().unwrap();
-    let warns = |w: &Value| w.as_str().unwrap().starts_with("before `pgfo adopt`: node3 took writes");
+    let warns =
+        |w: &Value| w.as_str().unwrap().starts_with("before you run `pgfo adopt`: node3 accepted writes");
     assert!(why.iter().any(warns), "{why:#?}");
 }
 
@@ -73,7 +74,8 @@ fn what_was_written_on_a_line_that_was_left_is_lost() {
     assert_eq!(cluster.promote(outcome), NODE2);
     let pages = incidents(&mut cluster);
     let page = pages.last().unwrap();
-    let says = "node2 took over from node3, primary of term 2, which it never announced, by winning term ";
+    let says =
+        "node2 took over from node3, primary of term 2 (never announced), by winning the election in term ";
     assert!(headline(page).starts_with(says), "{}", headline(page));
     // From where node2 goes on to where node3 was last seen.
     let loss = &page["loss"];
@@ -91,6 +93,6 @@ fn what_a_daemon_found_at_its_start_may_have_been_long_before() {
     cluster.start(NODE1);
     cluster.observe(NODE1, Actor::PostgresController, Observation::PostmasterGone { sealed: false });
     let pages = incidents(&mut cluster);
-    let says = "; nobody was seen to take writes since 12:00:01.999, 21.000 s until these logs end";
+    let says = "; no member has been seen to accept writes since 12:00:01.999 (21.000 s until the end of these logs)";
     assert!(headline(&pages[0]).ends_with(says), "{}", headline(&pages[0]));
 }

@@ -34,7 +34,7 @@ fn a_switchover_is_modelled_as_one() {
     let dir = tempfile::tempdir().unwrap();
     let asked = json!({ "at_ms": 20_000, "fault": { "SwitchOver": { "at": 1, "to": 2, "drain_ms": 100 } } });
     let logs = played(&json!([asked]), dir.path());
-    assert_eq!(page(&logs)["cause"]["words"], "node1 gave over to node3, as an operator asked");
+    assert_eq!(page(&logs)["cause"]["words"], "node1 switched over to node3 at the operator's request");
     let case = modelled(&logs);
     assert_eq!(case["fault"], "node1 was told to give over to node3", "{case:#}");
     assert_eq!(case["modelled_what_if"]["promoted"], 4, "{case:#}");
@@ -66,5 +66,5 @@ fn a_restart_is_told_as_pgfos_own() {
     let dir = tempfile::tempdir().unwrap();
     let restarted = json!({ "at_ms": 20_000, "fault": { "Restart": { "at": 1, "member": 0 } } });
     let told = page(&played(&json!([pause(15_000), restarted]), dir.path()));
-    assert_eq!(told["cause"]["words"], "PostgreSQL on node1 was stopped in order, by `pgfo restart`");
+    assert_eq!(told["cause"]["words"], "PostgreSQL on node1 was shut down cleanly by `pgfo restart`");
 }

@@ -55,9 +55,9 @@ fn a_suspicion_that_was_cleared_starts_no_count() {
     fail_over(&mut cluster);
     let page = page(&mut cluster, dir.path());
     let seen = seen(&page);
-    assert!(seen[0].0 < -7_000_000_000 && seen[0].1.starts_with("node2 suspects node1"), "{seen:#?}");
+    assert!(seen[0].0 < -7_000_000_000 && seen[0].1.starts_with("node2 suspects that node1, "), "{seen:#?}");
     let first = seen.iter().find(|(after, _)| *after == 0).unwrap_or_else(|| panic!("{seen:#?}"));
-    assert_eq!(first.1, "the postmaster process of node1 is gone");
+    assert_eq!(first.1, "the postmaster on node1 is not running");
     assert!(page["headline"].as_str().unwrap().contains(", 512.0 ms after the first sign"), "{page:#}");
     assert!(detection_ns(&page).1 < 100_000_000, "{page:#}");
     assert!(page["phases"].as_array().unwrap().iter().all(|p| p["begins_ns"].as_i64().unwrap() >= 0));
@@ -85,10 +85,11 @@ fn a_sign_of_life_alone_takes_no_suspicion_back() {
         fail_over(&mut cluster);
         let page = page(&mut cluster, dir.path());
         let seen = seen(&page);
-        let again = |text: &str| text.ends_with("alive, but no answer (starting up)");
+        let again = |text: &str| text.ends_with("running, but rejected the probe (starting up)");
         assert!(seen.iter().any(|(_, text)| again(text)), "{seen:#?}");
         let first = seen.iter().find(|(after, _)| *after == 0).unwrap_or_else(|| panic!("{seen:#?}"));
-        let says = if answers { "the postmaster process of node1 is gone" } else { "node2 suspects node1, " };
+        let says =
+            if answers { "the postmaster on node1 is not running" } else { "node2 suspects that node1, " };
         assert!(first.1.starts_with(says), "{seen:#?}");
     }
 }
@@ -108,7 +109,7 @@ fn a_connection_that_is_back_at_once_starts_no_count() {
         let page = page(&mut cluster, dir.path());
         let first = seen(&page).into_iter().find(|(after, _)| *after == 0).unwrap();
         let says = if is_back {
-            "the postmaster process of node1 is gone"
+            "the postmaster on node1 is not running"
         } else {
             "node2 lost its connection to node1"
         };
@@ -135,8 +136,11 @@ fn the_same_words_again_have_a_line_where_the_count_begins() {
     fail_over(&mut cluster);
     let page = page(&mut cluster, dir.path());
     let seen = seen(&page);
-    let said: Vec<i64> =
-        seen.iter().filter(|(_, text)| text.starts_with("node2 suspects node1")).map(|(at, _)| *at).collect();
+    let said: Vec<i64> = seen
+        .iter()
+        .filter(|(_, text)| text.starts_with("node2 suspects that node1, "))
+        .map(|(at, _)| *at)
+        .collect();
     assert!(said.len() == 2 && said[0] < 0 && said[1] == 0, "{seen:#?}");
 }
 
@@ -152,7 +156,7 @@ fn where_all_was_taken_back_the_first_sign_of_all_counts() {
     let page = page(&mut cluster, dir.path());
     assert_eq!(page["kind"], "primary-stayed", "{page:#}");
     let seen = seen(&page);
-    assert!(seen[0].0 == 0 && seen[0].1.starts_with("node2 suspects node1"), "{seen:#?}");
+    assert!(seen[0].0 == 0 && seen[0].1.starts_with("node2 suspects that node1, "), "{seen:#?}");
 }
 
 /// Only node1 itself still reaches its PostgreSQL: the others refuse it the lease until its guard stops it.
@@ -183,12 +187,14 @@ fn what_its_own_guard_did_is_not_put_on_postgresql() {
     let seen = seen(&page);
     let says = |text: &str| seen.iter().any(|(_, said)| said.starts_with(text));
     assert!(
-        says("node2 refused node1 the lease of term 1: 2 of 3 voters, a quorum, report node1 as down"),
+        says(
+            "node2 refused to grant node1 the lease of term 1: 2 of 3 voters, a quorum, report node1 as down"
+        ),
         "{seen:#?}"
     );
-    let stopped = "PostgreSQL on node1 was sealed and stopped by its own guard: the lease of term 1 ran out; no quorum had \
-                   extended it for ";
-    assert!(says(stopped) && !says("the postmaster process of node1 is gone"), "{seen:#?}");
+    let stopped = "PostgreSQL on node1 was sealed and stopped by its own guard: the lease of term 1 expired because no quorum had \
+         renewed it for ";
+    assert!(says(stopped) && !says("the postmaster on node1 is not running"), "{seen:#?}");
     let phases = page["phases"].as_array().unwrap();
     let lease = phases.iter().find(|p| p["name"] == "lease").unwrap_or_else(|| panic!("{phases:#?}"));
     assert!(lease["took_ns"].as_i64().unwrap() > 3_000_000_000, "{phases:#?}");

@@ -29,13 +29,12 @@ fn a_failover_whose_first_promotion_fails_is_one_incident() {
         }));
         let [page] = pages.as_slice() else { panic!("{fault}: {pages:#?}") };
         let headline = page["headline"].as_str().unwrap();
-        let says = "node3 took over from node1, primary of term 1, by winning term 3, ";
+        let says = "node3 took over from node1, primary of term 1, by winning the election in term 3, ";
         assert!(headline.starts_with(says), "{fault}: {headline}");
         let lines = |part: &str| page[part].as_array().unwrap().clone();
-        let struck = |line: &Value| line["text"] == "the postmaster process of node1 is gone";
+        let struck = |line: &Value| line["text"] == "the postmaster on node1 is not running";
         assert!(lines("seen").iter().any(struck), "{fault}: {page:#}");
-        let is_fenced =
-            |line: &Value| line["text"].as_str().unwrap().contains("PostgreSQL on node2 is fenced");
+        let is_fenced = |line: &Value| line["text"].as_str().unwrap().contains("node2 fences its PostgreSQL");
         assert!(lines("taken_over").iter().any(is_fenced), "{fault}: {page:#}");
         assert!(!lines("seen").iter().any(is_fenced), "{fault}: {page:#}");
         assert!(lines("phases").iter().any(|phase| phase["name"] == "earlier tries"), "{fault}: {page:#}");
@@ -88,6 +87,6 @@ fn what_follows_a_quorums_verdict_is_no_detection() {
         assert!(named("lease").is_none_or(|lease| length(lease) < 6), "seed {seed}: {phases:#?}");
         let undecided = named("undecided").unwrap_or_else(|| panic!("{phases:#?}"));
         assert!((24..30).contains(&length(undecided)), "seed {seed}: {phases:#?}");
-        assert_eq!(undecided["what"], "could not stand: node2 (priority is 0)", "seed {seed}");
+        assert_eq!(undecided["what"], "could not run for election: node2 (priority is 0)", "seed {seed}");
     }
 }

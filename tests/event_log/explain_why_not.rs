@@ -27,16 +27,14 @@ fn each_member_has_its_last_known_reason_and_there_is_a_remedy() {
     assert_eq!(page["kind"], "nobody-took-over", "{page:#}");
     let said: Vec<&str> = page["why_not"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
     let says = |text: &str| said.iter().any(|s| s.starts_with(text));
-    assert!(says("node1 can vote; it can't be promoted: its PostgreSQL does not answer"), "{said:#?}");
-    let stalled = "can't be promoted: its event log can't be written";
-    assert!(
-        says(&format!("node2 can't vote: node2's event log can't be written; it {stalled}")),
-        "{said:#?}"
-    );
+    assert!(says("node1 can vote; it cannot be promoted: its PostgreSQL does not respond"), "{said:#?}");
+    let stalled = "cannot be promoted: its event log cannot be written";
+    assert!(says(&format!("node2 cannot vote: node2 cannot write its event log; it {stalled}")), "{said:#?}");
     // Long silent: it may be otherwise by now.
-    let silent = said.iter().find(|s| s.starts_with("node3 can't vote: ")).unwrap();
-    assert!(silent.contains(&format!("{stalled} (last heard ")), "{silent}");
-    let remedy = "only 1 of 3 voters can vote, 2 are needed: give the event logs room on their disks again";
+    let silent = said.iter().find(|s| s.starts_with("node3 cannot vote: ")).unwrap();
+    assert!(silent.contains(&format!("{stalled} (last heartbeat ")), "{silent}");
+    let remedy =
+        "only 1 of 3 voters can vote, and 2 are needed: free up space on the disks that hold the event logs";
     assert!(said.last() == Some(&remedy), "{said:#?}");
     let (_, text, _) = explain(&page_args(&logs));
     assert!(said.iter().all(|s| text.contains(&format!("\n  {s}\n"))), "{text}");
@@ -80,8 +78,9 @@ fn what_kept_a_former_primary_from_writing_is_told() {
     assert_eq!(json["incidents"][0]["kind"], "former-primary-refused", "{json:#}");
     assert_eq!(
         json["incidents"][0]["headline"],
-        "node1, primary of term 1, was kept from writing: standby.signal, which its fence had left, lets it run read-only; \
-         nobody had taken over; nobody could write since 12:00:03.000, 0.0 ms until these logs end"
+        "node1, primary of term 1, was prevented from writing: it runs read-only because its fence created \
+         standby.signal; no member had taken over; writes have been unavailable since 12:00:03.000 (0.0 ms until the \
+         end of these logs)"
     );
 }
 
@@ -101,8 +100,8 @@ fn a_cluster_in_which_nobody_knows_of_a_primary_has_a_page() {
     let (_, json) = explain_json(&page_args(&logs));
     let page = &json["incidents"][0];
     assert_eq!(page["kind"], "no-primary", "{json:#}");
-    let says = "no primary: at the end of these logs nobody is one, and no member knows who was; nobody was seen to take writes \
-                since 12:00:00.000, ";
+    let says = "no primary: at the end of these logs the cluster has no primary, and no member knows of a former one; no member \
+         has been seen to accept writes since 12:00:00.000 (";
     assert!(page["headline"].as_str().unwrap().starts_with(says), "{page:#}");
     let why = page["why_not"].as_array().unwrap();
     assert!(

@@ -51,7 +51,7 @@ fn what_lies_before_the_damage_is_cut_out() {
         let warned = err(&output);
         let says = format!("warning: {}: damaged from record #", log.display());
         assert!(warned.starts_with(&says), "{warned}");
-        assert!(warned.ends_with("; only what lies before can be cut out\n"), "{warned}");
+        assert!(warned.ends_with("; only the records before the damage can be exported\n"), "{warned}");
         let (exit, out, _) = replay(&args(&[file]));
         assert_eq!(exit, Exit::Ok, "{name}: {out}");
     }
@@ -82,7 +82,7 @@ fn a_log_without_incidents_is_told_to_have_none() {
     cluster.begin();
     let log = write(&mut cluster, NODE2, dir.path());
     let output = export(&log, &[]);
-    let says = format!("no incident in {}; cut out a stretch with --from and --to", log.display());
+    let says = format!("no incident in {}; export a range of records with --from and --to", log.display());
     assert!(err(&output).contains(&says), "{}", err(&output));
 }
 
@@ -133,7 +133,7 @@ fn the_incident_of_a_term_is_the_one_that_is_explained() {
     let output = export(&logs.join("node3"), &["--term", "77"]);
     let says = err(&output);
     assert!(
-        says.contains("no such incident in ") && says.contains("; there are\n  2023-11-14T22:13:"),
+        says.contains("no such incident in ") && says.contains("; available incidents:\n  2023-11-14T22:13:"),
         "{says}"
     );
     assert_eq!(says.lines().count(), 3, "{says}");

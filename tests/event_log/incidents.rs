@@ -98,7 +98,7 @@ fn each_member_of_a_failover_has_one_incident_that_replays_by_itself() {
         let (exit, out, err) = replay(&args(std::slice::from_ref(&path)));
         assert_eq!((exit, err.as_str()), (Exit::Ok, ""), "{out}");
         assert!(out.contains("identical"), "{out}");
-        assert!(out.contains(&format!("behind record {}", Seq(window.first.0 - 1))), "{out}");
+        assert!(out.contains(&format!("after record {}", Seq(window.first.0 - 1))), "{out}");
         assert!(out.contains("cluster   "), "the configuration is in it: {out}");
         // It is an incident of its own, the same one.
         let again = whole(&path);
@@ -325,7 +325,7 @@ fn an_incident_with_the_checkpoint_of_another_is_found() {
     std::fs::write(&path, mixed).unwrap();
     let (exit, out, _) = replay(&args(&[path]));
     assert_eq!(exit, Exit::Unreadable, "{out}");
-    assert!(out.contains("checkpoint that the log begins with"), "{out}");
+    assert!(out.contains("log's initial checkpoint"), "{out}");
 }
 
 fn limits() -> Limits {
@@ -380,14 +380,17 @@ fn what_the_commands_do_not_find_they_say_with_a_remedy() {
     };
     let log = log.to_str().unwrap();
     let (fine, _, err) = pgfo(&["incident", "list", "--log", "/nonexistent/log"]);
-    assert!(!fine && err.contains("/nonexistent/log is no directory of a log"), "{err}");
+    assert!(!fine && err.contains("/nonexistent/log is not an event log directory"), "{err}");
     let elsewhere = tempfile::tempdir().unwrap();
     let (fine, _, err) = pgfo(&["incident", "list", "--log", elsewhere.path().to_str().unwrap()]);
-    assert!(!fine && err.contains("holds no log; name the directory that has events.db in it"), "{err}");
+    assert!(
+        !fine && err.contains("contains no event log; specify the directory that contains events.db"),
+        "{err}"
+    );
     let (fine, _, err) = pgfo(&["incident", "list", "--config", "/nonexistent/pgfo.toml"]);
-    assert!(!fine && err.ends_with("; or name the log's directory with --log\n"), "{err}");
+    assert!(!fine && err.ends_with("; or specify the event log directory with --log\n"), "{err}");
     let (fine, out, _) = pgfo(&["incident", "list", "--log", log]);
-    assert!(fine && out.contains("`pgfo incident export` cuts one out before"), "{out}");
+    assert!(fine && out.contains("`pgfo incident export` can export one earlier"), "{out}");
     // Cut out, it bears the name of its member.
     let (fine, out, err) = pgfo(&["incident", "export", log, "--out", dir.path().to_str().unwrap()]);
     assert!(fine, "{err}");
@@ -406,7 +409,7 @@ fn what_the_commands_do_not_find_they_say_with_a_remedy() {
     let (fine, _, err) = pgfo(&["incident", "show", "incident-of-last-night", "--log", log]);
     assert!(!fine && err.contains("no incident incident-of-last-night in ") && err.contains(own), "{err}");
     let (fine, _, err) = pgfo(&["incident", "show", "/nonexistent/file.pgfo"]);
-    assert!(!fine && err.contains("there is no file /nonexistent/file.pgfo"), "{err}");
+    assert!(!fine && err.contains("file /nonexistent/file.pgfo does not exist"), "{err}");
 }
 
 #[test]

@@ -263,7 +263,7 @@ fn a_log_on_a_full_disk_can_be_closed_and_says_what_is_missing() {
         receipts.push(append_one(&opened.log, records(seq..=seq), Durability::Flushed));
     }
     let error = opened.log.close().unwrap_err();
-    assert!(error.to_string().contains("not on the disk"), "{error}");
+    assert!(error.to_string().contains("could not be written to disk"), "{error}");
     let acked = receipts.into_iter().filter_map(|receipt| receipt.wait().ok()).map(|seq| seq.0).max();
     std::fs::remove_file(filler).unwrap();
     let opened = open(&dir);

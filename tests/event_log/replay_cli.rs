@@ -67,10 +67,10 @@ fn an_altered_decision_diverges_and_is_named() {
     let (exit, out, _) = replay(&args(std::slice::from_ref(&log)));
     assert_eq!(exit, Exit::Degraded, "{out}");
     assert!(out.contains("node2: diverged: ") && out.contains("1 differ:"), "{out}");
-    assert!(out.contains(&format!("record {vote}, answering #")), "{out}");
+    assert!(out.contains(&format!("record {vote}, in response to #")), "{out}");
     assert!(out.contains("recorded  voter: node2 voted for node3 in term 2: "), "{out}");
-    assert!(out.contains("is at least node2's own 0/10;"), "{out}");
-    assert!(out.contains("is at least node2's own 0/30001A8;"), "{out}");
+    assert!(out.contains("is not behind node2's position 0/10;"), "{out}");
+    assert!(out.contains("is not behind node2's position 0/30001A8;"), "{out}");
 
     let (exit, json) = replay_json(&args(&[log]));
     assert_eq!(exit, Exit::Degraded);
@@ -158,7 +158,7 @@ fn damage_is_named_and_what_precedes_it_is_audited() {
     assert_eq!(exit, Exit::Unreadable, "{out}");
     let last = cluster.node(NODE2).records().last().unwrap().seq;
     assert!(
-        out.contains(&format!("unreadable from record {} on: the head is missing", last.next())),
+        out.contains(&format!("unreadable from record {} on: the head file is missing", last.next())),
         "{out}"
     );
     assert!(out.contains("decisions re-derived, none differs"), "{out}");
@@ -203,7 +203,7 @@ fn wrong_usage_is_told_on_standard_error() {
     let one = write(&mut failover(), NODE1, dir.path());
     let (exit, _, err) = replay(&args(&[one, two]));
     assert_eq!(exit, Exit::Usage);
-    assert!(err.contains("is of cluster main") && err.contains("of cluster other"), "{err}");
+    assert!(err.contains("belongs to cluster main") && err.contains("belongs to cluster other"), "{err}");
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_part_behind_a_clock_that_was_set_back_is_told() {
     // These times are the last ones, and earlier than the first.
     let (exit, out, err) = replay(&part("2026-01-31T11:25:00Z", "2026-01-31T11:26:30Z"));
     assert_eq!((exit, err.as_str()), (Exit::Ok, ""), "{out}");
-    assert!(out.contains("the postmaster process of node1 is gone"), "{out}");
+    assert!(out.contains("the postmaster on node1 is not running"), "{out}");
     let (exit, _, err) = replay(&part("2026-01-31T11:30:00Z", "2026-01-31T11:59:00Z"));
     assert_eq!(exit, Exit::Usage);
     assert!(err.contains(", 2026-01-31T11:25:57.000Z to 2026-01-31T12:00:02.000Z"), "{err}");
@@ -272,7 +272,7 @@ fn a_role_that_failed_is_left_out_where_it_failed() {
     let log = write(&mut cluster, NODE2, dir.path());
     let (exit, out, _) = replay(&args(&[log]));
     assert_eq!(exit, Exit::Ok, "{out}");
-    assert!(out.contains("the voter of node2 failed (index out of bounds); it was rebuilt"), "{out}");
+    assert!(out.contains("the voter of node2 failed (index out of bounds); the role was rebuilt"), "{out}");
 }
 
 /// A voter that panics on the second heartbeat.
@@ -332,7 +332,7 @@ fn restarts_and_reloads_bring_their_settings() {
     assert!(out.contains("changed settings: escalation.attempts 3 -> 5"), "{out}");
     assert!(out.contains("in 2 process starts"), "{out}");
     assert!(
-        out.contains("read its configuration again; changed settings: failover.priority 100 -> 7"),
+        out.contains("reloaded its configuration; changed settings: failover.priority 100 -> 7"),
         "{out}"
     );
 }
@@ -349,12 +349,12 @@ fn what_would_have_no_effect_is_wrong_usage() {
         ..plain.clone()
     };
     for (args, says) in [
-        (what_if(WhatIfArgs { term: Some(2), ..WhatIfArgs::default() }), "--term chooses what --what-if"),
-        (what_if(WhatIfArgs { every_incident: true, ..WhatIfArgs::default() }), "--every-incident chooses"),
-        (what_if(WhatIfArgs { runs: Some(9), ..WhatIfArgs::default() }), "--runs chooses"),
-        (part("70", Some("60")), "--to lies before --from"),
-        (part("99999", None), "no record lies at --from or behind it; there are #1 to #"),
-        (part("2030-01-01T00:00:00Z", None), "no record lies at --from or behind it"),
+        (what_if(WhatIfArgs { term: Some(2), ..WhatIfArgs::default() }), "--term requires --what-if"),
+        (what_if(WhatIfArgs { every_incident: true, ..WhatIfArgs::default() }), "--every-incident requires"),
+        (what_if(WhatIfArgs { runs: Some(9), ..WhatIfArgs::default() }), "--runs requires"),
+        (part("70", Some("60")), "--to is before --from"),
+        (part("99999", None), "there is no record at or after --from; the logs contain #1 to #"),
+        (part("2030-01-01T00:00:00Z", None), "there is no record at or after --from"),
     ] {
         let (exit, out, err) = replay(&args);
         assert_eq!((exit, out.as_str()), (Exit::Usage, ""), "{says}");

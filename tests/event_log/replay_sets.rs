@@ -30,8 +30,8 @@ fn two_clusters_of_one_name_make_no_timeline() {
         assert!(err.contains(says), "{err}");
     };
     let both = [one.clone(), other.clone()];
-    refused(&both, "are both the log of node1, and hold records of the same time; name only one of them");
-    refused(&[one.join("node1"), other.join("node1")], "are both the log of node1");
+    refused(&both, "are both event logs of node1 and cover the same period; specify only one of them");
+    refused(&[one.join("node1"), other.join("node1")], "are both event logs of node1");
     assert_eq!(explain(&page_args(&[one])).0, Exit::Ok);
 
     // No member of one has a log of the other's at its side.
@@ -39,7 +39,7 @@ fn two_clusters_of_one_name_make_no_timeline() {
     let four = [json!({}), json!({}), json!({}), json!({ "votes": false })];
     let [one, other] = [(1, &dirs[0]), (5, &dirs[1])].map(|(seed, dir)| cluster(seed, &four, dir));
     let halves = [one.join("node1"), one.join("node2"), other.join("node3"), other.join("node4")];
-    refused(&halves, "are of two clusters of one name, or of different times: ");
+    refused(&halves, "belong to two clusters with the same name, or to different periods: ");
     for part in [&halves[..2], &halves[2..]] {
         assert_eq!(explain(&page_args(part)).0, Exit::Ok);
     }
@@ -58,7 +58,10 @@ fn a_log_that_can_not_be_read_is_not_left_out() {
     for named in [dir.path(), &closed] {
         let (exit, out, err) = explain(&page_args(&[named.to_owned()]));
         assert_eq!((exit, out.as_str()), (Exit::Usage, ""), "{err}");
-        let says = format!("error: {}: Permission denied; run as the owner of the log", closed.display());
+        let says = format!(
+            "error: {}: Permission denied; run the command as the owner of the log",
+            closed.display()
+        );
         assert!(err.starts_with(&says), "{err}");
     }
     set_permissions(&closed, Permissions::from_mode(0o755)).unwrap();
@@ -112,5 +115,5 @@ fn incidents_that_begin_at_the_same_record_make_one_timeline() {
     // Copies are a mistake all the same.
     std::fs::copy(files.join("a3"), files.join("c3")).unwrap();
     let (exit, _, err) = explain(&page_args(named));
-    assert!(exit == Exit::Usage && err.contains("; name only one of them"), "{err}");
+    assert!(exit == Exit::Usage && err.contains("; specify only one of them"), "{err}");
 }

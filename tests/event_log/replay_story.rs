@@ -51,8 +51,8 @@ fn an_isolated_standby_says_why_it_does_not_stand() {
     // It tries again, and again for the same reason.
     cluster.advance_millis(1_500);
     let text = story(&mut cluster, &[NODE2]);
-    let told = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 still see it; \
-                2 are needed";
+    let told = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 can still \
+         reach it; 2 are needed";
     assert_eq!(text.matches(told).count(), 1, "{text}");
     let abandoned =
         cluster.node(NODE2).decisions().filter(|d| matches!(d, Decision::ElectionAbandoned { .. }));
@@ -72,8 +72,8 @@ fn a_quiet_minute_is_one_line() {
     let folded: Vec<&str> =
         text.lines().filter(|l| l.contains("heartbeats, ") && l.starts_with(' ')).collect();
     assert_eq!(folded.len(), 1, "{text}");
-    assert!(folded[0].contains("lease renewals") && folded[0].ends_with("folded"), "{folded:?}");
-    assert!(text.contains("; --all tells them"), "{text}");
+    assert!(folded[0].contains("lease renewals") && folded[0].ends_with("omitted"), "{folded:?}");
+    assert!(text.contains("; use --all to print them"), "{text}");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn manual_mode_says_what_would_have_been() {
     cluster.crash_primary();
     let text = story(&mut cluster, &[NODE3]);
     assert!(text.contains("node3 would have run for election (rank 0) but mode is manual: "), "{text}");
-    assert!(!text.contains("is promoted now"), "{text}");
+    assert!(!text.contains("starts the promotion"), "{text}");
 }
 
 // ---- single lines ---------------------------------------------------------------------------------
@@ -145,8 +145,8 @@ fn a_vote_carries_its_evidence() {
     });
     assert_eq!(
         told.text,
-        "node2 voted for node3 in term 4: its position 1/30001A8 on timeline 2 (opened in term 1) is at least \
-         node2's own 1/3000148; node2 reports node1 as unreachable (timed out)"
+        "node2 voted for node3 in term 4: the candidate's position 1/30001A8 on timeline 2 (created in term 1) is \
+         not behind node2's position 1/3000148; node2 reports node1 as unreachable (timed out)"
     );
     assert_eq!((told.subject, told.level, told.term), ("vote granted", Level::Info, Some(Term(4))));
     assert!(told.decision);
@@ -156,21 +156,24 @@ fn a_vote_carries_its_evidence() {
 fn refusals_name_their_reason_and_numbers() {
     let left = Nanos::from_millis(2_140);
     for (why, text) in [
-        (Refusal::SeesPrimary(Verdict::Reachable), "node2 still sees node1"),
+        (Refusal::SeesPrimary(Verdict::Reachable), "node2 can still reach node1"),
         (
             Refusal::PromiseStands { holder: NODE1, left },
-            "node2 promised node1 not to vote for another 2.140 s",
+            "node2 granted a lease to node1 and cannot vote for another member for the next 2.140 s",
         ),
-        (Refusal::VotedInTerm { term: Term(4), candidate: NODE1 }, "node2 voted for node1 in term 4 already"),
+        (
+            Refusal::VotedInTerm { term: Term(4), candidate: NODE1 },
+            "node2 has already voted for node1 in term 4",
+        ),
         (
             Refusal::PositionBehind { own: position(1, 2, 0x500), electable: false },
-            "the candidate is behind node2's own position 0/500 on timeline 2 (opened in term 1); node2 can't be \
-             promoted itself",
+            "the candidate is behind node2, which is at position 0/500 on timeline 2 (created in term 1); node2 \
+             cannot be promoted itself",
         ),
         (Refusal::QuorumHoldsDown { holders: 2 }, "2 of 3 voters, a quorum, report node1 as down"),
     ] {
         let told = line(Decision::VoteRefused { candidate: NODE3, ask: Box::new(ask(4)), why });
-        assert_eq!(told.text, format!("node2 refused node3 its vote in term 4: {text}"));
+        assert_eq!(told.text, format!("node2 refused to vote for node3 in term 4: {text}"));
         assert_eq!(told.level, Level::Warning);
     }
 }
@@ -185,13 +188,15 @@ fn abandonments_count_voters() {
     };
     assert_eq!(
         line(Decision::ElectionAbandoned { term: None, why }).text,
-        "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 did not answer; 2 are needed"
+        "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 did not \
+         respond; 2 are needed"
     );
     let refused = vec![(NODE3, Refusal::Paused)];
     let why = NoElection::TooFewVotes { granted: vec![NODE2], refused, needed: 2 };
     assert_eq!(
         line(Decision::ElectionAbandoned { term: Some(Term(4)), why }).text,
-        "node2 gave up term 4: only 1 of 3 voters voted for it (node2), 2 are needed; the cluster is paused"
+        "node2 abandoned the election in term 4: only 1 of 3 voters voted for it (node2), and 2 are needed; the \
+         cluster is paused"
     );
     let told = line(Decision::CandidacyWithheld {
         why: Unelectable::Lagging { behind_bytes: 17_000_000 },
@@ -200,8 +205,8 @@ fn abandonments_count_voters() {
     });
     assert_eq!(
         told.text,
-        "node2 does not run for election: it is 17 000 000 bytes behind the primary, more than lag_max; 2 of 3 voters report \
-         node1 as down (node2 and node3)"
+        "node2 does not run for election: it is 17 000 000 bytes behind the primary, which exceeds failover.lag_max; \
+         2 of 3 voters report node1 as down (node2 and node3)"
     );
 }
 
@@ -224,7 +229,8 @@ fn who_only_suspects_a_primary_does_not_still_see_it() {
     }
     cluster.advance_millis(200);
     let text = story(&mut cluster, &[NODE2]);
-    let told = "only 1 of 3 voters reports node1 as down (node2); node1 still sees it; node3 only suspects it so far; 2 are needed";
+    let told = "only 1 of 3 voters reports node1 as down (node2); node1 can still reach it; node3 suspects a failure but is \
+         still retrying; 2 are needed";
     assert!(text.contains(told), "{text}");
 }
 
@@ -239,8 +245,8 @@ fn a_win_says_what_is_lost_at_least() {
     });
     assert_eq!(
         told.text,
-        "node2 won term 4: 2 of 3 voters voted for it (node2 and node3); its lease is valid for 4.900 s; at least 16 384 \
-         bytes are lost, of what the old primary was heard to have written"
+        "node2 won the election in term 4: 2 of 3 voters voted for it (node2 and node3); its lease is valid for \
+         4.900 s; at least 16 384 bytes of WAL are lost, based on the last known position of the former primary"
     );
 }
 
@@ -258,7 +264,7 @@ fn repetitions_are_folded_and_counted() {
     }
     let due = record(Event::Observed(Observation::HeartbeatDue { flushed: Seq(1) }));
     assert_eq!(tell(&due, &settings, &mut memory), None);
-    assert_eq!(memory.take_folded().to_string(), "1 heartbeat, 47 repetitions folded");
+    assert_eq!(memory.take_folded().to_string(), "1 heartbeat, 47 repetitions omitted");
     assert_eq!(memory.take_folded().total(), 0);
 
     let mut all = StoryMemory::telling_all();

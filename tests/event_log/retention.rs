@@ -123,7 +123,7 @@ fn a_simulated_year_stays_bounded_and_replays() {
     log.close().unwrap();
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
     assert_eq!(exit, Exit::Ok, "{out}");
-    assert!(out.contains(&format!("begins    behind record {}", Seq(stats.first.0 - 1))), "{out}");
+    assert!(out.contains(&format!("begins    after record {}", Seq(stats.first.0 - 1))), "{out}");
     let (opened, recovered) = open_log(dir.path(), LogOptions::default(), &settings).unwrap();
     assert_eq!(opened.condition, Condition::Intact);
     assert!(recovered.states == whole);

@@ -51,11 +51,11 @@ fn what_is_wrong_with_logs_and_what_is_left_out_is_told() {
     std::fs::write(&log, &bytes[..40]).unwrap();
     let (exit, out, err) = sweep(&SweepArgs { logs: vec![log], ..args("lan", "3x300ms") });
     assert_eq!((exit, out.as_str()), (Exit::Unreadable, ""), "{err}");
-    assert!(err.contains("node1.log") && err.ends_with("or export them anew\n"), "{err}");
+    assert!(err.contains("node1.log") && err.ends_with("or export them again\n"), "{err}");
     let args = SweepArgs { lease: "5s,10s".to_owned(), seeds: 1, noise_minutes: 1, ..args("lan", "3x300ms") };
     let (exit, out, err) = sweep(&SweepArgs { heartbeat: "2s".to_owned(), ..args });
     assert_eq!(exit, Exit::Ok, "{out}{err}");
-    let says = "note: 1 of 2 rows are left out, for no daemon would start with them:\n  lease.duration: the primary can use ";
+    let says = "note: 1 of 2 rows are skipped, because the daemon would reject their settings:\n  lease.duration: the primary can use ";
     assert!(err.starts_with(says) && err.contains("would fence a healthy primary"), "{err}");
 }
 
@@ -105,7 +105,7 @@ fn delays_are_measured_where_there_are_logs() {
     let args = SweepArgs { logs, seeds: 1, noise_minutes: 1, ..args("lan", "3x300ms") };
     let (_, out, _) = sweep(&args);
     let json: Value = serde_json::from_str(&out).unwrap();
-    assert_eq!(json["profile"]["name"], "lan, delays as measured between members");
+    assert_eq!(json["profile"]["name"], "lan, delays measured between members");
     let delay = json["profile"]["delay_us_max"].as_u64().unwrap();
     // The logs' messages took a few milliseconds on a busy machine: not the profile's half a millisecond.
     assert!((1_000..50_000).contains(&delay), "{delay}");
@@ -125,7 +125,7 @@ fn of_logs(faults: &[(u64, Value)]) -> Value {
     let (exit, out, err) = sweep(&args);
     assert_eq!(exit, Exit::Ok, "{err}");
     let (_, text, _) = sweep(&SweepArgs { json: false, seeds: 1, noise_minutes: 1, ..args });
-    assert!(text.contains("\nmeasured in these logs: 95 of 100 messages took "), "{text}");
+    assert!(text.contains("\nmeasured in these logs: 95% of messages took at most "), "{text}");
     serde_json::from_str(&out).unwrap()
 }
 
@@ -171,7 +171,7 @@ fn wrong_words_are_errors_with_a_remedy() {
         (SweepArgs { profile: Some("cloud-nosy".to_owned()), ..ok.clone() }, "did you mean \"cloud-noisy\"?"),
         (SweepArgs { heartbeat: "1".to_owned(), ..ok.clone() }, "needs a unit"),
         (SweepArgs { escalation: "3".to_owned(), ..ok.clone() }, "write ATTEMPTSxINTERVAL/TIMEOUT"),
-        (SweepArgs { lease: "1s".to_owned(), ..ok }, "no daemon would start with any of these timings:\n  "),
+        (SweepArgs { lease: "1s".to_owned(), ..ok }, "all of these timing combinations are invalid:\n  "),
     ] {
         let (exit, out, err) = sweep(&args);
         assert_eq!((exit, out.as_str()), (Exit::Usage, ""));

@@ -53,7 +53,7 @@ fn the_same_configuration_changes_nothing() {
     }
     assert!(is(exit, Exit::Ok), "{case:#}");
     assert_eq!(case["modelled_as_recorded"], case["modelled_what_if"], "{case:#}");
-    assert_eq!(case["fault"], "the postmaster of node1 ended");
+    assert_eq!(case["fault"], "the postmaster of node1 exited");
 }
 
 #[test]
@@ -103,7 +103,10 @@ fn fewer_massages_conclude_earlier_by_what_the_record_shows() {
     assert_eq!((&node2["what_if"], &node2["earlier_by_ns"]), (&Value::Null, &Value::Null), "{node2:#}");
     assert!(node2["recorded"]["text"].as_str().unwrap().starts_with("node2 reports node1 as unreachable"));
     let (_, out, _) = replay(&what_if(&logs, &["attempts=5"]));
-    assert!(out.contains("    whether it would have done so later, the record does not tell\n"), "{out}");
+    assert!(
+        out.contains("    the log does not show whether this decision would have been made later\n"),
+        "{out}"
+    );
 }
 
 #[test]
@@ -161,7 +164,9 @@ fn a_decision_is_not_measured_against_one_of_another_kind() {
     let (was, would) = (side("recorded"), side("what_if"));
     assert!(was.1.starts_with("node3 will run for election in "), "{node3:#}");
     assert!(
-        would.1.starts_with("node3 promised node2 to stop receiving WAL for the election of term 2"),
+        would.1.starts_with(
+            "node3 agreed to stop its WAL receiver for the election in term 2 (candidate: node2)"
+        ),
         "{node3:#}"
     );
     assert_eq!(node3["earlier_by_ns"], Value::Null, "{node3:#}");
@@ -169,7 +174,7 @@ fn a_decision_is_not_measured_against_one_of_another_kind() {
     let (_, out, _) = replay(&what_if(&logs, &["drop=node3"]));
     let told = &out[out.find("  node3: ").unwrap()..out.find("\nModelled").unwrap()];
     let says = format!(
-        "    the first would not have been decided; the second would have come instead, {apart} later\n"
+        "    the first decision would not have been made; the second would have been made instead, {apart} later\n"
     );
     assert!(told.ends_with(&says), "{told}");
 }
@@ -186,7 +191,7 @@ fn a_primary_that_came_back_was_struck_by_the_same_fault() {
         args.what_if.term = Some(2);
         let (exit, json) = replay_json(&args);
         let case = &json["cases"][0];
-        assert_eq!(case["fault"], "the host of node1 was lost, its daemon with it", "{case:#}");
+        assert_eq!(case["fault"], "the host of node1 went down, including its daemon", "{case:#}");
         (
             exit,
             case["happened"].clone(),
@@ -226,7 +231,7 @@ fn a_guard_that_did_its_duty_is_not_the_fault() {
     let others = ["node2", "node3"].map(|member| dir.path().join("logs").join(member));
     let (_, case) = answer(&others, &["lease.duration=8s"]);
     let fault = case["fault"].as_str().unwrap_or_else(|| panic!("{case:#}"));
-    assert!(fault.starts_with("node1 was lost, or cut off from all others: "), "{fault}");
+    assert!(fault.starts_with("node1 went down or was isolated from all other members; "), "{fault}");
     assert_eq!(case["worse"], json!(["later", "more-lost"]), "{case:#}");
 }
 
@@ -243,7 +248,10 @@ fn a_primary_that_had_stayed_and_is_down_for_good_is_worse() {
     let fenced = |what: &str| case[what]["fenced"].as_u64();
     assert!(fenced("modelled_as_recorded") < Some(4) && fenced("modelled_what_if") > Some(4), "{case:#}");
     let (_, out, _) = replay(&what_if(&logs, &["lease.duration=3600ms"]));
-    assert!(out.contains("  primary fenced  ") && out.contains(" nobody can write in the end\n"), "{out}");
+    assert!(
+        out.contains("  primary fenced  ") && out.contains(" runs end without a writable primary\n"),
+        "{out}"
+    );
     assert!(out.ends_with("1 of 1 outcomes worse\n"), "{out}");
     let (exit, case) = answer(&logs, &["lease.duration=6s"]);
     assert_eq!((exit, &case["worse"]), (Exit::Ok, &json!([])), "{case:#}");
@@ -273,7 +281,7 @@ fn each_incident_answers_for_itself() {
         assert_eq!(margins(&json["cases"][0]), ("node1 node2 node3".to_owned(), 2), "term {term}: {json:#}");
     }
     let (_, out, _) = replay(&what_if(std::slice::from_ref(&logs), &["escalation.attempts=2"]));
-    assert!(out.contains(": 1 more incident; --every-incident asks of all\n"), "{out}");
+    assert!(out.contains(": 1 more incident; use --every-incident to evaluate all\n"), "{out}");
 
     // As files, two of each member, they are asked about both, and each answers from its own. What both hold counts once.
     let files = dir.path().join("incidents");
@@ -317,9 +325,9 @@ fn a_model_that_is_not_like_the_record_lets_nothing_pass() {
     let (exit, case) = answer(std::slice::from_ref(&logs), &["lease.duration=8s"]);
     assert_eq!(exit, Exit::Degraded, "{case:#}");
     let why = case["not_reproduced"].as_str().unwrap_or_else(|| panic!("{case:#}"));
-    assert!(why.ends_with(": there node3 took over, modelled as it was mostly node2"), "{why}");
+    assert!(why.ends_with(": node3 took over, but in the simulations it was mostly node2"), "{why}");
     let (_, out, _) = replay(&what_if(&[logs], &["lease.duration=8s"]));
-    assert!(out.ends_with("0 of 1 outcomes worse, 1 not known\n"), "{out}");
+    assert!(out.ends_with("0 of 1 outcomes worse, 1 unknown\n"), "{out}");
 }
 
 #[test]
@@ -347,18 +355,21 @@ fn what_is_not_understood_is_an_error_with_a_suggestion() {
         ("interval=1s", "heartbeat.interval, escalation.interval"),
         ("lease.duration=8", "needs a unit"),
         ("lease.duration=8", "lease.duration=8: "),
-        ("foo=1", "\"foo\" is no key that decisions depend on; those are heartbeat.interval, "),
+        ("foo=1", "\"foo\" is not a key that affects decisions; valid keys are heartbeat.interval, "),
         ("drop=nod3", "did you mean \"node3\"?"),
         ("delay=node2", "write delay=NAME:300ms"),
         ("node2.lease.duration=8s", "the same for all members"),
         ("escalation.attempts", "write KEY=VALUE"),
-        ("failover.mode=auto", "write automatic or manual"),
-        ("remove=node1", "node1 was the primary"),
+        ("failover.mode=auto", "the value must be automatic or manual"),
+        ("remove=node1", "cannot remove node1: it was the primary"),
         (
             "node7.failover.priority=0",
-            "\"node7\" is no member of this cluster, which has node1, node2, node3",
+            "\"node7\" is not a member of this cluster; the members are node1, node2, node3",
         ),
-        ("node9.mode=manual", "\"node9\" is no member of this cluster, which has node1, node2, node3"),
+        (
+            "node9.mode=manual",
+            "\"node9\" is not a member of this cluster; the members are node1, node2, node3",
+        ),
         ("failovr.priority=0", "did you mean \"failover.priority\"?"),
     ] {
         let (exit, out, err) = replay(&what_if(&logs, &[change]));
@@ -378,7 +389,7 @@ fn several_changes_may_follow_each_other() {
     let (exit, _, err) = replay(&what_if(&logs, &changes[..1]));
     assert!(exit == Exit::Usage && err.contains("did you mean \"lease.duration\"?"), "{err}");
     let (exit, _, err) = replay(&what_if(&[changes[1].into()], &changes[..1]));
-    assert!(exit == Exit::Usage && err.contains("no log is named"), "{err}");
+    assert!(exit == Exit::Usage && err.contains("no event log was specified"), "{err}");
 }
 
 #[test]
@@ -404,7 +415,7 @@ fn an_answer_from_damaged_logs_says_so() {
     let (exit, out, err) = replay(&what_if(&[file], &["lease.duration=8s"]));
     assert_eq!((exit, out.as_str()), (Exit::Unreadable, ""), "{err}");
     assert!(err.starts_with(&says) && err.contains("unreadable from record #1 on"), "{err}");
-    assert!(err.ends_with("copy them again, whole, or export them anew\n"), "{err}");
+    assert!(err.ends_with("copy the complete logs again, or export them again\n"), "{err}");
 }
 
 #[test]
@@ -413,12 +424,12 @@ fn what_no_daemon_takes_is_refused_in_its_words() {
     for (change, says) in [
         (
             "lease.duration=100ms",
-            "error: fencing.reserve: the reserve 500ms is not below half of lease.duration 100ms; lower it below 50ms, or raise \
-             lease.duration\n",
+            "error: fencing.reserve: the reserve 500ms is not less than half of lease.duration 100ms; lower it below \
+             50ms, or raise lease.duration\n",
         ),
         (
             "fencing.reserve=10s",
-            "error: fencing.reserve: the reserve 10s is not below half of lease.duration 5s",
+            "error: fencing.reserve: the reserve 10s is not less than half of lease.duration 5s",
         ),
         ("heartbeat.interval=24h", "error: lease.duration: the primary can use "),
     ] {
@@ -427,8 +438,11 @@ fn what_no_daemon_takes_is_refused_in_its_words() {
         assert!(err.starts_with(says), "{change}: {err}");
     }
     for (changes, says) in [
-        (["lease.duration=8s", "lease.duration=9s"], "lease.duration is given two values; name one"),
-        (["remove=node3", "drop=node3"], "node3 is to be removed: "),
+        (
+            ["lease.duration=8s", "lease.duration=9s"],
+            "lease.duration is given two different values; specify only one",
+        ),
+        (["remove=node3", "drop=node3"], "cannot both remove node3 and drop or delay its messages"),
     ] {
         let (exit, _, err) = replay(&what_if(&logs, &changes));
         assert!(exit == Exit::Usage && err.contains(says), "{changes:?}: {err}");
@@ -451,8 +465,10 @@ fn a_set_without_an_incident_is_a_line_and_no_error() {
     assert_eq!(json["cases"].as_array().unwrap().len(), 1, "{json:#}");
     assert_eq!(json["left_out"][0]["set"], calm.path().to_str().unwrap(), "{json:#}");
     let (_, out, _) = replay(&what_if(&sets, &["rank_delay=300ms"]));
-    let line =
-        format!("\n{}: no incident: nobody held a primary down within these logs\n", calm.path().display());
+    let line = format!(
+        "\n{}: no incident: no member reported a primary as down in these logs\n",
+        calm.path().display()
+    );
     assert!(out.contains(&line), "{out}");
     // Of quiet logs alone there is nothing to answer, and nothing to fail for.
     let (exit, out, err) = replay(&what_if(&sets[..1], &["rank_delay=300ms"]));
@@ -469,10 +485,10 @@ fn a_set_without_an_incident_is_a_line_and_no_error() {
 fn one_log_alone_is_recorded_only() {
     let logs = recorded();
     let (exit, out, _) = replay(&what_if(&logs[2..], &["rank_delay=50ms"]));
-    assert!(out.contains("node3: the same up to record #64"), "{out}");
-    assert!(out.contains("it would have done so 150.0 ms earlier"), "{out}");
-    assert!(out.contains("not modelled: the log of node2 is not at hand"), "{out}");
-    assert!(out.ends_with("0 of 1 outcomes worse, 1 not known\n"), "{out}");
+    assert!(out.contains("node3: decisions are the same until record #64"), "{out}");
+    assert!(out.contains("this decision would have been made 150.0 ms earlier"), "{out}");
+    assert!(out.contains("not modelled: the event log of node2 is missing"), "{out}");
+    assert!(out.ends_with("0 of 1 outcomes worse, 1 unknown\n"), "{out}");
     assert!(is(exit, Exit::Degraded), "an outcome that is not known does not pass");
 }
 
@@ -516,12 +532,12 @@ fn all_of_a_configuration_file_counts() {
     // Every member's file says so.
     assert_eq!(promoted(&all, "manual"), (Exit::Degraded, json!(0), Value::Null));
     let (exit, _, err) = replay(&ask(&["node1", "node2", "node4"], "automatic"));
-    let says = "pgfo.toml: member.name: \"node4\" is no member of this cluster, which has node1, node2, node3; did you mean";
+    let says = "pgfo.toml: member.name: \"node4\" is not a member of this cluster; the members are node1, node2, node3; did you mean";
     assert!(exit == Exit::Usage && err.contains(says), "{err}");
     let mut part = ask(&all, "automatic");
     part.from = Some("3".parse().unwrap());
     let (exit, _, err) = replay(&part);
-    assert!(exit == Exit::Usage && err.contains("--at and --term choose the incident"), "{err}");
+    assert!(exit == Exit::Usage && err.contains("use --at or --term to select the incident"), "{err}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ async fn a_second_guard_is_refused_whatever_its_run_directory() {
         let second = spawn(&Bed::exe(), bed.guard_args(&run_dir), &run_dir, PATIENCE).await;
         let Err(GuardError::NotStarted { why }) = second else { panic!("{second:?}") };
         println!("second guard: {why}");
-        assert!(why.contains("another guard already serves"));
+        assert!(why.contains("another guard is already running"));
     }
 }
 

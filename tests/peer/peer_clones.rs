@@ -135,7 +135,7 @@ async fn the_stored_format_is_read_and_a_damaged_file_is_reported() {
     a.handle.stop().await;
     std::fs::write(&file, "{").unwrap();
     let a = town.start(storing(&town, &file));
-    assert!(a.handle.origins_error().unwrap().contains("origins.json can't be read"));
+    assert!(a.handle.origins_error().unwrap().contains("origins.json could not be read"));
 }
 
 /// The cases that need a host which does not respond, or NAT.

@@ -334,7 +334,7 @@ async fn a_standby_without_its_replication_slot_does_not_stream() {
     assert!(moved.contains(&"n2".to_owned()), "{moved:?}");
     let taken = there.provide_slot("n2", "n3", deadline(20_000)).await;
     assert!(
-        matches!(&taken, Err(OperationError::Failed(why)) if why.contains("\"n2\" uses the slot")),
+        matches!(&taken, Err(OperationError::Failed(why)) if why.contains("\"n2\" is using the slot")),
         "{taken:?}"
     );
     target.without_slot = true;
@@ -421,7 +421,7 @@ async fn a_setting_below_the_primarys_is_told_from_a_pause_by_hand() {
     primary.start();
     standby.wait_for(paused);
     let low = done(session.low_setting(programs, deadline(20_000)).await).unwrap();
-    assert_eq!(low, "max_connections = 100, and its primary had 150");
+    assert_eq!(low, "max_connections = 100 is lower than its primary's value of 150");
     assert_eq!(done(primary.session().low_setting(programs, deadline(20_000)).await), None);
 }
 

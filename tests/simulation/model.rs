@@ -37,11 +37,11 @@ fn check_to(bounds: Bounds, depth: usize, distinct_min: usize, marks: &'static [
 #[test]
 fn a_failover_with_a_crash_of_anybody_comes_to_its_end() {
     let marks = &[
-        "two members stood in one term",
+        "two members ran for election in the same term",
         "a standby was elected",
         "a standby was promoted",
         "a standby followed the winner",
-        "a promotion's outcome was not known",
+        "the outcome of a promotion was unknown",
         RESTARTED,
         LOST,
         REFUSED,
@@ -51,7 +51,7 @@ fn a_failover_with_a_crash_of_anybody_comes_to_its_end() {
 
 #[test]
 fn a_killed_primary_is_replaced_by_one() {
-    let marks = &["two members stood in one term", RESTARTED, LOST];
+    let marks = &["two members ran for election in the same term", RESTARTED, LOST];
     check_to(killed(), KILLED_DEPTH, 30_000, marks);
 }
 
@@ -63,19 +63,19 @@ fn who_lost_its_log_binds_itself_to_nothing() {
 /// M6: of two lists that follow each other, never each has a primary of its own.
 #[test]
 fn voters_change_while_the_primary_is_lost_from_sight() {
-    check_all(voters(), 50_000, &["other voters were settled"]);
+    check_all(voters(), 50_000, &["a change of voters was settled"]);
 }
 
 /// E7.
 #[test]
 fn what_only_an_unelectable_member_has_is_streamed_first() {
-    check_all(catching_up(), 50_000, &["a candidate streamed what it lacked", "a standby was promoted"]);
+    check_all(catching_up(), 50_000, &["a candidate streamed its missing WAL", "a standby was promoted"]);
 }
 
 /// G1 to G5.
 #[test]
 fn a_switchover_leaves_one_primary_wherever_its_daemon_dies() {
-    check_all(switchover(), 200_000, &["the primary was stopped to give over", "a standby was promoted"]);
+    check_all(switchover(), 200_000, &["the primary was stopped for a switchover", "a standby was promoted"]);
 }
 
 /// M3, M5: nobody fences within it, so nobody may be elected.
@@ -92,7 +92,7 @@ fn a_pause_leaves_one_primary_though_the_standby_never_hears_of_it() {
 /// R1, E3: its log stays, and speaks of data that is gone.
 #[test]
 fn a_rejoin_leaves_one_primary_whenever_its_source_dies() {
-    let marks = &["the old primary was rewound", "the old primary was promoted after its rewind"];
+    let marks = &["the former primary was rewound", "the former primary was promoted after its rewind"];
     check(rejoin(), Reach { may: rejoined_at_the_witness, ..Reach::all(GENERATED_MAX) }, 70_000, marks);
 }
 

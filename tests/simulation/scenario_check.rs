@@ -57,19 +57,19 @@ fn a_member_that_is_not_there_is_named_by_its_place() {
 
 #[test]
 fn what_would_not_end_is_refused() {
-    refused(&timed(|t| t.heartbeat_ms = 0), "timings.heartbeat_ms", "0 is not possible");
-    refused(&Scenario { write_every_ms: 0, ..Scenario::default() }, "write_every_ms", "0 is not possible");
+    refused(&timed(|t| t.heartbeat_ms = 0), "timings.heartbeat_ms", "0 is out of range");
+    refused(&Scenario { write_every_ms: 0, ..Scenario::default() }, "write_every_ms", "0 is out of range");
     let for_ever = Scenario { end_at_ms: 100_000_000_000_000_000, ..Scenario::default() };
-    refused(&for_ever, "end_at_ms", "is not possible");
+    refused(&for_ever, "end_at_ms", "is out of range");
     let crowd = Scenario { members: vec![ScenarioMember::default(); 1_500], ..Scenario::default() };
-    refused(&crowd, "members", "1500 members are more than 250");
+    refused(&crowd, "members", "1500 members exceed the maximum of 250");
     let busy = Scenario { end_at_ms: 86_400_000, ..timed(|t| t.heartbeat_ms = 1) };
     refused(&busy, "end_at_ms", "heartbeats");
     for ms in [u64::MAX, 0] {
         let s = Scenario { rebuild_ms: Some(ms), ..Scenario::default() };
-        refused(&s, "rebuild_ms", "is not possible");
+        refused(&s, "rebuild_ms", "is out of range");
         let kill = Fault::FreezeHost { member: A, for_ms: ms };
-        refused(&with(kill), "faults[0].fault.FreezeHost.for_ms", "is not possible");
+        refused(&with(kill), "faults[0].fault.FreezeHost.for_ms", "is out of range");
     }
 }
 
@@ -89,18 +89,18 @@ fn what_would_show_nothing_is_refused() {
     assert!(witnesses.iter().any(|f| f.problem.contains("nothing to promote")), "{witnesses:?}");
     let led_by_a_witness = Scenario { members: with_witness(), primary: C, ..Scenario::default() };
     refused(&led_by_a_witness, "primary", "member 2 is a witness");
-    refused(&timed(|t| t.reserve_ms = 60_000), "timings.reserve_ms", "not below half of lease.duration");
-    refused(&timed(|t| t.escalation_attempts = 0), "timings.escalation_attempts", "0 is not possible");
+    refused(&timed(|t| t.reserve_ms = 60_000), "timings.reserve_ms", "not less than half of lease.duration");
+    refused(&timed(|t| t.escalation_attempts = 0), "timings.escalation_attempts", "0 is out of range");
     let of_a_witness = Scenario { members: with_witness(), ..with(Fault::KillPostgres { member: C }) };
     refused(&of_a_witness, "faults[0].fault.KillPostgres.member", "no PostgreSQL");
     let all_or_none = Fault::Loss { permille: 2_000, for_ms: 10 };
-    refused(&with(all_or_none), "faults[0].fault.Loss.permille", "2000 is not possible");
-    refused(&Scenario { fencing: Fencing::Off, ..Scenario::default() }, "fencing", "may both stay");
+    refused(&with(all_or_none), "faults[0].fault.Loss.permille", "2000 is out of range");
+    refused(&Scenario { fencing: Fencing::Off, ..Scenario::default() }, "fencing", "both may keep running");
     let own = vec![data(), ScenarioMember { lease_ms: Some(600), ..data() }, data()];
-    refused(&Scenario { members: own, ..Scenario::default() }, "members[1].lease_ms", "not below half");
+    refused(&Scenario { members: own, ..Scenario::default() }, "members[1].lease_ms", "not less than half");
     let timings = Box::new(Timings { freeze_ms: 0, ..Timings::default() });
     let retime = Fault::Retime { member: A, timings };
-    refused(&with(retime), "faults[0].fault.Retime.timings.freeze_ms", "0 is not possible");
+    refused(&with(retime), "faults[0].fault.Retime.timings.freeze_ms", "0 is out of range");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn wal_must_come_from_the_primary() {
     refused(&streaming(&[(1, 9)]), "members[1].upstream", "no member 9");
     refused(&streaming(&[(1, 4)]), "members[1].upstream", "member 4 is a witness");
     refused(&streaming(&[(4, 1)]), "members[4].upstream", "a witness has no PostgreSQL");
-    refused(&streaming(&[(0, 1)]), "members[0].upstream", "this is the primary");
+    refused(&streaming(&[(0, 1)]), "members[0].upstream", "this member is the primary");
     refused(&streaming(&[(2, 2)]), "members[2].upstream", "stream from itself");
     // Who streams from the circle is no part of it.
     let circle = check(&streaming(&[(1, 2), (2, 1), (3, 1)])).unwrap_err();
@@ -128,12 +128,12 @@ fn what_is_doubtful_is_told_and_played() {
     let mut late = with(Fault::KillPrimary);
     late.faults.push(TimedFault { at_ms: 40_000, fault: Fault::KillPrimary });
     doubted(&late, "faults[1].at_ms", "never begins");
-    doubted(&timed(|t| t.lease_ms = 2_000), "timings.lease_ms", "it would fence a healthy primary");
+    doubted(&timed(|t| t.lease_ms = 2_000), "timings.lease_ms", "would fence a healthy primary");
     let alone = Fault::Cut { from: vec![A], to: vec![A], for_ms: 10 };
     doubted(&with(alone), "faults[0].fault.Cut", "no two members");
     doubted(&Scenario { members: vec![data(); 2], ..Scenario::default() }, "live", "three or more voters");
     let guardless = Scenario { fencing: Fencing::Daemon, ..with(Fault::KillGuard { member: A }) };
-    doubted(&guardless, "faults[0].fault.KillGuard", "the only guard");
+    doubted(&guardless, "faults[0].fault.KillGuard", "has no guard process");
 }
 
 #[test]

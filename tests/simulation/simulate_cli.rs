@@ -77,7 +77,10 @@ fn a_log_that_was_moved_away_for_a_rebuild_is_written_too() {
     assert!(written.join("node2.before-1").is_dir(), "{:?}", logs(&written));
     let explained = pgfo(&["explain", written.to_str().unwrap()]);
     let said = out(&explained) + &String::from_utf8_lossy(&explained.stderr);
-    assert!(said.contains("node3 took over") && !said.contains("does not tell of"), "{said}");
+    assert!(
+        said.contains("node3 took over") && !said.contains("do not appear in the sender's log"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn a_log_that_is_there_is_not_written_into() {
     assert_eq!(pgfo(&args).status.code(), Some(0));
     let again = pgfo(&args);
     assert!(!again.status.success());
-    assert!(String::from_utf8_lossy(&again.stderr).contains("holds a log already"), "{again:?}");
+    assert!(String::from_utf8_lossy(&again.stderr).contains("already contains an event log"), "{again:?}");
 }
 
 /// Each run's line, without what differs from time to time.
@@ -137,14 +140,15 @@ fn what_breaks_is_named_and_its_last_line_reproduces_it() {
     let first = pgfo(&["simulate", "--scenario", file.to_str().unwrap()]);
     assert_eq!(first.status.code(), Some(1));
     assert!(
-        out(&first).contains(&format!("nobody leads then\nends too early: {id} broke at")),
+        out(&first)
+            .contains(&format!("there is no primary at this point\nends too early: {id} was violated at")),
         "{}",
         out(&first)
     );
     let text = out(&first);
     assert!(text.contains("members: 0 is node1, the primary; 1 is node2"), "who is who: {text}");
     assert!(
-        text.contains("everything is mended") && text.contains("node2 won term 2"),
+        text.contains("all remaining faults end") && text.contains("node2 won the election in term 2"),
         "the last events: {text}"
     );
     assert!(!text.contains("DECIDED") && !text.contains("MemberId("), "{text}");
@@ -172,7 +176,7 @@ fn what_breaks_is_shrunk_to_the_faults_it_needs() {
     let left: Scenario = serde_json::from_str(&text).unwrap();
     assert_eq!(left.faults.len(), 1, "{:?}", left.faults);
     let text = out(&shrunk);
-    assert!(text.contains("V1 broke at") && text.contains("1 of 41 faults are left"), "{text}");
+    assert!(text.contains("V1 was violated at") && text.contains("1 of 41 faults remain"), "{text}");
     let last: Vec<&str> = text.lines().last().unwrap().split(' ').collect();
     assert_eq!(pgfo(&last[1..]).status.code(), Some(1));
 }
@@ -208,13 +212,13 @@ fn what_is_shrunk_onto_standard_output_is_a_scenario_file() {
     let left: Scenario = serde_json::from_str(&out(&shrunk)).unwrap();
     assert_eq!(left.faults.len(), 1);
     let said = String::from_utf8(shrunk.stderr).unwrap();
-    assert!(said.contains("V1 broke at") && said.contains("1 of 41 faults are left"), "{said}");
+    assert!(said.contains("V1 was violated at") && said.contains("1 of 41 faults remain"), "{said}");
     let last = said.lines().last().unwrap().strip_prefix("pgfo ").unwrap();
     let again = Command::new("sh")
         .args(["-c", &format!("\"$0\" {last}"), env!("CARGO_BIN_EXE_pgfo")])
         .output()
         .unwrap();
-    assert!(out(&again).contains("V1 broke at"), "{again:?}");
+    assert!(out(&again).contains("V1 was violated at"), "{again:?}");
 }
 
 /// As they are drawn, on all cores: whatever breaks here is told with its last events.
@@ -223,7 +227,7 @@ fn the_first_seeds_repeat_themselves() {
     let made = pgfo(&["simulate", "--seeds", "0..20", "--twice"]);
     assert!(made.status.success(), "{}", out(&made));
     assert!(
-        out(&made).contains("20 of 20 seeds held, each run twice, with the same trace"),
+        out(&made).contains("20 of 20 seeds passed, each run twice, with the same trace"),
         "{}",
         out(&made)
     );
@@ -234,7 +238,9 @@ fn a_campaign_says_what_it_covered() {
     let made = pgfo(&["simulate", "--seeds", "20..24", "--minutes", "5", "--twice"]);
     let text = out(&made);
     assert!(made.status.success(), "{text}");
-    for said in ["clusters by size", "faults: ", "4 of 4 seeds held, each run twice", "failovers a second"] {
+    for said in
+        ["clusters by size", "faults: ", "4 of 4 seeds passed, each run twice", "failovers per second"]
+    {
         assert!(text.contains(said), "no {said:?} in {text}");
     }
     assert!(text.contains("1 200 simulated s"), "five minutes each: {text}");
@@ -251,18 +257,18 @@ fn rehearse(text: &str, more: &[&str]) -> Output {
 #[test]
 fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_told_by_place() {
     let cases = [
-        (r#"{"primary": 7}"#, "primary: there is no member 7; members count from 0: write 0 to 2"),
-        (r#"{"members": []}"#, "members: no members"),
+        (r#"{"primary": 7}"#, "primary: there is no member 7; members are numbered from 0, so use 0 to 2"),
+        (r#"{"members": []}"#, "members: no members are listed"),
         (
             r#"{"faults": [{"at_ms": 15000, "fault": {"Clog": {"from": [9], "to": [0], "for_ms": 5}}}]}"#,
             "faults[0].fault.Clog.from[0]: there is no member 9",
         ),
-        (r#"{"timings": {"heartbeat_ms": 0}}"#, "timings.heartbeat_ms: 0 is not possible here"),
-        (r#"{"end_at_ms": 1}"#, "end_at_ms: it ends after 1 ms"),
-        (r#"{"fencing": "Off"}"#, "fencing: without a fence there is neither lease nor seal"),
+        (r#"{"timings": {"heartbeat_ms": 0}}"#, "timings.heartbeat_ms: 0 is out of range"),
+        (r#"{"end_at_ms": 1}"#, "end_at_ms: the scenario ends after 1 ms"),
+        (r#"{"fencing": "Off"}"#, "fencing: without fencing there is no lease and no seal"),
         (
             r#"{"faults": [{"at_ms": 15000, "fault": {"KilPostgres": {"member": 0}}}]}"#,
-            "faults[0].fault: unknown word `KilPostgres`; did you mean `KillPostgres`?",
+            "faults[0].fault: unknown value `KilPostgres`; did you mean `KillPostgres`?",
         ),
     ];
     for (text, says) in cases {
@@ -274,7 +280,9 @@ fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_told_by_place() {
     let doubtful =
         rehearse(r#"{"members": [{}, {}], "faults": [{"at_ms": 15000, "fault": "KillPrimary"}]}"#, &[]);
     assert_eq!(doubtful.status.code(), Some(0), "{doubtful:?}");
-    assert!(String::from_utf8_lossy(&doubtful.stderr).contains("live: liveness is promised with three"));
+    assert!(
+        String::from_utf8_lossy(&doubtful.stderr).contains("live: liveness is guaranteed only with three")
+    );
 }
 
 #[test]
@@ -283,17 +291,18 @@ fn a_story_is_told_in_words_and_as_records_to_machines() {
     let told = out(&rehearse(text, &["--story"]));
     for says in [
         "fault: KillPostgres { member: node1 }",
-        "node2 won term 2",
-        "node2 is promoted now",
-        "the scenario: all held; node2 leads at the end",
+        "node2 won the election in term 2",
+        "node2 starts the promotion",
+        "the scenario: all invariants held; node2 is the primary at the end",
     ] {
         assert!(told.contains(says), "no {says:?}: {told}");
     }
     assert!(!told.contains("DECIDED"), "{told}");
     let json: serde_json::Value =
         serde_json::from_str(&out(&rehearse(text, &["--story", "--json"]))).unwrap();
-    let won =
-        |l: &&serde_json::Value| l["member"] == "node2" && l["text"].as_str().unwrap().contains("won term 2");
+    let won = |l: &&serde_json::Value| {
+        l["member"] == "node2" && l["text"].as_str().unwrap().contains("won the election in term 2")
+    };
     assert!(json["story"].as_array().unwrap().iter().any(|l| won(&l)), "{json}");
     let records = json["records"].as_array().unwrap();
     assert!(records.iter().any(|l| l.as_str().unwrap().contains("m1 DECIDED ElectionWon")), "{records:?}");
@@ -361,9 +370,9 @@ fn what_is_no_seed_is_told_with_the_remedy() {
         assert_eq!(made.status.code(), Some(2), "{args:?}");
         String::from_utf8_lossy(&made.stderr).into_owned()
     };
-    assert!(said(&["--seeds", "1000.."]).contains("write 1000..2000, or say for how long: --for 1h"));
-    assert!(said(&["--seed", "-1"]).contains("a seed is a whole number from 0"));
-    assert!(said(&["--seeds", "-5..3"]).contains("\"-5\" in --seeds is no number"));
+    assert!(said(&["--seeds", "1000.."]).contains("write 1000..2000, or set a time limit with --for 1h"));
+    assert!(said(&["--seed", "-1"]).contains("a seed must be an integer from 0"));
+    assert!(said(&["--seeds", "-5..3"]).contains("\"-5\" in --seeds is not a number"));
     let help = out(&pgfo(&["simulate", "--help"]));
     assert!(help.contains("Exit codes:") && help.contains("docs/scenarios.md"), "{help}");
 }

@@ -67,7 +67,7 @@ fn a_role_that_fails_on_the_start_of_its_process_ends_it() {
     let sick = panics(A, FailingRole::Promoter, "ProcessStarted", 1);
     let faults = vec![(19_000, sick), (20_000, Fault::KillDaemon { member: A, for_ms: 200 })];
     play(&scenario(three(), faults), |o, w| {
-        some(o, "m0 can't rebuild a role: its process ends");
+        some(o, "the daemon of m0 exits because it cannot rebuild a role");
         never(o, "RoleFailed");
         never(o, "PROMOTED");
         assert_eq!(writers(w), [A]);
@@ -119,7 +119,7 @@ fn any_report_of_a_failover_may_be_lost_anywhere() {
 #[test]
 fn an_end_that_is_not_told_is_found_by_a_probe() {
     play(&scenario(three(), vec![(19_900, loses(A, Report::PostmasterGone, 1)), dead(20_000)]), |o, w| {
-        some(o, "m0 is never told: PostmasterGone");
+        some(o, "m0 never receives the report PostmasterGone");
         once_within(o, "PROMOTED", 20_000.0, 7_000.0);
         assert_eq!(writers(w), [B]);
     });
@@ -141,7 +141,7 @@ fn probes_of_its_own_that_are_lost_are_no_failover() {
 fn a_primary_that_recovers_from_a_crash_keeps_its_seat_or_loses_it_once() {
     play(&scenario(three(), vec![(20_000, Fault::BackendCrashes { member: A })]), |o, w| {
         some(o, "m0 PostgreSQL recovers from a crash");
-        never(o, "m0 PostgreSQL gone");
+        never(o, "m0 PostgreSQL exited");
         assert!(when(o, "PROMOTED").len() <= 1, "{}", tail(o));
         assert_eq!(writers(w).len(), 1);
     });
@@ -171,7 +171,7 @@ fn a_standby_that_recovers_from_a_crash_within_an_election_is_no_second_primary(
 fn a_primary_without_disk_is_replaced() {
     let full = Fault::PostgresDiskFull { member: A, for_ms: 40_000 };
     play(&scenario(three(), vec![(20_000, full)]), |o, w| {
-        some(o, "m0 PostgreSQL finds its disk full");
+        some(o, "m0 PostgreSQL crashes because its disk is full");
         once_within(o, "PROMOTED", 20_000.0, 2_000.0);
         assert_eq!(writers(w), [B]);
     });
@@ -196,7 +196,7 @@ fn a_promotion_that_died_half_done_makes_no_primary_without_a_line_of_its_own() 
         let faults = vec![half(B), dead(20_000)];
         let s = Scenario { postgres_restart_ms: Some(restart_ms), ..scenario(three(), faults) };
         play(&s, |o, w| {
-            some(o, "m1 half promoted");
+            some(o, "m1 PostgreSQL crashes during its promotion");
             assert_eq!(writers(w).len(), 1, "{restart_ms}\n{}", tail(o));
         });
     }

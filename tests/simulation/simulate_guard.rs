@@ -24,7 +24,7 @@ fn a_killed_guard_stops_nothing() {
         (0..8).map(|n| (20_000 + n * 400, GUARD)).collect(),
     ] {
         play(&scenario(three(), faults), |o, w| {
-            some(o, "m0 guard is back, and holds Some");
+            some(o, "m0 guard restarted with deadline Some");
             never(o, "FENCE");
             never(o, "PROMOTED");
             assert_eq!(writers(w), [A]);
@@ -45,9 +45,9 @@ fn the_next_guard_fences_a_primary_that_nobody_else_would() {
 #[test]
 fn a_guard_that_comes_too_late_fences_at_once() {
     replay("180_guard_killed_as_the_lease_ends", |o| {
-        let back = when(o, "m0 guard is back")[0];
+        let back = when(o, "m0 guard restarted")[0];
         once_within(o, "m0 FENCE by guard", back, 0.0);
-        assert!(when(o, "m0 PostgreSQL gone")[0] < when(o, "PROMOTED")[0], "{}", tail(o));
+        assert!(when(o, "m0 PostgreSQL exited")[0] < when(o, "PROMOTED")[0], "{}", tail(o));
     });
 }
 
@@ -67,7 +67,7 @@ fn a_daemon_whose_guard_is_lost_as_it_stands_down_stays() {
     replay("181_guard_lost_before_it_says_that_it_stood_down", |o| {
         once_within(o, "m0 DECIDED StopRefused", 22_300.0, 10.0);
         // The pause ends only once the next guard holds a deadline.
-        assert!(when(o, "m0 guard is back")[0] < when(o, "m0 DECIDED PauseEnded")[0], "{}", tail(o));
+        assert!(when(o, "m0 guard restarted")[0] < when(o, "m0 DECIDED PauseEnded")[0], "{}", tail(o));
         never(o, "FENCE");
         never(o, "PROMOTED");
     });

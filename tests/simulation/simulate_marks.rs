@@ -89,7 +89,7 @@ fn a_campaign_that_misses_a_mark_fails_and_names_it() {
     let made = pgfo(&[&seeds[..], &["--require-marks"]].concat());
     let text = out(&made);
     assert_eq!(made.status.code(), Some(1), "{text}");
-    assert!(text.contains("4 of 4 seeds held"), "nothing else is wrong: {text}");
+    assert!(text.contains("4 of 4 seeds passed"), "nothing else is wrong: {text}");
     let complaint =
         text.lines().find(|l| l.starts_with("mark VoteSplit (E6) was not reached in 4 seeds")).unwrap();
     assert!(complaint.ends_with(Mark::VoteSplit.says()), "{complaint}");

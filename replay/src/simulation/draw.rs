@@ -1,7 +1,7 @@
-//! Keyed draws: every random choice is a hash of (seed, domain, keys). Holds no state, so leaving one
-//! fault out changes no other draw.
+//! Keyed draws: every random choice is a hash of (seed, domain, keys). There is no state, so removing one fault changes no
+//! other draw.
 
-/// A value drawn.
+/// A random value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Draw(u64);
 
@@ -19,29 +19,29 @@ const fn mix(mut z: u64) -> u64 {
 }
 
 impl Draws {
-    /// Makes the draws of a seed.
+    /// Creates the draws for a seed.
     pub const fn new(seed: u64) -> Self {
         Self { seed: mix(seed.wrapping_add(0x9E37_79B9_7F4A_7C15)) }
     }
 
-    /// Returns the draw of these keys; the domain says what it is for.
+    /// Returns the draw for these keys. The domain identifies the purpose of the draw.
     pub fn draw(&self, domain: impl Into<u64>, keys: &[u64]) -> Draw {
         Draw(self.keyed(domain, keys).0)
     }
 
-    /// Returns the draws that begin with these keys, to draw many of them.
+    /// Returns the draws whose keys begin with these keys, for making many related draws.
     pub fn keyed(&self, domain: impl Into<u64>, keys: &[u64]) -> Keyed {
         let first = Keyed(mix(self.seed ^ domain.into().wrapping_mul(0x9E37_79B9_7F4A_7C15)));
         keys.iter().fold(first, |keyed, key| Keyed(keyed.draw(*key).0))
     }
 }
 
-/// All draws whose first keys are the same.
+/// All draws that share a key prefix.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Keyed(u64);
 
 impl Keyed {
-    /// Returns the draw of one key more.
+    /// Returns the draw for the prefix followed by `key`.
     #[inline]
     pub const fn draw(self, key: u64) -> Draw {
         Draw(mix(self.0.wrapping_add(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ (self.0 >> 7)))
@@ -64,7 +64,7 @@ impl Draw {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// Returns whether something that happens in `permille` of 1000 cases happens.
+    /// Returns true in `permille` of 1000 cases.
     pub const fn happens(self, permille: u64) -> bool {
         self.below(1000) < permille
     }

@@ -1,6 +1,5 @@
-//! What a deterministic simulation is made of: true time and the clocks of hosts, a queue with a total
-//! order, draws by key, hashes of runs and of states, shrinking. It knows nothing of what is simulated, and reads no
-//! clock of its own.
+//! The building blocks of a deterministic simulation: true time and host clocks, a totally ordered queue, keyed draws, hashes
+//! of runs and states, and shrinking. This module knows nothing about the simulated system and reads no real clock.
 
 mod draw;
 mod queue;

@@ -1,46 +1,46 @@
-//! The one queue of what is to happen, ordered by time, then by order of insertion. It performs nothing.
+//! The single queue of future events, ordered by time and then by insertion. It performs no effects.
 
 use super::time::SimNanos;
 use crate::prelude::*;
 use crate::stamp::Nanos;
 
-/// A bucket of the wheel is 2^20 ns, about a millisecond, wide: few events share one.
+/// A bucket of the timing wheel is 2^20 ns wide, about a millisecond, so few events share a bucket.
 const BUCKET_BITS: u32 = 20;
-/// Buckets: what is due within two seconds is in the wheel.
+/// The number of buckets. The wheel holds the events that are due within two seconds.
 const BUCKETS: usize = 1 << 11;
-/// Words of the bits that say which bucket has any; one bit each fits the summary.
+/// The number of words in the bitmap of non-empty buckets. The summary has one bit for each word.
 const WORDS: usize = BUCKETS / 64;
 const _: () = assert!(WORDS == u32::BITS as usize);
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-/// An event and its place in the order; a free slot has none.
+/// An event and its position in the order. A free slot has no event.
 struct Slot<E> {
     at: SimNanos,
     tie: u64,
-    /// The next one of the same bucket, or the next free one.
+    /// The next slot of the same bucket, or the next free slot.
     next: u32,
     event: Option<E>,
 }
 
 /// The queue of a simulation's events.
 ///
-/// Most of what a simulation adds is due soon: that goes into a wheel of buckets, each a short sorted list, and bits
-/// say which buckets have any. What is due later waits in a sorted list, the next one at its end, until the wheel
-/// has come so far. The events themselves stay in their slots until they are due.
+/// Most events are due soon. They go into a timing wheel whose buckets are short sorted lists, and a bitmap marks the non-empty
+/// buckets. Later events wait in a sorted list, with the earliest at the end, until the wheel reaches them. The events
+/// themselves stay in their slots until they are due.
 pub struct Queue<E> {
     slots: Vec<Slot<E>>,
     free: u32,
     /// The first slot of each bucket.
     buckets: Box<[u32; BUCKETS]>,
-    /// Which buckets have any.
+    /// One bit for each non-empty bucket.
     bits: [u64; WORDS],
-    /// Which words of the bits have any.
+    /// One bit for each non-zero word of `bits`.
     summary: u32,
     later: Vec<(SimNanos, u64, u32)>,
     waiting: usize,
     ties: u64,
-    /// The place in the order of the event that was taken last.
+    /// The tie-breaker of the event that was taken last.
     taken: u64,
     now: SimNanos,
 }
@@ -62,7 +62,7 @@ impl<E> Default for Queue<E> {
     }
 }
 
-/// Returns the number of the bucket of an instant, counted from the beginning of time.
+/// Returns the bucket number of an instant, counted from time zero without wrapping.
 const fn turn(at: SimNanos) -> u64 {
     at.0 >> BUCKET_BITS
 }
@@ -72,34 +72,34 @@ const fn bucket(at: SimNanos) -> usize {
 }
 
 impl<E> Queue<E> {
-    /// Returns the time.
+    /// Returns the current time.
     pub fn now(&self) -> SimNanos {
         self.now
     }
 
-    /// Adds an event at an instant; the past counts as now.
+    /// Adds an event at an instant. An instant in the past is treated as now.
     #[inline(always)]
     pub fn at(&mut self, at: SimNanos, event: E) {
         self.ties += 1;
         self.place(at.max(self.now), self.ties, event);
     }
 
-    /// Puts the event off that was taken last: it keeps its place before whatever was added after it.
+    /// Postpones the event that was taken last. It stays ahead of events for the same instant that were added after it.
     #[cold]
     pub fn put_off(&mut self, at: SimNanos, event: E) {
         self.place(at.max(self.now), self.taken, event);
     }
 
-    /// Adds an event after a length of time.
+    /// Adds an event after a delay.
     #[inline(always)]
     pub fn after(&mut self, length: Nanos, event: E) {
         self.at(self.now.plus(length), event);
     }
 
-    /// Makes a place for an event that is due then.
+    /// Allocates a slot for an event that is due at `at`.
     ///
     /// # Panics
-    /// When more events wait than can be numbered.
+    /// Panics if more events are waiting than slot numbers exist.
     #[inline(always)]
     fn place(&mut self, at: SimNanos, tie: u64, event: E) {
         self.waiting += 1;
@@ -126,7 +126,7 @@ impl<E> Queue<E> {
         self.slots[slot as usize].event = Some(event);
     }
 
-    /// Whether an instant, which is not past, is within the wheel.
+    /// Returns whether an instant is within the range of the wheel. The instant must not be in the past.
     fn is_near(&self, at: SimNanos) -> bool {
         turn(at) - turn(self.now) < BUCKETS as u64
     }
@@ -153,7 +153,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Returns the first bucket, from that of the time on, that has any.
+    /// Returns the first non-empty bucket, starting at the bucket of the current time.
     #[inline(always)]
     fn first_bucket(&self) -> Option<usize> {
         let from = bucket(self.now);
@@ -162,7 +162,7 @@ impl<E> Queue<E> {
         if rest != 0 {
             return Some(word * 64 + rest.trailing_zeros() as usize);
         }
-        // Once around, from the next word on: what is left of this one is the last to come.
+        // Search once around the wheel, starting at the next word. The remaining bits of the current word come last.
         let first = (word + 1) % WORDS;
         let turned = self.summary.rotate_right(first as u32);
         if turned == 0 {
@@ -172,7 +172,7 @@ impl<E> Queue<E> {
         Some(word * 64 + self.bits[word].trailing_zeros() as usize)
     }
 
-    /// Takes the next event and moves the time; `None` when it lies beyond `end`.
+    /// Takes the next event and advances the time. Returns `None` if the next event is later than `end`.
     #[inline]
     pub fn next(&mut self, end: SimNanos) -> Option<E> {
         while let Some((at, tie, slot)) = self.later.last().copied() {
@@ -180,7 +180,7 @@ impl<E> Queue<E> {
                 if self.summary != 0 || at > end {
                     break;
                 }
-                // Nothing is near: the wheel turns on at once.
+                // The wheel is empty, so advance it directly to the next event.
                 self.now = SimNanos(at.0 >> BUCKET_BITS << BUCKET_BITS);
             }
             self.later.pop();
@@ -235,7 +235,7 @@ mod tests {
         while let Some(event) = queue.next(SimNanos(50)) {
             came.push((queue.now().0, event));
             if event == 'a' {
-                // The past counts as now, and comes after what was there before.
+                // An instant in the past is treated as now, and the event follows those already queued for now.
                 queue.at(SimNanos(3), 'p');
             }
         }
@@ -273,7 +273,7 @@ mod tests {
                 sorted.insert((at, added), added);
                 added += 1;
             }
-            // Sometimes the time moves on without an event.
+            // Sometimes the time advances without an event.
             let end = SimNanos(queue.now().0 + draws.draw(3_u64, &[round]).below(1 << 27));
             let due = sorted.first_key_value().filter(|((at, _), _)| *at <= end.0).map(|(key, _)| *key);
             assert_eq!(queue.next(end), due.map(|(_, event)| event), "round {round}");

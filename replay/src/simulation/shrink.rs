@@ -1,24 +1,24 @@
-//! Shrinking (delta debugging): leaves out parts of what fails while it still fails. Draws are keyed, so
-//! what is left out changes nothing else.
+//! Shrinking (delta debugging) removes parts of a failing input as long as it still fails. Draws are keyed, so removing one
+//! part changes nothing else.
 
 use crate::prelude::*;
 
-/// What shrinking came to.
+/// The result of shrinking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk<T> {
-    /// What is left.
+    /// The remaining items.
     pub left: Vec<T>,
-    /// How often it was tried.
+    /// The number of attempts.
     pub tries: usize,
-    /// Whether nothing more can be left out, one by one; else the budget was spent.
+    /// True if no single item can be removed any more. False if the budget ran out first.
     pub minimal: bool,
 }
 
-/// Leaves out items, half of them at a time at first and one by one at last, while `fails` says that
-/// what is left still fails. `fails` says `None` when no more may be tried: then the least that failed
-/// so far is returned.
+/// Removes items as long as `fails` reports that the remaining items still fail. It removes half of the items at a time at
+/// first, and single items at the end. `fails` returns `None` when no more attempts are allowed; the smallest failing list so
+/// far is then returned.
 ///
-/// The whole of `items` is taken to fail.
+/// The complete `items` are assumed to fail.
 pub fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> Option<bool>) -> Shrunk<T> {
     let mut left = items.to_vec();
     let mut tries = 0;

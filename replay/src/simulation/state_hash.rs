@@ -1,13 +1,13 @@
-//! The hash of a state: a model checker takes little else of it, and of millions.
+//! The hash of a state. A model checker keeps little else of a state, and hashes millions of them.
 
 // Only for the hasher, whose keys are fixed.
 extern crate std;
 
 use std::hash::{DefaultHasher, Hasher};
 
-/// The standard library's hash, the same in every process.
+/// The standard library's hash, which is the same in every process.
 ///
-/// Nothing of it is inlined: so it is optimised with this crate, also in tests whose own code is not.
+/// No method is inlined, so the code is optimised with this crate even in tests whose own code is not optimised.
 #[derive(Clone, Debug, Default)]
 pub struct StateHash(DefaultHasher);
 

@@ -24,27 +24,27 @@ impl SimNanos {
     }
 }
 
-/// What a host's boot-time clock shows at its boot: not zero, so that "long ago" exists.
+/// The value of a host's boot-time clock at boot. It is not zero, so that instants long in the past can be represented.
 const BOOT_OFFSET: u64 = 20_000_000_000;
 
 /// `CLOCK_BOOTTIME` of one boot of one host.
 #[derive(Clone, Copy, Debug)]
 pub struct HostClock {
     booted_at: SimNanos,
-    /// Parts per million this clock runs fast; within ±10 000, so that two differ by 2 % at most.
+    /// How fast this clock runs, in parts per million. It is within ±10 000, so two clocks differ by at most 2 %.
     ppm: i64,
 }
 
 impl HostClock {
-    /// Makes the clock of a boot.
+    /// Creates the clock of one boot.
     pub const fn new(booted_at: SimNanos, ppm: i64) -> Self {
         Self { booted_at, ppm }
     }
 
-    /// Returns what the clock shows.
+    /// Returns the clock's value at the true time `now`.
     pub fn boot(&self, now: SimNanos) -> BootNanos {
         let elapsed = now.0.saturating_sub(self.booted_at.0);
-        // Five hours fit into the fast arithmetic; wide division is many times as slow.
+        // Up to five hours fit into 64-bit arithmetic. 128-bit division is many times slower.
         let local = match elapsed.checked_mul(self.rate()) {
             Some(product) => product / MILLION,
             None => narrow(u128::from(elapsed) * u128::from(self.rate()) / u128::from(MILLION)),
@@ -62,7 +62,7 @@ impl HostClock {
         SimNanos(self.booted_at.0.saturating_add(elapsed))
     }
 
-    /// Nanoseconds this clock shows for a million true ones.
+    /// Returns the nanoseconds that this clock counts per million true nanoseconds.
     const fn rate(&self) -> u64 {
         MILLION.saturating_add_signed(self.ppm)
     }
@@ -82,7 +82,7 @@ mod tests {
     fn an_instant_is_never_early() {
         for ppm in [-10_000, -1, 0, 3, 9_999] {
             let clock = HostClock::new(SimNanos(12_345), ppm);
-            // The last one lies beyond the fast arithmetic.
+            // The last value is too large for 64-bit arithmetic.
             for local in [0, 1, 4_900_000_001, 90_000_000_000_123] {
                 let boot = BOOT_OFFSET + local;
                 let at = clock.instant(BootNanos(boot));

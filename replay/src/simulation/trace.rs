@@ -1,4 +1,4 @@
-//! The trace hash: a whole run in one number. Equal runs have equal ones, in any process on any host.
+//! The trace hash condenses a whole run into one number. Equal runs have equal hashes, in any process on any host.
 
 use core::hash::Hasher;
 

@@ -1,5 +1,6 @@
-//! What this member would need of the others' PostgreSQLs: to be let in, and to stream from each, whoever leads. One that refused
-//! is not asked again before a minute has passed, or it has read its configuration again: each refusal is an error in its log.
+//! Checks what this member needs from the other members' PostgreSQL instances: it must be able to log in to each and to stream
+//! from each, whichever becomes the primary. An instance that refused is not tried again until a minute has passed or it has
+//! reloaded its configuration, because each refusal is an error in its log.
 
 use super::passing::Passing;
 use super::{ForesightConfig, ROUND, SOON, foreseen, postgres_of};
@@ -10,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The word of the check that a setting here is lower than another standby's.
+/// The name of the check that finds a local setting lower than on another standby.
 pub const LOWER_SETTING: &str = "lower-setting";
 
-/// Deadline of a query, and of a replication connection.
+/// The timeout for a query, and for a replication connection.
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Another member's PostgreSQL.
@@ -21,34 +22,34 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 struct Other {
     name: String,
     connector: Connector,
-    /// What `primary_conninfo` would be made of, and who would stream; `None` on a witness.
+    /// The source of `primary_conninfo` and the standby that would stream; `None` on a witness.
     stream: Option<(ConnInfo, Stream)>,
-    /// Whether pgfo points PostgreSQL at its upstream itself.
+    /// Whether `follow_command`, rather than pgfo itself, points PostgreSQL at its upstream.
     follows_by_command: bool,
 }
 
-/// One look at another member.
+/// One check of another member.
 struct Tried {
     at: Instant,
-    /// When its PostgreSQL had read its configuration, by its own account.
+    /// When that member's PostgreSQL last loaded its configuration, as the member reported it.
     loaded: i64,
-    /// Whether it was looked at; else it may be asked again soon.
+    /// Whether the check could be run. If not, it may be retried soon.
     seen: bool,
     found: Vec<Foreseen>,
     passing: Passing,
 }
 
-/// All others.
+/// The checks of all other members.
 pub(super) struct Others {
     members: BTreeMap<MemberId, Other>,
     tried: BTreeMap<MemberId, Tried>,
     started: Instant,
 }
 
-/// What came of one look.
+/// The result of one check.
 enum Answer {
     Looked(Vec<Foreseen>),
-    /// What it would mean if it lasted.
+    /// The finding to report if the condition persists.
     NotYet(Foreseen),
 }
 
@@ -68,15 +69,15 @@ impl Others {
         Self { members: members.map(other).collect(), tried: BTreeMap::new(), started: Instant::now() }
     }
 
-    /// Whether somebody was not looked at since a moment ago, when this began.
+    /// Whether the checks started recently and some member has not been checked yet.
     pub(super) fn any_untried(&self) -> bool {
         self.tried.len() < self.members.len() && self.started.elapsed() < ROUND
     }
 
-    /// Looks at those whose turn it is; returns what is known to be wrong with all of them.
+    /// Checks the members that are due, and returns the current findings for all members.
     pub(super) async fn round(&mut self, view: &MemberView, own: Option<&Look>) -> Vec<Foreseen> {
         let runs = |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive);
-        // Of one that does not run nothing is known, and the status says so.
+        // Nothing is known about an instance that is not running, and the status already reports it.
         self.tried.retain(|m, _| runs(m));
         let loaded = |m: &MemberId| view.foreseen_by(*m).map_or(0, |f| f.loaded);
         let due = self.members.iter().filter(|(m, _)| runs(m)).filter(|(m, _)| {
@@ -85,7 +86,7 @@ impl Others {
                 again || t.at.elapsed() >= if t.seen { ROUND } else { SOON }
             })
         });
-        // At once: one that hangs does not use up the time of the others.
+        // The checks run concurrently, so that a hung instance does not use up the time of the others.
         let asked = due.map(|(member, other)| {
             let (other, own) = (other.clone(), own.cloned());
             let leads = view.primary() == Some(*member);
@@ -121,45 +122,58 @@ impl Other {
             Ok(there) => there,
             Err(error) => {
                 let because = postgres::refused(&error, self.connector.conninfo());
-                let what = |words: &str| format!("this member can't ask {name}'s PostgreSQL: {words}");
+                let what = |words: &str| format!("this member cannot query PostgreSQL on {name}: {words}");
                 return self.answered(because, "login-elsewhere", what, false);
             }
         };
         looker.close();
         let mut found = Vec::new();
-        // What is lower than the primary's own has paused replay by now, and is told as such.
+        // A setting that is lower than on the primary has already paused replay, and is reported as that.
         for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
-            let what = format!("if {name} led, this member could not follow it: {low}");
-            found.push(foreseen(LOWER_SETTING, false, what, "raise it here, and restart PostgreSQL"));
+            let what = format!("if {name} became the primary, this member could not follow it: {low}");
+            found.push(foreseen(
+                LOWER_SETTING,
+                false,
+                what,
+                "raise the setting on this member and restart PostgreSQL",
+            ));
         }
         let slot =
             own.filter(|own| leads && own.in_recovery).map_or("", |own| own.primary_slot_name.as_str());
         if !slot.is_empty() && !there.slots.iter().any(|has| has == slot) {
             let what = format!(
-                "this member can't stream from {name}: its primary_slot_name is \"{slot}\", and {name} has no such replication slot"
+                "this member cannot stream from {name}: its primary_slot_name is \"{slot}\", and {name} has no such \
+                 replication slot"
             );
             let remedy = format!(
-                "on {name}: SELECT pg_create_physical_replication_slot('{slot}'), or here: ALTER SYSTEM RESET primary_slot_name, \
-                 and reload PostgreSQL"
+                "run SELECT pg_create_physical_replication_slot('{slot}') on {name}, or run ALTER SYSTEM RESET \
+                 primary_slot_name on this member and reload PostgreSQL"
             );
             found.push(foreseen("slot-missing", false, what, remedy));
         }
-        // The last one free is for a standby that comes back.
+        // The primary's last free WAL sender is left for a standby that reconnects.
         let free = there.senders_left > i64::from(leads);
         let Some((conninfo, stream)) = self.stream.as_ref().filter(|_| free) else {
             return Answer::Looked(found);
         };
-        let what = |words: &str| format!("if {name} led, this member could not stream from it: {words}");
+        let what = |words: &str| {
+            format!("if {name} became the primary, this member could not stream from it: {words}")
+        };
         let former = own.map(|own| own.primary_conninfo.clone()).unwrap_or_default();
         match stream.attempt(conninfo, &former, Instant::now() + ASK_TIMEOUT).await {
             Streamed::Would(system_id) => {
                 let mine = own.map(|own| own.system_id.as_str()).filter(|id| !id.is_empty());
                 if let Some(mine) = mine.filter(|mine| *mine != system_id) {
                     let what = format!(
-                        "conninfo of {name} leads to a PostgreSQL of another cluster: its system identifier is {system_id}, \
-                         here it is {mine}"
+                        "the conninfo of {name} points to a PostgreSQL instance of another cluster: its system \
+                         identifier is {system_id}, but this member's is {mine}"
                     );
-                    found.push(foreseen("other-cluster", false, what, "correct conninfo in its [[member]]"));
+                    found.push(foreseen(
+                        "other-cluster",
+                        false,
+                        what,
+                        "correct conninfo in that member's [[member]] section",
+                    ));
                 }
             }
             Streamed::Refused(because) => {
@@ -169,12 +183,12 @@ impl Other {
                 }
             }
             Streamed::NotTried(why) => {
-                let what = format!("whether this member could stream from {name} was not tried: {why}");
+                let what = format!("could not test whether this member can stream from {name}: {why}");
                 found.push(foreseen(
                     "untried",
                     true,
                     what,
-                    "PostgreSQL's client programs belong into bin_directory",
+                    "install PostgreSQL's client programs in bin_directory",
                 ));
             }
         }
@@ -188,14 +202,15 @@ impl Other {
             }
             Refused::NotReached(words) => {
                 let remedy = format!(
-                    "it runs, says {}'s daemon: look at the network, firewalls, name service, listen_addresses there, and \
-                     conninfo in its [[member]]",
+                    "the daemon on {} reports that PostgreSQL is running: check the network, firewalls, name \
+                     resolution, listen_addresses on that host, and conninfo in its [[member]] section",
                     self.name
                 );
                 Answer::NotYet(foreseen(check, hint, what(&words), remedy))
             }
             Refused::NotReady(words) => {
-                let remedy = "what a failover would need of it is not known until it lets pgfo in";
+                let remedy =
+                    "failover readiness is unknown until that instance accepts connections from pgfo";
                 Answer::NotYet(foreseen("unseen", true, what(&words), remedy))
             }
         }

@@ -1,29 +1,30 @@
-//! What may pass by itself, and is told only once it lasts: one restart, or one slow answer, is no finding.
+//! Tracks conditions that may be transient, and reports them only if they persist. A single restart or slow response is not a
+//! finding.
 
 use crate::events::Foreseen;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Seen for so long, and at least twice, it lasts.
+/// A condition is persistent once it has been seen at least twice, over this much time.
 const LASTS: Duration = Duration::from_secs(15);
 
-/// Since when each was seen without a break, by its check.
+/// For each check, the time since which its condition has been seen without interruption.
 #[derive(Debug, Default)]
 pub(super) struct Passing(BTreeMap<String, (Instant, Foreseen)>);
 
 impl Passing {
-    /// Whether nothing is being waited for.
+    /// Whether no condition is being tracked.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Takes all that is seen `now`, and returns what lasts.
+    /// Records all conditions seen `now`, and returns the persistent ones.
     pub(super) fn lasting(&mut self, seen: Vec<Foreseen>, now: Instant) -> Vec<Foreseen> {
         self.0.retain(|check, _| seen.iter().any(|one| one.check == *check));
         for one in seen {
             let (_, known) = self.0.entry(one.check.clone()).or_insert_with(|| (now, one.clone()));
-            // Numbers move; told again with each, it would be noise.
+            // Numbers change all the time. Reporting the finding again for each change would be noise.
             if without_numbers(&known.what) != without_numbers(&one.what) {
                 *known = one;
             }
@@ -48,13 +49,13 @@ mod tests {
         assert!(passing.lasting(seen("full"), start).is_empty());
         let later = start + LASTS;
         assert_eq!(passing.lasting(seen("full"), later), seen("full"));
-        assert_eq!(passing.lasting(seen("full9"), later), seen("full"), "only a number moved");
+        assert_eq!(passing.lasting(seen("full9"), later), seen("full"), "only a number changed");
         assert_eq!(
             passing.lasting(seen("shut"), later),
             seen("shut"),
-            "in its newest words, and still lasting"
+            "the text is updated, and the condition is still persistent"
         );
         assert!(passing.lasting(Vec::new(), later).is_empty() && passing.is_empty());
-        assert!(passing.lasting(seen("full"), later + LASTS).is_empty(), "it begins anew");
+        assert!(passing.lasting(seen("full"), later + LASTS).is_empty(), "the timer restarts");
     }
 }

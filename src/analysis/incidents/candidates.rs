@@ -1,5 +1,5 @@
-//! Owns why this member was chosen and not another: what was compared, by E5's order. The comparison is
-//! told, never made anew: who won is a fact of the log.
+//! Explains why one member was elected rather than another, using the order of E5. This module only reports the comparison and
+//! never decides again: the winner is a fact in the log.
 
 use super::gathered::Gathered;
 use super::incident::Incident;
@@ -9,16 +9,16 @@ use crate::story::{electable, grouped, lineage};
 use serde::Serialize;
 use std::cmp::Ordering;
 
-/// A data member, as it was compared.
+/// A data member, with the values that were compared.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Candidate {
     pub member: String,
-    /// Where it stood, frozen if that was observed.
+    /// The member's WAL position: the frozen position if one was observed.
     pub position: Option<String>,
-    /// Whether that position was frozen.
+    /// Whether the position was observed after the freeze.
     pub frozen: bool,
     pub priority: u32,
-    /// Its rank as it counted itself, from 0, if it planned to stand and could be promoted.
+    /// The rank that the member computed for itself, from 0, if it planned to run for election and could be promoted.
     pub rank: Option<u8>,
     pub won: bool,
     pub why: String,
@@ -47,12 +47,12 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
             let position = stands_at.or(p.position);
             let won = Some(p.member) == winner;
             let why = match &best {
-                _ if won && p.member == incident.about.0 => "stayed the primary".to_owned(),
+                _ if won && p.member == incident.about.0 => "remained the primary".to_owned(),
                 _ if won && incident.winner.is_none() => "was elected".to_owned(),
                 _ if won => "took over".to_owned(),
                 _ if p.electable.is_err() => electable(&p.electable),
                 Some(best) => compare(p, position, best, best_at, settings),
-                None => "nobody took over".to_owned(),
+                None => "no member took over".to_owned(),
             };
             Candidate {
                 member: settings.name(p.member).to_owned(),
@@ -78,12 +78,12 @@ fn compare(
 ) -> String {
     let name = settings.name(best.member);
     match (position, best_at) {
-        (None, _) => "it has no position".to_owned(),
+        (None, _) => "it has no WAL position".to_owned(),
         (Some(own), Some(at)) => match own.cmp(&at) {
             Ordering::Less if own.lineage == at.lineage => {
                 format!("it is {} bytes behind {name}", grouped(at.lsn.bytes_since(own.lsn)))
             }
-            Ordering::Less => format!("its history is older than {name}'s"),
+            Ordering::Less => format!("its timeline is older than {name}'s"),
             Ordering::Greater => {
                 format!("it was ahead of {name}, but {name} was elected: see the votes")
             }
@@ -98,11 +98,11 @@ fn compare(
             }
             Ordering::Equal => format!("equal position and priority, but {name} was elected: see the votes"),
         },
-        (Some(_), None) => format!("the position of {name} is not in these logs"),
+        (Some(_), None) => format!("these logs do not contain the position of {name}"),
     }
 }
 
-/// Returns where a candidate stood as it asked for votes.
+/// Returns a candidate's WAL position at the time it requested votes.
 pub(super) fn asked_at(event: &Event) -> Option<Position> {
     match event {
         Event::Decided(Decision::VoteRequested(ask)) => ask.position,

@@ -1,5 +1,6 @@
-//! Owns why a primary failed, as far as logs tell it apart. From outside a host that is lost, stands still or is cut off looks
-//! the same: only what its own log says, or who comes back, tells. It must never name one of them for sure without that.
+//! Determines why a primary failed, as far as the logs show it. From the outside, a lost host, a stalled host and a network
+//! partition look the same. Only the host's own log, or the process that returns, distinguishes them. Without such evidence,
+//! this module must never report one of these causes as certain.
 
 use super::clocks::tied;
 use super::gathered::{Gathered, Kept, heartbeats};
@@ -15,52 +16,53 @@ use crate::events::{
 use pgfo_replay::Seq;
 use serde::Serialize;
 
-/// A daemon that records nothing for more heartbeats than this stands still, or is gone: it records each.
+/// A daemon records every heartbeat. If it records nothing for more than this number of heartbeats, it is stalled or not
+/// running.
 const STILL_HEARTBEATS: u64 = 3;
 
-/// What made the primary fail.
+/// Why the primary failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Why {
-    /// Nothing did: an operator named another primary.
+    /// The primary did not fail: an operator chose another primary.
     Operator,
-    /// Nothing did: it gave over on request.
+    /// The primary did not fail: it switched over on request.
     Switchover,
-    /// PostgreSQL was killed, or crashed.
+    /// PostgreSQL was killed or crashed.
     Killed,
-    /// PostgreSQL was stopped in order.
+    /// PostgreSQL was shut down cleanly.
     Stopped,
-    /// PostgreSQL ended; whether it was stopped is not told.
+    /// PostgreSQL exited, and the logs do not show whether the shutdown was clean.
     Ended,
-    /// Its host, or all that runs there, stood still.
+    /// The host, or every process on it, was stalled.
     StoodStill,
-    /// Its host went down.
+    /// The host went down.
     HostLost,
-    /// Its daemon was gone, so that the lease ran out.
+    /// The daemon was not running, so the lease expired.
     DaemonGone,
-    /// It went on, but too few others could reach it.
+    /// The primary kept running, but too few other members could reach it.
     CutOff,
-    /// PostgreSQL lived, but did not answer.
+    /// PostgreSQL was running but did not respond.
     Hung,
-    /// PostgreSQL lived, and let nobody in.
+    /// PostgreSQL was running but rejected all connections.
     NotServing,
-    /// PostgreSQL lived, and no commit reached its disk.
+    /// PostgreSQL was running, but no commit reached its disk.
     CouldNotCommit,
-    /// It could not be reached; lost, frozen or cut off is not told.
+    /// The primary was unreachable. The logs do not show whether its host was lost, stalled or partitioned.
     Unreachable,
 }
 
-/// The cause, and how sure it is.
+/// The cause of a failure, and whether it is certain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cause {
-    /// In a word, for machines.
+    /// The machine-readable cause.
     pub kind: Why,
-    /// Whether the logs show it; else it is what fits them best.
+    /// True if the logs prove the cause, false if it is only the best fit.
     pub certain: bool,
     pub words: String,
 }
 
-/// Returns why the primary of an incident failed; `None` where it did not.
+/// Returns why the primary of an incident failed, or `None` if it did not fail.
 pub(super) fn cause(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<Cause> {
     if !incident.grave && !incident.interrupted {
         return None;
@@ -75,12 +77,13 @@ pub(super) fn cause(logs: &[Gathered], incident: &Incident, settings: &Settings)
 }
 
 impl Why {
-    /// Whether the old primary went on taking writes after others had lost it: nothing of those is left.
+    /// Returns whether the former primary kept accepting writes after the other members had lost contact. Those writes are
+    /// lost.
     pub(super) fn is_cut_off(self) -> bool {
         self == Self::CutOff
     }
 
-    /// Whether it had turned its clients away for a while when it ended.
+    /// Returns whether the primary had been rejecting clients for some time before it exited.
     pub(super) const fn is_gradual(self) -> bool {
         matches!(
             self,
@@ -93,7 +96,7 @@ struct Case<'a> {
     logs: &'a [Gathered],
     incident: &'a Incident,
     settings: &'a Settings,
-    /// When another had taken over.
+    /// The time at which another member had taken over.
     until: i64,
 }
 
@@ -106,12 +109,12 @@ impl<'a> Case<'a> {
         self.settings.name(self.old())
     }
 
-    /// What was recorded before another had taken over, with its common time.
+    /// Returns the records from before another member took over, with their common times.
     fn marks(&self) -> impl Iterator<Item = (i64, &'a Kept)> {
         self.incident.records(self.logs).filter(|(at, _)| *at <= self.until)
     }
 
-    /// What the old primary's own daemon recorded.
+    /// Returns the records of the former primary's own daemon.
     fn own(&self) -> impl Iterator<Item = (i64, &'a Kept)> {
         self.marks().filter(|(_, k)| k.deed.who == self.old() && !k.deed.heard)
     }
@@ -124,26 +127,26 @@ impl<'a> Case<'a> {
         Cause { kind, certain, words }
     }
 
-    /// Whoever gives over has its PostgreSQL stopped, which looks like a failure.
+    /// Detects a switchover. A switchover stops PostgreSQL, which would otherwise look like a failure.
     fn gave_over(&self) -> Option<Cause> {
         let (_, to) = switchover_ordered(self.logs, self.incident)?;
         let to = self.settings.name(to);
-        let words = format!("{} gave over to {to}, as an operator asked", self.name());
+        let words = format!("{} switched over to {to} at the operator's request", self.name());
         Some(self.told(Why::Switchover, true, words))
     }
 
-    /// An operator who names a primary while nothing is wrong with the old one.
+    /// Detects that an operator chose a new primary while the former primary was healthy.
     fn named(&self) -> Option<Cause> {
         let is_wrong = |k: &Kept| matches!(k.deed.what, What::HeldDown(_) | What::Expired | What::Fence(_));
         let first = self.marks().find(|(_, k)| is_wrong(k) || matches!(k.deed.what, What::Stood(_)))?.1;
         let What::Stood(kind) = first.deed.what else { return None };
         let by = self.settings.name(first.deed.who);
-        let words = format!("an operator named {by}; nothing was wrong with {}", self.name());
+        let words = format!("an operator chose {by} as the primary; {} had not failed", self.name());
         kind.is_by_name().then(|| self.told(Why::Operator, true, words))
     }
 
     fn by_own_log(&self) -> Option<Cause> {
-        // One that was rebuilt has a log of before, and one of after.
+        // A member that was rebuilt has one log from before the rebuild and one from after it.
         let own = tied(self.logs, self.incident.tied).filter(|log| log.me() == Some(self.old()));
         let log = own.max_by_key(|log| {
             let begins = log.begin();
@@ -155,20 +158,20 @@ impl<'a> Case<'a> {
             .or_else(|| self.lived_on(log))
     }
 
-    /// The old primary's daemon recorded nothing for a while.
+    /// Detects that the former primary's daemon recorded nothing for some time.
     fn stood_still(&self, log: &Gathered) -> Option<Cause> {
         let starts = &log.audit().processes;
         let starts_at = |seq: Seq| starts.iter().any(|(at, _)| *at == seq);
         let longest = self.heartbeats(STILL_HEARTBEATS);
         let begins = self.incident.began - self.heartbeats(STILL_HEARTBEATS + 1);
-        // After a power cut of all, the first sign is that of the first who is back.
+        // After a power failure of all hosts, the first sign of failure comes from the first member that returns.
         let is_of_it = |last: i64, next: i64| last >= begins || next > self.incident.began;
-        // A crash takes the last moments of a log with it: the others heard more.
+        // A crash loses the last records of a log, so the other members may have received later heartbeats.
         let silent_since = |last: i64, next: i64, seq| {
             let heard = starts_at(seq).then(|| self.last_heard(next)).flatten();
             heard.map_or(last, |heard| heard.max(last))
         };
-        // What its own daemon did about a failure comes before: a silence after that is no cause of it.
+        // A gap that begins after the daemon reacted to the failure cannot be the cause of the failure.
         let acted = self.own().find(|(_, k)| k.deed.what.is_of_fence() || is_end(k)).map(|(at, _)| at);
         let acted = acted.unwrap_or(self.until);
         let (mut last, mut times) = (None, log.times());
@@ -195,7 +198,7 @@ impl<'a> Case<'a> {
         let Some((again, seq)) = until else {
             let end = tied(self.logs, self.incident.tied).filter_map(Gathered::end).max()?;
             let words = format!(
-                "the host of {name} was lost, or stands still: its own log ends there, {} before the others'",
+                "the host of {name} was lost or is stalled: its event log ends {} before the other logs",
                 span(end - since)
             );
             return (since < self.until && end - since > longest)
@@ -203,42 +206,43 @@ impl<'a> Case<'a> {
         };
         let length = span(again - since);
         let Some(start) = starts.iter().position(|(at, _)| *at == seq) else {
-            let words = format!("the host of {name} stood still for {length}, or at least all of pgfo there");
+            let words =
+                format!("the host of {name}, or at least every pgfo process on it, was stalled for {length}");
             return Some(self.told(Why::StoodStill, true, words));
         };
         let before = start.checked_sub(1).map(|before| starts[before].1.boot_id);
         Some(if before.is_some_and(|boot| boot != starts[start].1.boot_id) {
-            let words =
-                format!("the host of {name} went down; its daemon was back {length} later, after a boot");
+            let words = format!(
+                "the host of {name} went down; its daemon started again {length} later, after a reboot"
+            );
             self.told(Why::HostLost, true, words)
         } else if self.ended_before_its_lease(since) {
             let words = format!(
-                "PostgreSQL on {name} ended, and its daemon was gone, too, for {length}: nobody could say that nothing was left, \
-                 so that the others waited for the end of its lease"
+                "PostgreSQL on {name} exited, and its daemon was also down for {length}; no daemon could confirm \
+                 that all PostgreSQL processes had exited, so the other members waited for the lease to expire"
             );
             self.told(Why::Ended, true, words)
         } else {
-            let words =
-                format!("the daemon of {name} was gone for {length}, so that the lease was not extended");
+            let words = format!("the daemon of {name} was down for {length}, so the lease was not renewed");
             self.told(Why::DaemonGone, true, words)
         })
     }
 
-    /// When others last heard the old primary's daemon before a common instant.
+    /// Returns when another member last received a heartbeat from the former primary's daemon before the common time `before`.
     fn last_heard(&self, before: i64) -> Option<i64> {
         let heard = tied(self.logs, self.incident.tied).flat_map(|log| log.heartbeats(self.old()));
         heard.map(|(at, _)| at).filter(|at| *at < before).max()
     }
 
-    /// Whether others saw that nobody listened any more where PostgreSQL had been, while a lease of `since` still stood: its
-    /// guard ends it only then.
+    /// Returns whether other members found PostgreSQL's port closed while a lease granted at `since` was still valid. The guard
+    /// stops PostgreSQL only at the end of the lease, so PostgreSQL exited for another reason.
     fn ended_before_its_lease(&self, since: i64) -> bool {
         let lease = self.settings.lease_duration.0.saturating_sub(self.settings.fence_reserve.0);
         let fenced = since.saturating_add_unsigned(lease) - self.heartbeats(2);
         self.marks().any(|(at, k)| at < fenced && k.deed.who != self.old() && shows_end(&k.record.event))
     }
 
-    /// Adds to another cause that the old primary was cut off as well: that is why it took so long.
+    /// Adds to another cause that the former primary was also partitioned, which explains why the failover took longer.
     fn with_cut(&self, mut found: Cause) -> Cause {
         let is_of_postgres = matches!(
             found.kind,
@@ -256,14 +260,14 @@ impl<'a> Case<'a> {
         if is_of_postgres && cut.len() >= Quorum::of(self.settings).blocking() {
             let from = cut.iter().map(|m| self.settings.name(*m)).collect::<Vec<_>>().join(" and ");
             found.words.push_str(&format!(
-                "; besides, {} was cut off from {from}, which could not hear what had become of it",
+                "; in addition, {} was cut off from {from}, which therefore could not learn of the failure from its daemon",
                 self.name()
             ));
         }
         found
     }
 
-    /// PostgreSQL was fenced since it served nobody.
+    /// Detects that PostgreSQL was fenced because it was not serving clients.
     fn unserved(&self) -> Option<Cause> {
         let is_for_that = |k: &Kept| k.deed.what == What::Fence(Some(FenceReason::NotServing));
         let fenced = self.own().find(|(_, k)| k.deed.what.is_of_fence()).filter(|(_, k)| is_for_that(k))?.0;
@@ -278,19 +282,19 @@ impl<'a> Case<'a> {
             Some((Service::NoCommit, words)) => self.told(Why::CouldNotCommit, true, words),
             Some((Service::Refused(_), words)) => self.told(Why::NotServing, true, words),
             Some((Service::Given, _)) | None => {
-                let words = format!("PostgreSQL on {} lived, and served nobody", self.name());
+                let words = format!("PostgreSQL on {} was running but not serving clients", self.name());
                 self.told(Why::NotServing, false, words)
             }
         })
     }
 
-    /// PostgreSQL ended before anybody stopped it on account of the cluster.
+    /// Detects that PostgreSQL exited before pgfo fenced it.
     fn ended(&self) -> Option<Cause> {
         let (_, first) = self.own().find(|(_, k)| k.deed.what.is_of_fence() || is_end(k))?;
         if !is_end(first) {
             return None;
         }
-        // Told right behind, by then the next primary may lead.
+        // The kind of exit is recorded shortly afterwards, when the next primary may already have been elected.
         let mut of_old = self.incident.records(self.logs).filter(|(_, k)| k.deed.who == self.old());
         let how = of_old.find_map(|(_, k)| match k.deed.what {
             What::Ended { in_order } if k.record.seq > first.record.seq => Some(in_order),
@@ -307,7 +311,8 @@ impl<'a> Case<'a> {
             None if self.shut_down() || is_restart(self.logs, self.incident) => self.stopped(),
             None => {
                 let words = format!(
-                    "PostgreSQL on {name} ended: whether it was stopped, was killed or crashed, PostgreSQL's log there tells"
+                    "PostgreSQL on {name} exited; check the PostgreSQL log on that host to see whether it was shut \
+                     down, was killed or crashed"
                 );
                 self.told(Why::Ended, true, words)
             }
@@ -315,23 +320,20 @@ impl<'a> Case<'a> {
     }
 
     fn stopped(&self) -> Cause {
-        let by = if is_restart(self.logs, self.incident) {
-            "`pgfo restart`"
-        } else {
-            "somebody who did not ask pgfo"
-        };
-        let words = format!("PostgreSQL on {} was stopped in order, by {by}", self.name());
+        let by =
+            if is_restart(self.logs, self.incident) { "`pgfo restart`" } else { "a command outside pgfo" };
+        let words = format!("PostgreSQL on {} was shut down cleanly by {by}", self.name());
         self.told(Why::Stopped, true, words)
     }
 
-    /// Whether somebody was told that PostgreSQL was shutting down.
+    /// Returns whether any probe received the error that PostgreSQL is shutting down.
     fn shut_down(&self) -> bool {
         let from = self.incident.began - self.heartbeats(STILL_HEARTBEATS);
         let mut probes = tied(self.logs, self.incident.tied).flat_map(|log| log.probes(self.old()));
         probes.any(|(at, g)| g.shuts_down && (from..=self.until).contains(&at))
     }
 
-    /// PostgreSQL lived, until it was fenced, or on.
+    /// Detects that PostgreSQL kept running, either until it was fenced or beyond that.
     fn lived_on(&self, log: &Gathered) -> Option<Cause> {
         let old = self.old();
         let name = self.name();
@@ -345,18 +347,19 @@ impl<'a> Case<'a> {
         let lost = self.own().find(|(_, k)| matches!(k.deed.what, What::Lost(_))).map(|(at, _)| at);
         if !hung && (expired || lost.is_some()) && others.or(lost).is_some_and(answered) {
             let words = format!(
-                "{name} was cut off from the others: its own daemon still saw PostgreSQL answer, but too few members were \
-                 in reach"
+                "{name} was cut off from the other members: PostgreSQL still responded to the local daemon, but too \
+                 few members were reachable"
             );
             return Some(self.told(Why::CutOff, true, words));
         }
         let is_mute = self.own().any(|(_, k)| matches!(k.deed.what, What::Sign | What::HeldDown(_)));
-        let words =
-            format!("PostgreSQL on {name} hung: it lived, and answered not even the daemon beside it");
+        let words = format!(
+            "PostgreSQL on {name} hung: it was running but did not respond, even to the local daemon"
+        );
         (hung || is_mute).then(|| self.told(Why::Hung, hung, words))
     }
 
-    /// Without the old primary's own log.
+    /// Determines the cause without the former primary's own log.
     fn by_others(&self) -> Option<Cause> {
         let (old, name) = (self.old(), self.name());
         if self.shut_down() {
@@ -371,7 +374,8 @@ impl<'a> Case<'a> {
         let confirmed = self.marks().any(|(_, k)| k.deed.who == old && k.deed.what == What::Confirmed);
         if confirmed || self.marks().any(|(_, k)| shows_end(&k.record.event)) {
             let words = format!(
-                "PostgreSQL on {name} ended, while its host was there: whether it was stopped or killed, its own log tells"
+                "PostgreSQL on {name} exited while its host was up; the log of that member shows whether it was shut \
+                 down or killed"
             );
             return Some(self.told(Why::Ended, confirmed, words));
         }
@@ -379,26 +383,28 @@ impl<'a> Case<'a> {
         let (before, after) = self.processes();
         Some(match before.zip(after) {
             Some((before, after)) if before.boot_id != after.boot_id => {
-                let words = format!("the host of {name} went down: when it was back, it had booted anew");
+                let words = format!("the host of {name} went down: it had rebooted when it returned");
                 self.told(Why::HostLost, true, words)
             }
             Some((before, after)) if before.nonce == after.nonce => {
                 let words = format!(
-                    "{name} stood still, or was cut off: the same daemon was back later; which of the two, its own log tells"
+                    "{name} was stalled or cut off from the network: the same daemon process reconnected later; the \
+                     event log of that member shows which of the two happened"
                 );
                 self.told(Why::Unreachable, true, words)
             }
             _ => {
                 let words = format!(
-                    "{name} could not be reached: its host was lost, stood still, or was cut off, which look alike from \
-                     outside"
+                    "{name} was unreachable: its host was lost, stalled or cut off from the network, and the other \
+                     members cannot distinguish these cases"
                 );
                 self.told(Why::Unreachable, false, words)
             }
         })
     }
 
-    /// The old primary's daemon as others met it last before the incident, and first after it.
+    /// Returns the former primary's daemon process as other members last saw it before the incident, and first saw it after the
+    /// incident.
     fn processes(&self) -> (Option<ProcessIdentity>, Option<ProcessIdentity>) {
         let met = tied(self.logs, self.incident.tied).flat_map(|log| {
             let met = log.met.iter().filter(|met| met.peer == self.old());
@@ -412,7 +418,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// Whether it tells that the primary's host answers, and nobody listens there.
+/// Returns whether the event shows that the primary's host is up but PostgreSQL's port is closed.
 const fn shows_end(event: &Event) -> bool {
     let (Event::Decided(Decision::SuspicionRaised { evidence: ProbeReport::Failed(why), .. })
     | Event::Decided(Decision::VerdictChanged { evidence: Some(ProbeReport::Failed(why)), .. })) = event
@@ -422,7 +428,7 @@ const fn shows_end(event: &Event) -> bool {
     matches!(why, ProbeFailure::Refused | ProbeFailure::Reset)
 }
 
-/// Whether it tells that a postmaster is gone.
+/// Returns whether the record shows that a postmaster is gone.
 const fn is_end(kept: &Kept) -> bool {
     matches!(kept.record.event, Event::Observed(Observation::PostmasterGone { .. }))
 }

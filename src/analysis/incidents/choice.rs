@@ -1,24 +1,25 @@
-//! Which incident is meant, of one cluster's logs.
+//! Selects one incident from the logs of a cluster.
 
 use super::incident::Incident;
 use super::page::Page;
 use crate::analysis::Moment;
 
-/// Members see the first sign of one incident at most so far apart: a silent primary is suspected by the next heartbeat.
+/// The maximum time between two members' first signs of one incident. A primary that stops responding is suspected at the next
+/// heartbeat.
 const APART_NANOS: i64 = 10_000_000_000;
 
-/// Which incident is meant.
+/// The criteria that select an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// At this time, or the last before.
+    /// Select the incident at this time, or the last one before it.
     pub at: Option<Moment>,
-    /// In which this term was won or stood for.
+    /// Select the incident with an election in this term, whether or not it was won.
     pub term: Option<u64>,
 }
 
 impl Choice {
-    /// Returns the place of the incident that is meant; by default the latest in which nobody could write, or another took
-    /// over, and where there is none the latest grave one.
+    /// Returns the index of the selected incident. The default is the latest incident with a write outage or a takeover. If
+    /// there is none, it is the latest serious incident.
     pub fn pick(self, incidents: &[Incident]) -> Option<usize> {
         if let Some(term) = self.term {
             let won = |i: &Incident| i.winner.is_some_and(|(_, t)| t.0 == term);
@@ -29,7 +30,7 @@ impl Choice {
             Some(at) => {
                 let before = incidents.iter().rposition(|i| i.began <= at.last.0);
                 let is_within = before.is_some_and(|n| at.first.0 <= incidents[n].ended);
-                // A page of several logs begins with the first sign that any of them has.
+                // A report from several logs begins with the earliest sign of failure in any of them.
                 let soon = incidents.iter().position(|i| (1..=APART_NANOS).contains(&(i.began - at.last.0)));
                 soon.filter(|_| !is_within).or(before)
             }
@@ -40,7 +41,8 @@ impl Choice {
         }
     }
 
-    /// Returns whether the page of [`no_primary`](super::no_primary) is meant, before any incident: it is about the end of the logs.
+    /// Returns whether the report of [`no_primary`](super::no_primary) is selected. That report takes precedence over all
+    /// incidents, because it describes the end of the logs.
     pub fn means(self, orphaned: &Page) -> bool {
         match self {
             Self { term: Some(_), .. } => false,

@@ -1,23 +1,26 @@
-//! Owns the stretches of a log between which its wall clock was set, or its host was booted. Within one boot the
-//! boot-time clock goes on whatever the wall clock is told, so that a step shows. It must never take drift for one.
+//! Splits a log into segments at the points where its wall clock was set or its host was rebooted. Within one boot, setting the
+//! wall clock does not affect the boot-time clock, so a comparison of the two reveals the step. Drift must never be mistaken
+//! for a step.
 
 use crate::core::States;
 use crate::events::{BootId, Event, Observation, Record};
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 
-/// A wall clock that leaves the boot-time clock by more than this from one record to the next was set.
+/// The wall clock was set if it deviates from the boot-time clock by more than this between two records.
 const STEP_NANOS: i64 = 250_000_000;
 
-/// And by more than this part of the time between them: two clocks of one host drift apart by less.
+/// The deviation must also exceed one part in this many of the time between the records. Two clocks of one host drift less than
+/// that.
 const DRIFT_PARTS: i64 = 50;
 
-/// A stretch of a log within which its wall clock was not set.
+/// A segment of a log within which the wall clock was not set.
 #[derive(Clone, Copy, Debug)]
 pub struct Stretch {
     pub from: Seq,
-    /// By how much the clock was set there, nanoseconds; `None`: not known, for the log or a boot begins.
+    /// The step of the clock at the start of the segment, in nanoseconds. `None` if it is unknown because the log or a boot
+    /// begins there.
     pub set_by_nanos: Option<i64>,
-    /// How far this clock was ahead of the common time, nanoseconds.
+    /// How far this clock was ahead of the common time, in nanoseconds.
     pub ahead_nanos: i64,
 }
 
@@ -30,7 +33,7 @@ pub(super) struct ClockWatch {
 }
 
 impl ClockWatch {
-    /// Begins behind a checkpoint.
+    /// Starts after a checkpoint.
     pub(super) fn resume(&mut self, states: &States) {
         self.boot_id = states.start.as_ref().map(|start| start.process.boot_id);
     }
@@ -57,7 +60,7 @@ fn step(before: (BootNanos, WallNanos), after: (BootNanos, WallNanos)) -> Option
     (by.saturating_abs() > STEP_NANOS.saturating_add(passed / DRIFT_PARTS)).then_some(by)
 }
 
-/// Returns which stretch a record lies in.
+/// Returns the index of the segment that contains a record.
 pub(super) fn stretch_of(stretches: &[Stretch], seq: Seq) -> Option<usize> {
     stretches.partition_point(|stretch| stretch.from <= seq).checked_sub(1)
 }

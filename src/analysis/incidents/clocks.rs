@@ -1,5 +1,5 @@
-//! Owns the common time of several logs: a message can't arrive before it was sent, so a clock that says
-//! so is corrected, for each stretch within which it was not set.
+//! Computes a common time for several logs. A message cannot arrive before it was sent, so a clock that shows this is
+//! corrected. Each segment within which a clock was not set gets its own correction.
 
 use super::clock_segments::{Stretch, stretch_of};
 use super::gathered::Gathered;
@@ -7,22 +7,22 @@ use crate::analysis::{Audit, Senders, Sent, span};
 use pgfo_replay::Seq;
 use std::collections::BTreeMap;
 
-/// One clock as it was set: a log, and which of its stretches.
+/// One clock between two adjustments: the index of a log, and the index of a segment in that log.
 type Clock = (usize, usize);
 
-/// A message: the log and the record that sent it, and those that received it.
+/// A message, identified by the log and record that sent it and the log and record that received it.
 pub(super) struct Passed {
     pub(super) sent: (usize, Seq),
     pub(super) received: (usize, Seq),
 }
 
-/// Two clocks that differ by less agree, as far as a person who reads them is concerned.
+/// Two clocks that differ by less than this agree closely enough for a human reader.
 const AGREE_NANOS: i64 = 1_000_000_000;
 
-/// A clock that was off by less is not worth a line on a page.
+/// A clock offset below this is not mentioned in a report.
 const TOLD_NANOS: i64 = 1_000_000_000;
 
-/// Sets every clock's distance from the common time.
+/// Sets every clock's offset from the common time.
 pub(super) fn align(logs: &mut [Gathered]) {
     let end = |(log, seq): (usize, Seq)| {
         let clock = (log, stretch_of(&logs[log].stretches, seq)?);
@@ -47,7 +47,7 @@ pub(super) fn align(logs: &mut [Gathered]) {
     }
 }
 
-/// Gives those logs one number that heard of each other, directly or by way of others.
+/// Assigns one group number to the logs that exchanged messages, directly or through other logs.
 fn tie(logs: &mut [Gathered], links: impl Iterator<Item = (usize, usize)>) {
     logs.iter_mut().enumerate().for_each(|(number, log)| log.tied = number);
     for (from, to) in links {
@@ -56,19 +56,20 @@ fn tie(logs: &mut [Gathered], links: impl Iterator<Item = (usize, usize)>) {
     }
 }
 
-/// Returns the logs whose clocks are tied together under a number.
+/// Returns the logs of the clock group `number`.
 pub(super) fn tied(logs: &[Gathered], number: usize) -> impl Iterator<Item = &Gathered> + Clone {
     logs.iter().filter(move |log| log.tied == number)
 }
 
-/// Returns the number under which the clocks of most of some logs are tied together, the first if others are as many.
+/// Returns the clock group that contains most of the logs in `some`. In a tie, the first group wins.
 pub(super) fn tied_most(logs: &[Gathered], some: &[usize]) -> usize {
     let count = |number: usize| some.iter().filter(|log| logs[**log].tied == number).count();
     let numbers = some.iter().map(|log| logs[*log].tied);
     numbers.reduce(|best, next| if count(next) > count(best) { next } else { best }).unwrap_or(0)
 }
 
-/// Returns how far the clocks of most logs, as they begin, are ahead of the first one's, which is itself off then.
+/// Returns how far the clocks of the majority of logs are ahead of the first log's clock at the start of the logs. If the
+/// result is not 0, the first log's clock is the wrong one.
 fn of_most(logs: &[Gathered], ahead: &BTreeMap<Clock, i64>) -> i64 {
     let clocks: Vec<i64> = (0..logs.len()).filter_map(|log| ahead.get(&(log, 0)).copied()).collect();
     let agreeing = |off: i64| clocks.iter().filter(|ahead| (**ahead - off).abs() < AGREE_NANOS).count();
@@ -76,7 +77,7 @@ fn of_most(logs: &[Gathered], ahead: &BTreeMap<Clock, i64>) -> i64 {
     clocks.iter().copied().find(is_of_most).unwrap_or(0)
 }
 
-/// What is known of each clock's distance, from one clock to the next.
+/// The clock offsets that are known so far. Each offset is derived from another clock's offset.
 struct Distances<'a> {
     logs: &'a [Gathered],
     least: &'a BTreeMap<(Clock, Clock), i64>,
@@ -91,7 +92,7 @@ impl<'a> Distances<'a> {
             .enumerate()
             .flat_map(|(log, gathered)| (0..gathered.stretches.len()).map(move |at| (log, at)))
             .collect();
-        // Breadth first: every clock by way of one that is known already, and by what tells most.
+        // Breadth first: derive every clock from a clock that is already known, with the most reliable method available.
         while let Some(unknown) = clocks.iter().find(|clock| !distances.known.contains_key(*clock)) {
             let open = || clocks.iter().copied().filter(|clock| !distances.known.contains_key(clock));
             let next = open()
@@ -109,13 +110,13 @@ impl<'a> Distances<'a> {
         self.known.iter().find_map(|(base, ahead)| {
             let there = *self.least.get(&(*base, clock))?;
             let back = *self.least.get(&(clock, *base))?;
-            // Both clocks agree with what caused what: nothing to correct.
+            // Both clocks are consistent with the causal order, so no correction is needed.
             let agree = there >= 0 && back >= 0;
             Some(ahead + if agree { 0 } else { (there - back) / 2 })
         })
     }
 
-    /// By how much the clock was set, from the stretch before or behind.
+    /// Derives the offset from the previous or next segment, and the step between the two segments.
     fn set_anew(&self, (log, at): Clock) -> Option<i64> {
         let stretches = &self.logs[log].stretches;
         let before = at.checked_sub(1).and_then(|before| self.known.get(&(log, before)));
@@ -130,13 +131,13 @@ impl<'a> Distances<'a> {
         self.known.iter().find_map(|(base, ahead)| Some(ahead + self.least.get(&(*base, clock))?.min(&0)))
     }
 
-    /// A host that was booted meanwhile, and was heard by nobody since.
+    /// Keeps the previous offset for a host that was rebooted and has exchanged no message since.
     fn booted(&self, (log, at): Clock) -> Option<i64> {
         self.known.get(&(log, at.checked_sub(1)?)).copied()
     }
 }
 
-/// Returns all messages of which both ends are at hand.
+/// Returns all messages whose sending and receiving records are both available.
 pub(super) fn messages(logs: &[Gathered]) -> Vec<Passed> {
     let audits: Vec<&Audit> = logs.iter().map(Gathered::audit).collect();
     let senders = Senders::of(&audits);
@@ -151,15 +152,15 @@ pub(super) fn messages(logs: &[Gathered]) -> Vec<Passed> {
     passed
 }
 
-/// Says whose clock was set, or off, between two common instants, and by how much; and which logs can't be dated.
+/// Describes which clocks were set or wrong between two common times and by how much, and which logs cannot be placed in time.
 pub(super) fn clock_words(logs: &[Gathered], began: i64, ended: i64, undated: &[usize]) -> Vec<String> {
     let of = |(at, log): (usize, &Gathered)| {
         if !undated.contains(&at) {
             return words(log, began, ended);
         }
         Some(format!(
-            "the clock of {} can't be compared with the others': no message between them is in these logs; what it tells \
-             has no time here",
+            "the clock of {} cannot be compared with the other clocks, because these logs contain no message between \
+             that member and the others; its records are shown without a time",
             log.audit().member()?
         ))
     };
@@ -174,13 +175,13 @@ fn words(log: &Gathered, began: i64, ended: i64) -> Option<String> {
         .iter()
         .filter_map(|stretch| Some((stretch, stretch.set_by_nanos?)))
         .filter(|(stretch, by)| by.abs() >= TOLD_NANOS && (began..=ended).contains(&at(stretch)));
-    let corrected = "times on this page are corrected";
+    let corrected = "the times in this report are corrected";
     if let Some((stretch, by)) = set.next() {
         let how = if by < 0 { "back" } else { "forward" };
-        let stood = if by < 0 { "" } else { ", or its host stood still for so long" };
+        let stood = if by < 0 { "" } else { " (or its host was stalled for that long)" };
         let again = match set.count() {
             0 => String::new(),
-            more => format!(", and {more} more"),
+            more => format!(", with {more} more clock changes"),
         };
         let length = span(by.saturating_abs());
         return Some(format!(

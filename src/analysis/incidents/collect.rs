@@ -1,5 +1,5 @@
-//! Owns what is taken out of a log for an inquiry: the records that matter to a failover, in the story's
-//! own words, and every look at a primary. It audits on the way, and must never change a log.
+//! Extracts the input of the incident analysis from a log: the records that are relevant to a failover, with their text lines,
+//! and every probe of a primary. It audits the log on the way, and must never change a log.
 
 use super::clock_segments::ClockWatch;
 use super::clocks::align;
@@ -15,10 +15,10 @@ use pgfo_replay::Seq;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Reads and audits logs of one cluster, and brings their clocks together.
+/// Reads and audits the logs of one cluster, and aligns their clocks.
 ///
 /// # Errors
-/// What is wrong with the command line: no such log, or logs that do not belong together.
+/// Returns a usage error if a log does not exist, or if the logs do not belong together.
 pub fn gather(paths: &[PathBuf]) -> Result<Vec<Gathered>, String> {
     let mut logs = Vec::new();
     for path in sets::paths(paths)? {
@@ -154,7 +154,8 @@ impl Gathering {
     }
 }
 
-/// Whether two records tell of one fence: one says when it was, the other was told when this daemon heard of it.
+/// Returns whether two records describe the same fence: one gives the time of the fence, and the other was recorded when this
+/// daemon learned of it.
 fn is_same_fence(one: &Record, other: &Record) -> bool {
     let ended = |record: &Record| match &record.event {
         Event::Observed(Observation::FenceDated(fence)) => Some((fence.ended(), fence.took)),
@@ -166,9 +167,9 @@ fn is_same_fence(one: &Record, other: &Record) -> bool {
     };
     match (ended(one), ended(other)) {
         (Some(one), Some(other)) => one == other,
-        // Told late, and dated right before.
+        // The fence was reported late, and its time was recorded just before the report.
         (Some((_, took)), None) => told(other).is_some_and(|told| told.1 == took),
-        // Told as it happened, and dated once more by a daemon that started since.
+        // The fence was reported when it happened, and a daemon that started later recorded its time again.
         (None, Some((_, took))) => told(one).is_some_and(|told| told.1 == took),
         (None, None) => false,
     }

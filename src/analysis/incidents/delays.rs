@@ -1,5 +1,5 @@
-//! Owns how long messages take between members, as their logs show it, and when a member stood still. It must never take
-//! a host that got no time for a slow network.
+//! Measures the message delay between members from their logs, and finds the periods in which a member was stalled. A host that
+//! got no CPU time must never be mistaken for a slow network.
 
 use super::clocks::messages;
 use super::gathered::Gathered;
@@ -7,28 +7,28 @@ use crate::core::Nanos;
 use crate::events::MemberId;
 use std::collections::BTreeSet;
 
-/// A running member records something with each heartbeat; one that is later than this by so much stood still.
+/// A running member records something at every heartbeat. A member whose next record is late by more than this was stalled.
 const LATE_NANOS: i64 = 500_000_000;
 
-/// A time in which a member recorded nothing.
+/// A period in which a member recorded nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Still {
-    /// Common time of its last record before.
+    /// The common time of the last record before the period.
     pub from: i64,
-    /// Common time of its first record behind.
+    /// The common time of the first record after the period.
     pub to: i64,
-    /// Whether its daemon was started anew, instead of going on.
+    /// True if the daemon was restarted, false if the same process continued.
     pub is_restart: bool,
 }
 
 impl Still {
-    /// Returns whether something from `from` to `to` may have waited for this member.
+    /// Returns whether this period may have delayed something that lasted from `from` to `to`.
     pub const fn touches(&self, from: i64, to: i64) -> bool {
         from <= self.to && self.from < to
     }
 }
 
-/// Returns when this member stood still, in order.
+/// Returns the periods in which this member was stalled, in order.
 pub fn stills(log: &Gathered) -> Vec<Still> {
     let heartbeat = log.settings().map_or(0, |s| s.heartbeat_interval.0);
     let longest = i64::try_from(heartbeat).unwrap_or(i64::MAX).saturating_add(LATE_NANOS);
@@ -44,7 +44,8 @@ pub fn stills(log: &Gathered) -> Vec<Still> {
     stills
 }
 
-/// Returns what 95 of 100 messages took at most while both ends ran; `None` without a message between these logs.
+/// Returns the 95th percentile of the message delay while both members were running, or `None` if these logs exchanged no
+/// message.
 pub fn usual_delay(logs: &[Gathered]) -> Option<Nanos> {
     let stills: Vec<Vec<Still>> = logs.iter().map(stills).collect();
     let mut took: Vec<(MemberId, MemberId, u64)> = Vec::new();
@@ -53,7 +54,7 @@ pub fn usual_delay(logs: &[Gathered]) -> Option<Nanos> {
         let (sent, received) = (logs[from].at(sent), logs[to].at(received));
         let Some((sender, receiver)) = logs[from].me().zip(logs[to].me()) else { continue };
         let waited = |log: usize| {
-            // The first that did not end before it was sent.
+            // Find the first stall that did not end before the message was sent.
             let next = stills[log].partition_point(|still| still.to < sent);
             stills[log].get(next).is_some_and(|still| still.touches(sent, received))
         };
@@ -64,7 +65,7 @@ pub fn usual_delay(logs: &[Gathered]) -> Option<Nanos> {
             took.push((sender, receiver, nanos));
         }
     }
-    // One way alone can't tell a delay from a clock that is ahead.
+    // Messages in only one direction cannot distinguish a delay from a clock that is ahead.
     let links: BTreeSet<(MemberId, MemberId)> = took.iter().map(|(from, to, _)| (*from, *to)).collect();
     let both_ways = took.iter().filter(|(from, to, _)| links.contains(&(*to, *from)));
     let mut took: Vec<u64> = both_ways.map(|(.., nanos)| *nanos).collect();

@@ -1,21 +1,21 @@
-//! Owns where an incident's count begins: with the first sign of a failure that nobody took back. It must never count
-//! from words that only ask or answer, nor from a suspicion that an answer cleared.
+//! Determines when an incident began: at the first sign of failure that was not retracted. A pre-vote request or response must
+//! never count as that sign, nor must a suspicion that a successful probe cleared.
 
 use super::gathered::{Gathered, Glance};
 use super::incident::{Incident, Mark, kept};
 use crate::detection::What;
 use crate::events::{Decision, Event, ProbeReport};
 
-/// A connection that was lost this long before belongs to what follows.
+/// A connection that was lost at most this long before the first sign belongs to the incident.
 pub(super) const BEFORE_NANOS: i64 = 3_000_000_000;
 
-/// Returns the common time of the first sign; `None` where there is none but words.
+/// Returns the common time of the first sign of failure, or `None` if the incident contains only requests and responses.
 pub(super) fn first_sign(logs: &[Gathered], incident: &Incident) -> Option<i64> {
     let until = incident.told_at(logs).unwrap_or(i64::MAX);
     let marks: Vec<Mark> = incident.marks.iter().copied().filter(|m| m.at <= until).collect();
     let signs = || marks.iter().enumerate().filter(|(_, m)| kept(logs, **m).deed.what.is_sign());
     let standing = signs().find(|(at, m)| !is_taken_back(logs, **m, &marks[at + 1..], until));
-    // Where all was taken back, it is about just that.
+    // If every sign was retracted, the incident is about those retracted signs.
     let (_, first) = standing.or_else(|| signs().next())?;
     let lost = marks.iter().find(|m| {
         let deed = kept(logs, **m).deed;
@@ -26,7 +26,7 @@ pub(super) fn first_sign(logs: &[Gathered], incident: &Incident) -> Option<i64> 
     Some(lost.unwrap_or(first).at)
 }
 
-/// Whether the very member that saw it saw the primary take writes again afterwards, but before `until`.
+/// Returns whether the member that recorded the sign saw the primary accept writes again afterwards, before `until`.
 fn is_taken_back(logs: &[Gathered], mark: Mark, later: &[Mark], until: i64) -> bool {
     let deed = kept(logs, mark).deed;
     deed.what.is_doubt()
@@ -36,7 +36,8 @@ fn is_taken_back(logs: &[Gathered], mark: Mark, later: &[Mark], until: i64) -> b
         })
 }
 
-/// Whether a primary that was seen again answered then, or later: what only lives may still start up, and takes no writes.
+/// Returns whether a primary that became reachable again responded as a primary then or later. An instance that only shows a
+/// sign of life may still be starting, and accepts no writes.
 fn answers(logs: &[Gathered], seen_again: Mark, until: i64) -> bool {
     let (log, seen) = (&logs[seen_again.log], kept(logs, seen_again));
     let Event::Decided(Decision::VerdictChanged { primary, evidence, .. }) = &seen.record.event else {
@@ -47,7 +48,7 @@ fn answers(logs: &[Gathered], seen_again: Mark, until: i64) -> bool {
     matches!(evidence, Some(ProbeReport::Answered(_))) || later.next().is_some_and(|g| log.at(g.seq) <= until)
 }
 
-/// Whether a connection that was lost was there again before `until`.
+/// Returns whether a lost connection was restored before `until`.
 fn is_restored(logs: &[Gathered], mark: Mark, until: i64) -> bool {
     let (log, lost) = (&logs[mark.log], kept(logs, mark));
     let What::Lost(peer) = lost.deed.what else { return false };

@@ -1,5 +1,5 @@
-//! Owns when a primary began to take writes. Only its own daemon sees that: where its log is not at hand, others tell from
-//! when on it may have, and by when it did. It must never take the time of the news for the time of the event.
+//! Determines when a primary began to accept writes. Only its own daemon sees that moment. Without that daemon's log, the other
+//! logs give an earliest and a latest time. The time of a notification must never be mistaken for the time of the event.
 
 use super::clocks::tied;
 use super::gathered::{Gathered, Kept, heartbeats};
@@ -7,19 +7,19 @@ use crate::detection::What;
 use crate::events::{Event, Observation, Term};
 use pgfo_replay::Seq;
 
-/// What comes with less between is seen at once.
+/// Records that are closer together than this count as simultaneous.
 const AT_ONCE_NANOS: i64 = 20_000_000;
 
-/// When a primary began to take writes, in common time.
+/// When a primary began to accept writes, in common time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beginning {
-    /// It took none before; `None`: not known.
+    /// The primary accepted no writes before this time; `None` if unknown.
     pub(super) earliest: Option<i64>,
-    /// It took some by then.
+    /// The primary accepted writes by this time.
     pub(super) latest: i64,
 }
 
-/// Returns when the winner of a term began to take writes, as logs tell whose clocks are tied together under a number.
+/// Returns when the winner of a term began to accept writes, according to the logs of the clock group `number`.
 pub(super) fn beginning<'a>(logs: &'a [Gathered], number: usize, won: Term) -> Option<Beginning> {
     let find = |is: fn(&Kept) -> bool| {
         let first_of = |log: &'a Gathered| {
@@ -34,20 +34,20 @@ pub(super) fn beginning<'a>(logs: &'a [Gathered], number: usize, won: Term) -> O
     let first = |is| find(is).map(|(at, ..)| at);
     let latest =
         first(|k| matches!(k.deed.what, What::Promoted { done: true } | What::Announced | What::Learned))?;
-    // It was promoted after the order, and ordered to be after the first vote.
+    // The promotion followed the order to promote, and that order followed the first vote.
     let earliest = first(|k| k.deed.what == What::PromotionOrdered)
         .or_else(|| first(|k| matches!(k.deed.what, What::Voted { .. })));
     Some(Beginning { earliest: earliest.filter(|at| *at <= latest), latest })
 }
 
-/// Whether PostgreSQL reported its promotion to the daemon beside it.
+/// Returns whether the record is the local daemon's observation that the promotion completed.
 fn is_report(kept: &Kept) -> bool {
     kept.deed.what == What::Promoted { done: true }
         && matches!(kept.record.event, Event::Observed(Observation::PromotionCompleted { .. }))
 }
 
-/// Returns since when a log had been silent before a record, or before what came at once with it, if for so long that its
-/// daemon may have stood still: that one sees late, and all at once, what happened meanwhile.
+/// Returns the start of the gap in a log before a record and the records simultaneous with it, if the gap is long enough to
+/// suggest a stalled daemon. A stalled daemon observes the events of the gap late and all at once.
 fn silent_since(log: &Gathered, seq: Seq) -> Option<i64> {
     let longest = heartbeats(log.settings()?, 1) / 2;
     let times: Vec<i64> = log.times().take_while(|(at, _)| *at <= seq).map(|(_, time)| time).collect();

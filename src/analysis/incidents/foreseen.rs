@@ -1,11 +1,11 @@
-//! Owns what was known before an incident: what members had found that a failover would stumble over, and had said.
+//! Collects the findings that the members' readiness checks had reported before an incident.
 
 use super::gathered::Gathered;
 use super::incident::Incident;
 use crate::events::{Foresight, MemberId, Settings};
 use std::collections::BTreeMap;
 
-/// Returns what was in the way when the incident began, as each member had said last; hints are left out.
+/// Returns the findings that each member had last reported when the incident began. Hints are omitted.
 pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<String> {
     let mut last: BTreeMap<MemberId, (i64, &Foresight)> = BTreeMap::new();
     for log in logs {

@@ -1,4 +1,5 @@
-//! The vocabulary of an inquiry: what is taken out of a log, and when it was in the time that all logs have in common.
+//! The data types of the incident analysis: the facts that are extracted from a log, and their times in the common time of all
+//! logs.
 
 use super::clock_segments::{Stretch, stretch_of};
 use crate::analysis::{Audit, Log, Part};
@@ -13,73 +14,73 @@ use pgfo_replay::{Seq, WallNanos};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A record that matters to a failover.
+/// A record that is relevant to a failover.
 #[derive(Clone, Debug)]
 pub struct Kept {
     pub record: Record,
-    /// Whose deed it shows, and which; more than one for few.
+    /// The action that the record shows, and the member that performed it. A few records show more than one action.
     pub deed: Deed,
     pub text: String,
-    /// The primary that it is about.
+    /// The primary that the record is about.
     pub known: Option<(MemberId, Term)>,
 }
 
-/// A probe, as short as it can be kept.
+/// A compact summary of a probe.
 #[derive(Clone, Copy, Debug)]
 pub struct Glance {
     pub seq: Seq,
     pub target: MemberId,
     pub took: Nanos,
     pub answered: bool,
-    /// Where the WAL ended, if the answer said.
+    /// The end of the WAL, if the response contained it.
     pub lsn: Option<Lsn>,
-    /// Whether it said that it was shutting down.
+    /// Whether PostgreSQL responded that it was shutting down.
     pub shuts_down: bool,
     pub in_recovery: bool,
-    /// Whether it had replayed all that it has.
+    /// Whether PostgreSQL had replayed all of its WAL.
     pub waits_for_wal: bool,
 }
 
 impl Glance {
-    /// Returns whether the member answered as a primary.
+    /// Returns whether the member responded as a primary.
     pub const fn writes(&self) -> bool {
         self.answered && !self.in_recovery
     }
 }
 
-/// A heartbeat that was heard, as short as it can be kept.
+/// A compact summary of a received heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub struct Told {
     pub seq: Seq,
     pub from: MemberId,
-    /// Where the WAL of a PostgreSQL that is no standby ended.
+    /// The end of the WAL, if the sender's PostgreSQL is not a standby.
     pub lsn: Option<Lsn>,
-    /// The newest term that it knew to be won.
+    /// The latest term whose winner the sender knew.
     pub knows: Term,
-    /// Whether its PostgreSQL ran as a standby.
+    /// Whether the sender's PostgreSQL ran as a standby.
     pub standby: bool,
     pub streams: bool,
 }
 
-/// What a member said last of what it can do.
+/// A member's last report of whether it can vote and be promoted.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing {
     pub seq: Seq,
     pub able: Ability,
-    /// Whether it can be promoted.
+    /// Whether the member can be promoted.
     pub electable: Result<(), Unelectable>,
 }
 
-/// A connection that was made, or a stream of WAL that was seen, as short as it can be kept.
+/// A compact summary of an established connection, or of an observed replication stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Met {
     pub seq: Seq,
     pub peer: MemberId,
-    /// Its process, if it was met itself.
+    /// The peer's process, for a connection between daemons.
     pub process: Option<ProcessIdentity>,
 }
 
-/// What a member said that a failover would stumble over.
+/// The findings of a member's readiness checks.
 #[derive(Clone, Debug)]
 pub struct Foretold {
     pub seq: Seq,
@@ -87,7 +88,7 @@ pub struct Foretold {
     pub found: Arc<Foresight>,
 }
 
-/// An operator's pause that a member learned of; `None`: it ended.
+/// An operator's pause that a member learned of. `planned` is `None` when the pause ended.
 #[derive(Clone, Debug)]
 pub struct Paused {
     pub seq: Seq,
@@ -103,36 +104,38 @@ pub struct Counted {
     pub count: Count,
 }
 
-/// One log, audited and read.
+/// One log, audited and summarized.
 #[derive(Debug, Default)]
 pub struct Gathered {
     /// The log, with its audit.
     pub log: Log,
-    /// Other files that hold nothing more of it.
+    /// Other files whose records this log already contains.
     pub within: Vec<Log>,
     pub kept: Vec<Kept>,
     pub glances: Vec<Glance>,
-    /// All heartbeats that were heard, in order.
+    /// All received heartbeats, in order.
     pub told: Vec<Told>,
-    /// All connections that were made, in order.
+    /// All established connections, in order.
     pub met: Vec<Met>,
-    /// From whom its WAL receiver was seen to stream, in order.
+    /// The members that the local WAL receiver was seen to stream from, in order.
     pub streamed: Vec<Met>,
-    /// What a failover would stumble over, as members said it, in order.
+    /// The readiness findings that members reported, in order.
     pub foretold: Vec<Foretold>,
     pub pauses: Vec<Paused>,
     pub counted: Vec<Counted>,
-    /// The records that had the local PostgreSQL restarted.
+    /// The records that ordered a restart of the local PostgreSQL instance.
     pub restarts: Vec<Seq>,
-    /// What each member was heard to say last of what it can do, this one included.
+    /// Each member's last report of whether it can vote and be promoted, including this member's.
     pub standings: BTreeMap<MemberId, Standing>,
-    /// The newest primary that this member knew where its log was cut off: what had come before is not in it any more.
+    /// The latest primary that this member knew at the point where its log was truncated. Earlier records are no longer in the
+    /// log.
     pub resumed: Option<Announcement>,
-    /// The newest primary that this member knew at the end, and its term.
+    /// The latest primary that this member knew at the end of its log, and that primary's term.
     pub known: Option<(MemberId, Term)>,
-    /// Logs with the same number have clocks that messages between them tie together; no time can be told between others.
+    /// The clock group. Logs with the same number exchanged messages, so their clocks can be compared. Times in different
+    /// groups cannot be compared.
     pub tied: usize,
-    /// How its clock went, in order.
+    /// The segments of this log's clock, in order.
     pub stretches: Vec<Stretch>,
 }
 
@@ -161,7 +164,7 @@ impl Part for Gathered {
 }
 
 impl Gathered {
-    /// Returns all that was audited for it: what is damaged may have held more.
+    /// Returns all files that were audited for this log. A damaged file may have contained more records.
     pub fn files(&self) -> impl Iterator<Item = &Log> {
         std::iter::once(&self.log).chain(&self.within)
     }
@@ -171,23 +174,23 @@ impl Gathered {
         &self.log.audit
     }
 
-    /// Returns the settings last recorded.
+    /// Returns the most recently recorded settings.
     pub const fn settings(&self) -> Option<&Settings> {
         self.log.audit.settings.as_ref()
     }
 
-    /// Returns the member whose log this is.
+    /// Returns the member that wrote this log.
     pub fn me(&self) -> Option<MemberId> {
         self.settings().map(|s| s.me)
     }
 
-    /// Returns the stamps of a record of this log as common time.
+    /// Converts the timestamp of a record of this log to common time.
     pub fn common(&self, seq: Seq, wall: WallNanos) -> i64 {
         let stretch = stretch_of(&self.stretches, seq).map(|at| &self.stretches[at]);
         wall.0 - stretch.map_or(0, |stretch| stretch.ahead_nanos)
     }
 
-    /// Returns the common time at which it happened, which may be before it was heard of.
+    /// Returns the common time at which an event happened, which may be before it was recorded.
     pub fn happened(&self, kept: &Kept) -> i64 {
         let Record { seq, boot, .. } = kept.record;
         let late = match &kept.record.event {
@@ -204,49 +207,49 @@ impl Gathered {
         walls.map(|(seq, wall)| (seq, self.common(seq, *wall)))
     }
 
-    /// Returns the wall clock of a record, if this log holds it.
+    /// Returns the wall clock of a record, if this log contains the record.
     pub fn wall_of(&self, seq: Seq) -> Option<WallNanos> {
         let at = usize::try_from(seq.0.checked_sub(self.audit().first?.0.0)?).ok()?;
         self.audit().walls.get(at).copied()
     }
 
-    /// Returns the common time of a record; what this log does not hold was long before.
+    /// Returns the common time of a record. A record that is not in this log gets a time in the distant past.
     pub fn at(&self, seq: Seq) -> i64 {
         self.common(seq, self.wall_of(seq).unwrap_or(WallNanos(0)))
     }
 
-    /// Returns how far this member's clock is ahead of the common time at the end of its log, nanoseconds.
+    /// Returns how far this member's clock is ahead of the common time at the end of its log, in nanoseconds.
     pub fn ahead_nanos(&self) -> i64 {
         self.stretches.last().map_or(0, |stretch| stretch.ahead_nanos)
     }
 
-    /// Returns the common time of its first record.
+    /// Returns the common time of the first record.
     pub fn begin(&self) -> Option<i64> {
         self.audit().first.map(|(seq, _)| self.at(seq))
     }
 
-    /// Returns the common time of its last record.
+    /// Returns the common time of the last record.
     pub fn end(&self) -> Option<i64> {
         self.audit().last.map(|(seq, _)| self.at(seq))
     }
 
-    /// Returns the probes of a member, each with the common time at which it was over.
+    /// Returns the probes of a member, each with the common time at which it completed.
     pub fn probes(&self, target: MemberId) -> impl DoubleEndedIterator<Item = (i64, &Glance)> {
         self.glances.iter().filter(move |g| g.target == target).map(|g| (self.at(g.seq), g))
     }
 
-    /// Returns the heartbeats of a member, each with the common time at which it was heard.
+    /// Returns the heartbeats of a member, each with the common time at which it was received.
     pub fn heartbeats(&self, from: MemberId) -> impl DoubleEndedIterator<Item = (i64, &Told)> {
         self.told.iter().filter(move |told| told.from == from).map(|told| (self.at(told.seq), told))
     }
 
-    /// Returns the last answer that this member had from `target` before a common instant.
+    /// Returns the last probe response that this member received from `target` before the common time `before`.
     pub fn last_answer(&self, target: MemberId, before: i64) -> Option<&Glance> {
         self.probes(target).rfind(|(at, g)| g.answered && *at <= before).map(|(_, g)| g)
     }
 }
 
-/// Returns how long so many heartbeats take, nanoseconds.
+/// Returns the duration of `count` heartbeat intervals, in nanoseconds.
 pub(super) fn heartbeats(settings: &Settings, count: u64) -> i64 {
     i64::try_from(settings.heartbeat_interval.0.saturating_mul(count)).unwrap_or(i64::MAX)
 }

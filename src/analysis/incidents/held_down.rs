@@ -1,5 +1,5 @@
-//! Owns when it was known that a primary is down, and why nobody stood afterwards. It must never take the verdict of one that
-//! was away for the first.
+//! Determines when the primary was known to be down, and why no member ran for election afterwards. The verdict of a member
+//! that was offline must never be mistaken for the first verdict.
 
 use super::clocks::tied;
 use super::gathered::Gathered;
@@ -10,12 +10,13 @@ use crate::events::{Decision, Event, MemberId, Settings};
 use crate::story::unelectable;
 use std::collections::BTreeSet;
 
-/// Returns since when a quorum held the primary down, as far as these logs tell.
+/// Returns the time at which a quorum first reported the primary as down, as far as these logs show it.
 pub(super) fn quorum_held_down(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<i64> {
     let needed = Quorum::of(settings).needed();
     let mut down: BTreeSet<MemberId> = BTreeSet::new();
     let (mut first, mut last) = (None, None);
-    // One whose log does not tell may have held it down long before the last of a quorum that does.
+    // A voter whose log does not cover the incident may have reported the primary as down long before the last voter of the
+    // quorum in these logs.
     let tells = |voter: MemberId| {
         let mut own = tied(logs, incident.tied).filter(|log| log.me() == Some(voter));
         own.any(|log| log.begin().is_some_and(|begin| begin <= incident.began))
@@ -36,7 +37,7 @@ pub(super) fn quorum_held_down(logs: &[Gathered], incident: &Incident, settings:
         if all_tell && down.len() >= needed {
             return Some(at);
         }
-        // Whoever asked the others did so after its own verdict, and they had theirs by then.
+        // The candidate started the pre-vote after reaching its own verdict, and the other voters had reached theirs by then.
         if holders(&k.record.event).len() >= needed {
             return if all_tell { last } else { first }.or(Some(at));
         }
@@ -44,7 +45,8 @@ pub(super) fn quorum_held_down(logs: &[Gathered], incident: &Incident, settings:
     None
 }
 
-/// Who held the primary down, by the word of a member that asked them: their logs may not be at hand.
+/// Returns the members that reported the primary as down, according to the candidate's record. Their own logs may not be
+/// available.
 const fn holders(event: &Event) -> &[MemberId] {
     match event {
         Event::Decided(
@@ -54,7 +56,8 @@ const fn holders(event: &Event) -> &[MemberId] {
     }
 }
 
-/// Returns who could not stand by a common instant, and why; `None` where somebody could, or nobody said so.
+/// Returns which members could not run for election by a common time, and why. Returns `None` if a member could run, or if no
+/// member recorded a reason.
 pub(super) fn could_not_stand(
     logs: &[Gathered],
     incident: &Incident,
@@ -76,5 +79,5 @@ pub(super) fn could_not_stand(
             Some(_) => return None,
         }
     }
-    (!who.is_empty()).then(|| format!("could not stand: {}", who.join(", ")))
+    (!who.is_empty()).then(|| format!("could not run for election: {}", who.join(", ")))
 }

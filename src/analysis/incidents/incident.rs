@@ -1,4 +1,4 @@
-//! Owns what an incident is to a reader of several logs: which of their records belong to it, by the common time.
+//! An incident as seen in several logs: the records that belong to it, ordered by common time.
 
 use super::clocks::tied_most;
 use super::gathered::{Gathered, Kept};
@@ -7,34 +7,34 @@ use crate::events::{MemberId, Term};
 use std::collections::BTreeSet;
 use std::ops::Deref;
 
-/// One record of one log, by its place.
+/// A reference to one record of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub at: i64,
     pub log: usize,
-    /// Which of its kept records.
+    /// The index into the log's `kept` records.
     pub kept: usize,
 }
 
-/// What happened to one primary, with the records that tell of it.
+/// What happened to one primary, with the records that describe it.
 #[derive(Clone, Debug)]
 pub struct Incident {
     case: Case,
-    /// Common time of the first sign that nobody took back; earlier ones may be among the marks.
+    /// The common time of the first sign of failure that was not retracted. The marks may include earlier signs.
     pub began: i64,
     /// Common time of the last mark.
     pub ended: i64,
-    /// What belongs to it, in order of common time.
+    /// The records of the incident, in order of common time.
     pub marks: Vec<Mark>,
-    /// What belongs to it, too, by clocks that nothing ties to those of the marks: nobody knows when it was.
+    /// Further records of the incident, whose time is unknown because their clocks cannot be compared with those of `marks`.
     pub undated: Vec<Mark>,
-    /// The number of the logs whose clocks are tied to those of the marks.
+    /// The clock group of the logs in `marks`.
     pub tied: usize,
-    /// Whether another took over, or nobody can write since.
+    /// Whether another member took over, or no member has accepted writes since.
     pub interrupted: bool,
 }
 
-/// What the records say by themselves.
+/// Gives access to the facts that the detector derived from the records.
 impl Deref for Incident {
     type Target = Case;
 
@@ -44,7 +44,7 @@ impl Deref for Incident {
 }
 
 impl Incident {
-    /// Makes one of its marks, in order, of which there is one at least.
+    /// Creates an incident from its marks, which must be in order and not empty.
     pub(super) fn new(logs: &[Gathered], case: Case, marks: Vec<Mark>) -> Self {
         let (began, ended) = (marks[0].at, case.latest);
         let mut incident =
@@ -53,12 +53,12 @@ impl Incident {
         incident
     }
 
-    /// Returns the common time at which these logs tell first that somebody won.
+    /// Returns the common time at which these logs first show an election winner.
     pub(super) fn told_at(&self, logs: &[Gathered]) -> Option<i64> {
         self.first_told(logs).map(|mark| mark.at)
     }
 
-    /// Returns the records that belong to it, each with its common time.
+    /// Returns the records of the incident, each with its common time.
     pub fn records<'a>(
         &'a self,
         logs: &'a [Gathered],
@@ -66,8 +66,8 @@ impl Incident {
         self.marks.iter().map(|mark| (mark.at, kept(logs, *mark)))
     }
 
-    /// Returns the mark at which the winner was announced, or first heard to be, if somebody won; of one that was never
-    /// announced, at which it was seen to be promoted.
+    /// Returns the mark at which the winner was announced or its announcement was first received, if there is a winner. For a
+    /// winner that was never announced, returns the mark at which its promotion was observed.
     pub(super) fn first_told(&self, logs: &[Gathered]) -> Option<Mark> {
         let (_, won) = self.winner?;
         let of_winner = || self.marks.iter().copied().filter(|m| kept(logs, *m).deed.term == Some(won));
@@ -76,7 +76,7 @@ impl Incident {
         told.or_else(|| of_winner().find(|m| what(m) == What::Promoted { done: true }))
     }
 
-    /// Returns who had won, and in which term, and was still being promoted when these logs end.
+    /// Returns the winner and its term, if the promotion was still in progress at the end of these logs.
     pub(super) fn promoting(&self, logs: &[Gathered]) -> Option<(MemberId, Term)> {
         if self.winner.is_some() {
             return None;
@@ -95,7 +95,7 @@ impl Incident {
         (goes_on && !fenced.contains(&last.who)).then_some((last.who, last.term?))
     }
 
-    /// Returns who suspected the primary when these logs end: neither came to a conclusion nor started anew.
+    /// Returns the members that suspect the primary at the end of these logs, and have neither reached a verdict nor restarted.
     pub fn suspects(&self, logs: &[Gathered]) -> Vec<MemberId> {
         let started_anew = |who: MemberId| {
             let own = self.marks.iter().rev().find(|m| {
@@ -107,7 +107,8 @@ impl Incident {
         self.suspected_by.iter().copied().filter(|who| !started_anew(*who)).collect()
     }
 
-    /// Puts the marks aside whose clocks can't be compared with those of most members; if in doubt, of who took over.
+    /// Moves the marks whose clocks cannot be compared with those of most members to `undated`. In a tie, the winner's clock is
+    /// the reference.
     fn set_aside_undated(&mut self, logs: &[Gathered]) {
         let of_winner = |m: &&Mark| {
             let deed = kept(logs, **m).deed;
@@ -134,7 +135,7 @@ pub fn kept(logs: &[Gathered], mark: Mark) -> &Kept {
     &logs[mark.log].kept[mark.kept]
 }
 
-/// Returns the terms whose winner was seen to be promoted, but is not told of by anybody: most members never knew of it.
+/// Returns the terms whose winner was seen to be promoted but was never announced. Most members never knew of such a primary.
 pub(super) fn silent_terms(logs: &[Gathered]) -> BTreeSet<Term> {
     let terms = |is: fn(&What) -> bool| {
         let deeds = logs.iter().flat_map(|log| &log.kept).map(|k| k.deed);

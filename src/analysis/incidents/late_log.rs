@@ -1,29 +1,31 @@
-//! Owns whether a take-over is told by a member that had been away meanwhile, and so only heard that it was over. It must
-//! never take the time of the news for the time of the take-over.
+//! Detects that a takeover is known only from a member that was offline at the time, and learned of it afterwards. The time of
+//! that notification must never be mistaken for the time of the takeover.
 
 use super::gathered::{Gathered, heartbeats};
 use super::incident::{Incident, Mark, kept};
 use crate::detection::What;
 use std::collections::BTreeSet;
 
-/// Whoever heard of the winner, or of its candidacy, so many heartbeats before the news was there as it took over.
+/// A member was online during the takeover if it received a message from the winner, or about its candidacy, within this many
+/// heartbeats before the announcement.
 const RECENT_HEARTBEATS: u64 = 5;
 
 impl Incident {
-    /// Returns the common time at which another took over; `None` too where these logs tell that it did, but not when.
+    /// Returns the common time at which another member took over. Also returns `None` if these logs show the takeover but not
+    /// its time.
     pub fn taken_over_at(&self, logs: &[Gathered]) -> Option<i64> {
         self.told_at(logs).filter(|_| back_too_late(logs, self).is_none())
     }
 }
 
-/// Returns the log that tells first who won, if its member was out of touch with the winner until then.
+/// Returns the first log that shows the winner, if that log's member had no contact with the winner until then.
 pub(super) fn back_too_late<'a>(logs: &'a [Gathered], incident: &Incident) -> Option<&'a Gathered> {
     let news = incident.first_told(logs)?;
     was_away(logs, incident, news).then(|| &logs[news.log])
 }
 
-/// Returns which logs are of members that were out of touch with the winner until they were told of it, or that began only
-/// afterwards.
+/// Returns the logs of the members that had no contact with the winner until they received its announcement, and the logs that
+/// began only after the takeover.
 pub(super) fn told_too_late(logs: &[Gathered], incident: &Incident) -> BTreeSet<usize> {
     let of_log = |log: usize| {
         incident.marks.iter().copied().find(|m| {
@@ -36,7 +38,7 @@ pub(super) fn told_too_late(logs: &[Gathered], incident: &Incident) -> BTreeSet<
     (0..logs.len()).filter(is_late).collect()
 }
 
-/// Whether the member that was told of the winner at a mark, and not before, was out of touch with it until then.
+/// Returns whether the member that first learned of the winner at the mark `news` had no contact with the winner until then.
 fn was_away(logs: &[Gathered], incident: &Incident, news: Mark) -> bool {
     let Some((winner, won)) = incident.winner else { return false };
     let (log, told) = (&logs[news.log], kept(logs, news));
@@ -48,7 +50,7 @@ fn was_away(logs: &[Gathered], incident: &Incident, news: Mark) -> bool {
         m.log == news.log && **m != news && deed.term == Some(won) && deed.what.is_of_election()
     };
     let took_part = incident.marks.iter().take_while(|m| **m != news).filter(is_of_election);
-    // A heartbeat that knows the winner already is the news itself.
+    // A heartbeat that already names the winner is the notification itself.
     let before = log.told.iter().filter(|t| t.seq < told.record.seq && t.from == winner && t.knows < won);
     !took_part.map(|m| m.at).chain(before.map(|t| log.at(t.seq))).any(is_recent)
 }

@@ -1,6 +1,5 @@
-//! Owns what may be lost with the old primary. How far it had written when it was last heard is a lower
-//! bound; an upper one is known only once somebody saw where its WAL ended. It must never make one of the
-//! other.
+//! Estimates the data that may be lost with the former primary. Its last known WAL position gives a lower bound. An upper bound
+//! is known only after a member has seen where its WAL ends. One bound must never be presented as the other.
 
 use super::candidates::asked_at;
 use super::clocks::tied;
@@ -14,34 +13,34 @@ use crate::events::{Decision, Event, Lsn, MemberId, Observation, PromotionOutcom
 use crate::story::{grouped, lost_transactions};
 use serde::Serialize;
 
-/// What may be lost.
+/// The data that may be lost.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Loss {
-    /// Bytes at least: of what the old primary was heard to have written; `None`: it was never heard.
+    /// The lower bound in bytes, based on the former primary's last known position; `None` if no position is known.
     pub bytes_min: Option<u64>,
-    /// Bytes at most; `None`: these logs do not tell where the old primary's WAL ended.
+    /// The upper bound in bytes; `None` if these logs do not show where the former primary's WAL ended.
     pub bytes_max: Option<u64>,
-    /// Where the old primary's WAL ended as it was last heard of before another took over.
+    /// The former primary's last known WAL position before another member took over.
     pub heard_at: Option<String>,
     pub heard_by: Option<String>,
-    /// When, since the first sign, nanoseconds.
+    /// When that position was received, in nanoseconds since the first sign of failure.
     pub heard_after_ns: Option<i64>,
-    /// How long before it stopped to write that was, if both are known, nanoseconds.
+    /// How long before the former primary stopped writing that position was received, in nanoseconds, if both times are known.
     pub heard_before_end_ns: Option<i64>,
-    /// Bytes of WAL past the fork that the old primary's own daemon saw last, if its log is at hand.
+    /// The bytes of WAL after the fork that the former primary's own daemon last saw, if its log is available.
     pub past_fork_bytes: Option<u64>,
-    /// Bytes past the fork that the old primary found when it was to follow.
+    /// The bytes of WAL after the fork that the former primary found when it tried to follow the new primary.
     pub found_bytes: Option<u64>,
-    /// Where the new timeline forked off.
+    /// The position at which the new timeline begins.
     pub forked_at: Option<String>,
-    /// Whether the old primary was seen or heard to be back, as a standby.
+    /// Whether the former primary is known to have returned as a standby.
     pub came_back: bool,
-    /// The committed transactions past the fork, as the headline has them.
+    /// The committed transactions after the fork, as shown in the headline.
     #[serde(skip)]
     pub count: Option<Count>,
 }
 
-/// Where the old primary's WAL ended, as somebody heard.
+/// A WAL position of the former primary that a member received.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     at: i64,
@@ -49,13 +48,14 @@ struct Heard {
     by: usize,
 }
 
-/// Reckons what may be lost; `stopped` is the common time at which the old primary stopped to write.
+/// Estimates the data that may be lost. `stopped` is the common time at which the former primary stopped writing.
 pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>) -> Option<Loss> {
     let (winner, won) = incident.winner?;
     let (old, tenure) = incident.about;
     let marks = || incident.records(logs);
     let fork = fork_of(logs, won);
-    // A winner that follows on a line from before the old primary's own has nothing of what that one wrote.
+    // A winner that continues a timeline from before the former primary's own has none of the WAL that the former primary
+    // wrote.
     let own_line = fork.zip(fork_of(logs, tenure)).and_then(|(new, own)| {
         let is_left = new.opened.is_some_and(|opened| opened < tenure);
         is_left.then_some(own.at.min(new.at))
@@ -69,7 +69,7 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
         _ => None,
     });
     let conceded = conceded.max().filter(|bytes| *bytes > 0);
-    // Those who voted reckoned with the primary that they knew of, which is then another.
+    // In that case the voters computed the loss against the primary that they knew, which is a different one.
     let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none());
     let forked = own_line.or(fork.map(|fork| fork.at));
     let end = incident.told_at(logs).unwrap_or(incident.ended);
@@ -83,7 +83,7 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
     let heard_past = heard.zip(forked).map(|(heard, fork)| heard.lsn.bytes_since(fork));
     let came_back_whole =
         own_line.is_none() && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
-    // Before it has replayed all that it has, it can't tell where its WAL ends.
+    // The former primary does not know where its WAL ends until it has replayed all of it.
     let exact =
         found.filter(|_| settled(logs, incident).next().is_some()).or_else(|| came_back_whole.then_some(0));
     let bytes_min = exact.or(reckoned.max(heard_past).max(past_fork).max(found));
@@ -106,11 +106,12 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
 #[derive(Clone, Copy, Debug)]
 struct Fork {
     at: Lsn,
-    /// The term in which the line that it left was opened, if that is told.
+    /// The term in which the parent timeline was created, if known.
     opened: Option<Term>,
 }
 
-/// Where the winner of a term left the line of history before it: as announced, as promoted, or as it stood for votes.
+/// Returns where the winner of a term forked from the previous timeline. The source is its announcement, else its promotion,
+/// else its vote request.
 fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     let events = || {
         let kept = logs.iter().flat_map(|log| &log.kept);
@@ -136,12 +137,12 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     announced.or(promoted).or(stood)
 }
 
-/// The log of a member, if it can be said when its records were.
+/// Returns the log of a member, if its clock can be compared with the incident's.
 fn log_of<'a>(logs: &'a [Gathered], incident: &Incident, member: MemberId) -> Option<&'a Gathered> {
     tied(logs, incident.tied).find(|log| log.me() == Some(member))
 }
 
-/// The last that any log at hand heard of where a primary's WAL ended, by a probe or a heartbeat.
+/// Returns the former primary's last known WAL position in any available log, from a probe or a heartbeat.
 fn last_heard(logs: &[Gathered], incident: &Incident, end: i64) -> Option<Heard> {
     let old = incident.about.0;
     let of = |(by, log): (usize, &Gathered)| {
@@ -156,8 +157,8 @@ fn last_heard(logs: &[Gathered], incident: &Incident, end: i64) -> Option<Heard>
     dated.filter_map(of).max_by_key(|heard| (heard.lsn, heard.at))
 }
 
-/// Returns when the old primary was back, as a standby that had replayed all that it has, and where its WAL ended then. It
-/// may be back before another takes over: as a standby it writes nothing any more.
+/// Returns the times at which the former primary was seen as a standby that had replayed all of its WAL, each with the end of
+/// its WAL. It may return before another member takes over, because a standby writes no more WAL.
 fn settled(logs: &[Gathered], incident: &Incident) -> impl DoubleEndedIterator<Item = (i64, Option<Lsn>)> {
     let (old, began) = (incident.about.0, incident.began);
     let log = log_of(logs, incident, old);
@@ -165,7 +166,7 @@ fn settled(logs: &[Gathered], incident: &Incident) -> impl DoubleEndedIterator<I
     seen.filter(move |(at, g)| began < *at && g.in_recovery && g.waits_for_wal).map(|(at, g)| (at, g.lsn))
 }
 
-/// Whether all that the old primary has ends at the fork or before: seen by its own daemon before it was attached to the
+/// Returns whether the former primary's WAL ends at or before the fork, as seen by its own daemon before it was attached to the
 /// new timeline.
 fn ended_by(logs: &[Gathered], incident: &Incident, fork: Lsn) -> bool {
     let is_order = |k: &Kept| k.deed.who == incident.about.0 && k.deed.what == What::FollowOrdered;
@@ -174,7 +175,7 @@ fn ended_by(logs: &[Gathered], incident: &Incident, fork: Lsn) -> bool {
     last.and_then(|(_, lsn)| lsn).is_some_and(|lsn| lsn <= fork)
 }
 
-/// Whether the old primary ran as a standby after another had taken over.
+/// Returns whether the former primary ran as a standby after another member had taken over.
 fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
     let old = incident.about.0;
     tied(logs, incident.tied).any(|log| {
@@ -183,72 +184,77 @@ fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
     })
 }
 
-/// What was lost, in words.
+/// Describes the lost data.
 pub fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
     let mut words = Vec::new();
-    let at = loss.forked_at.as_deref().unwrap_or("the fork");
+    let at = loss.forked_at.as_deref().unwrap_or("the fork point");
     if let Some(count) = loss.count {
         let size = loss.bytes_max.map_or_else(String::new, |bytes| format!(", in {} bytes", grouped(bytes)));
         return vec![format!(
-            "{}{size}: counted in the WAL that {old} wrote past {at}, where the new timeline begins",
+            "{}{size}: counted in the WAL that {old} wrote after {at}, where the new timeline begins",
             lost_transactions(count)
         )];
     }
     match (loss.bytes_max, loss.bytes_min) {
         (Some(0), _) => {
             words.push(format!(
-                "nothing: the WAL of {old} was seen not to go past {at}, where the new timeline begins"
+                "nothing: the WAL of {old} ends at or before {at}, where the new timeline begins"
             ));
             return words;
         }
         (Some(bytes), _) => {
             words.push(format!(
-                "{} bytes of WAL: so far past {at}, where the new timeline begins, {old} was when it was to follow",
+                "{} bytes of WAL: {old} had this much WAL after {at}, where the new timeline begins, when it tried \
+                 to follow the new primary",
                 grouped(bytes)
             ));
             return words;
         }
         (None, Some(0)) => {
             words.push(format!(
-                "not known, at least 0 bytes: the new primary has all that {old} was last heard to have written"
+                "not known, possibly nothing: the new primary has all WAL up to the last known position of {old}"
             ));
         }
         (None, Some(bytes)) => {
-            words.push(format!("at least {} bytes of what {old} was heard to have written", grouped(bytes)));
+            words.push(format!(
+                "at least {} bytes of WAL, based on the last known position of {old}",
+                grouped(bytes)
+            ));
         }
         (None, None) => {
-            words.push(format!("not known: how much {old} had written last is not in these logs"))
+            words.push(format!("not known: these logs do not contain the last WAL position of {old}"))
         }
     }
     if let (Some(heard), Some(by), Some(after)) = (&loss.heard_at, &loss.heard_by, loss.heard_after_ns) {
         let when = match loss.heard_before_end_ns {
-            Some(before) => format!("{} before it stopped", span(before)),
-            None if after < 0 => format!("{} before the first sign", span(-after)),
-            None => format!("{} after the first sign", span(after)),
+            Some(before) => format!("{} before the writes stopped", span(before)),
+            None if after < 0 => format!("{} before the first sign of failure", span(-after)),
+            None => format!("{} after the first sign of failure", span(after)),
         };
-        words.push(format!(
-            "{old} was last heard at {heard} by {by}, {when}; the new timeline begins at {at}"
-        ));
+        words.push(format!("{by} last saw {old} at {heard}, {when}; the new timeline begins at {at}"));
         words.push(if loss.came_back {
             format!(
-                "where the WAL of {old} ended as it came back is not in these logs: no upper bound follows from them, unless \
-                 replication was synchronous"
+                "these logs do not show where the WAL of {old} ended when it returned, so they give no upper bound \
+                 for the loss, unless replication was synchronous"
             )
         } else {
             format!(
-                "what {old} wrote after that is not known until it comes back, unless replication was synchronous: no upper \
-                 bound follows from these logs"
+                "any WAL that {old} wrote after that is unknown until it returns, so these logs give no upper bound \
+                 for the loss, unless replication was synchronous"
             )
         });
     }
     if let Some(bytes) = loss.found_bytes {
         words.push(format!(
-            "when it was to follow, {old} held {} bytes past {at}, and had not replayed all yet",
+            "when {old} tried to follow the new primary, it had {} bytes of WAL after {at} and had not finished replay",
             grouped(bytes)
         ));
     }
     if let Some(bytes @ 1..) = loss.past_fork_bytes {
-        words.push(format!("its own daemon had last seen {} bytes past {at}", grouped(bytes)));
+        words.push(format!(
+            "the former primary's own daemon last saw {} bytes of WAL after {at}",
+            grouped(bytes)
+        ));
     }
     words
 }

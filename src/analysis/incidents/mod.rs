@@ -1,4 +1,5 @@
-//! Incidents: what interrupted service, or might have; who saw it, who decided what, and what it cost.
+//! Incidents: events that interrupted the service or could have. For each, the analysis shows what the members saw, what they
+//! decided, and what was lost.
 
 mod candidates;
 mod cause;

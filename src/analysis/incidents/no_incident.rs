@@ -1,5 +1,5 @@
-//! Owns what is said of logs without an incident. Where they begin only after somebody had taken over, it must say so: whoever
-//! asks after that failover looks into the wrong log.
+//! The message for logs without an incident. If the logs begin only after a takeover, the message must say so, because an
+//! operator who is looking for that failover has the wrong log.
 
 use super::gathered::{Gathered, Kept, heartbeats};
 use crate::analysis::time;
@@ -8,32 +8,32 @@ use crate::events::{Announcement, Decision, Event, LogFound, Observation};
 use pgfo_replay::WallNanos;
 use std::path::PathBuf;
 
-/// What a member learns within so many heartbeats from the beginning of its log was so before.
+/// A primary that a member learns of within this many heartbeats from the start of its log was elected before the log began.
 const FIRST_HEARTBEATS: u64 = 5;
 
-/// Returns it as a sentence.
+/// Returns the message for logs without an incident.
 pub fn no_incident(logs: &[Gathered]) -> String {
-    let none = "no incident: nobody held a primary down within these logs";
+    let none = "no incident: no member reported a primary as down in these logs";
     let begun = logs.iter().filter_map(|log| Some((log.begin()?, log))).min_by_key(|(at, _)| *at);
     let told = begun.and_then(|(at, log)| {
-        // One that forked off no line was the first of all.
+        // A primary without a parent timeline was the cluster's first primary.
         let known = known_at_first(log, at).filter(|a| a.forked.is_some())?;
         let settings = log.settings()?;
         let (winner, me) = (settings.name(known.primary), settings.name(settings.me));
         let earlier = match log_before(log) {
-            Some(path) => format!("an earlier log of {me}, {},", path.display()),
-            None => format!("an earlier log of {me}, if it was kept,"),
+            Some(path) => format!("an earlier event log of {me}, {},", path.display()),
+            None => format!("an earlier event log of {me}, if it was kept,"),
         };
         let (begins, term) = (time(WallNanos(at)), known.term);
         Some(format!(
-            "{none}, which begin at {begins}, after {winner} had become the primary of term {term}; {earlier} tells of \
-             that, or another member's"
+            "{none}, which begin at {begins}, after {winner} had become the primary of term {term}; that takeover is \
+             recorded in {earlier} or in another member's log"
         ))
     });
     told.unwrap_or_else(|| none.to_owned())
 }
 
-/// The newest primary that a member knew of as its log began, or heard of at once.
+/// Returns the latest primary that a member knew when its log began, or learned of immediately afterwards.
 fn known_at_first(log: &Gathered, begin: i64) -> Option<Announcement> {
     let recent = heartbeats(log.settings()?, FIRST_HEARTBEATS);
     let learned = |k: &Kept| match &k.record.event {
@@ -45,7 +45,7 @@ fn known_at_first(log: &Gathered, begin: i64) -> Option<Announcement> {
     log.resumed.into_iter().chain(learned).max_by_key(|a| a.term)
 }
 
-/// Returns where the log is that a member had before, if that is known: where its daemon put it, or beside this one.
+/// Returns the path of the member's previous log, if known: the path that the daemon moved it to, or a path next to this log.
 fn log_before(log: &Gathered) -> Option<PathBuf> {
     let started = log.kept.iter().find(|k| k.deed.what == What::Started);
     if let Some(Event::Observed(Observation::ProcessStarted(start))) = started.map(|k| &k.record.event)

@@ -1,5 +1,6 @@
-//! Owns the page about a cluster in which nobody is a primary, and nobody knows who was: every log was lost, say, and
-//! nobody was elected since. It must never speak where a member knows of a primary: an incident tells of that one.
+//! The report about a cluster that has no primary and in which no member knows of a former primary, for example because every
+//! log was lost and no member was elected since. This report must never appear if a member knows of a primary, because an
+//! incident covers that case.
 
 use super::clocks::clock_words;
 use super::clocks::{tied, tied_most};
@@ -8,10 +9,10 @@ use super::outage::{Outage, last_writing, since_words};
 use super::page::{Kind, Page};
 use super::why_not::where_all_stand;
 
-/// Nobody is missed who was not seen for less than so many heartbeats: a cluster that starts has no primary yet.
+/// A missing primary is reported only after this many heartbeats, because a cluster that is starting has no primary yet.
 const STARTING_HEARTBEATS: u64 = 10;
 
-/// Returns it; `None` where somebody took writes as the logs end, or some member knows of a primary.
+/// Returns the report, or `None` if a member accepts writes at the end of the logs or knows of a primary.
 pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
     let settings = logs.iter().find_map(Gathered::settings)?;
     if logs.iter().any(|log| log.known.is_some()) {
@@ -33,10 +34,10 @@ pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
         at_most_ns: writing.map(|at| end - at),
         within_reach: None,
     };
-    let words = since_words("nobody was seen to take writes", since, end - since);
+    let words = since_words("no member has been seen to accept writes", since, end - since);
     Some(Page {
         headline: format!(
-            "no primary: at the end of these logs nobody is one, and no member knows who was; {words}"
+            "no primary: at the end of these logs the cluster has no primary, and no member knows of a former one; {words}"
         ),
         why_not: where_all_stand(logs, settings),
         write_outage: Some(outage),

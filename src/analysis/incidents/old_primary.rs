@@ -1,4 +1,4 @@
-//! Owns what became of the old primary after another had taken over, as far as the logs at hand tell.
+//! Describes the state of the former primary after another member took over, as far as the available logs show it.
 
 use super::clocks::tied;
 use super::gathered::{Gathered, Kept, Told};
@@ -7,11 +7,11 @@ use crate::analysis::span;
 use crate::detection::What;
 use crate::events::{Event, MemberId, Observation, Settings};
 
-/// Returns it in words; `None` where nobody else took over.
+/// Returns the description, or `None` if no other member took over.
 pub(super) fn became(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<String> {
     let (winner, _) = incident.winner?;
     let old = incident.about.0;
-    // What its own log tells of it can't be said to be before or after.
+    // If its clock cannot be compared, the records in its own log cannot be placed before or after the takeover.
     let is_undated = logs.iter().any(|log| log.me() == Some(old) && log.tied != incident.tied);
     if winner == old || is_undated {
         return None;
@@ -25,42 +25,43 @@ pub(super) fn became(logs: &[Gathered], incident: &Incident, settings: &Settings
     let at = |at: i64| format!("+{}", span(at - incident.began));
     let of_postgres = match (last, stopped) {
         _ if writes_on(logs, incident, old, taken) => {
-            "still took writes when these logs end: stop it, and keep its data until you have compared them"
+            "was still accepting writes at the end of these logs: stop it, and keep its data until you have compared \
+             it with the new primary's"
                 .to_owned()
         }
         (Some((when, k)), _) => match k.deed.what {
-            What::Followed { .. } => format!("follows the new primary since {}", at(when)),
+            What::Followed { .. } => format!("has followed the new primary since {}", at(when)),
             What::FollowRefused { .. } => {
-                "stays read-only: its WAL went past the fork, it needs a rewind or a new base backup"
+                "remains read-only: it has WAL after the fork point and needs a rewind or a new base backup"
                     .to_owned()
             }
             What::PostmasterSeen { sealed: true } => {
                 match streams_since(tied(logs, incident.tied), old, winner, when) {
-                    Some(since) => format!("runs again, and follows the new primary since {}", at(since)),
-                    None => format!("runs again, read-only, since {}", at(when)),
+                    Some(since) => format!("is running again and has followed the new primary since {}", at(since)),
+                    None => format!("has been running again, read-only, since {}", at(when)),
                 }
             }
             What::FenceEnded { complete: true } => format!("was sealed and stopped at {}", at(when)),
-            _ => format!("was to be fenced at {}, and was not seen to end", at(when)),
+            _ => format!("was ordered to be fenced at {}, but these logs do not show that it stopped", at(when)),
         },
         (None, stopped) => match (heard_back(logs, incident, taken), stopped) {
             (Some((when, true)), _) => {
-                format!("runs again, and follows the new primary since {}", at(when))
+                format!("is running again and has followed the new primary since {}", at(when))
             }
-            (Some((when, false)), _) => format!("runs again, read-only, since {}", at(when)),
+            (Some((when, false)), _) => format!("has been running again, read-only, since {}", at(when)),
             (None, Some((when, _))) => {
-                format!("was sealed and stopped at {}; it did not come back within these logs", at(when))
+                format!("was sealed and stopped at {}; it did not restart before the end of these logs", at(when))
             }
-            (None, None) => "is not told of: nobody saw it end, or come back, within these logs".to_owned(),
+            (None, None) => "is in an unknown state: these logs do not show that it stopped or restarted".to_owned(),
         },
     };
     Some(format!(
-        "PostgreSQL on {name}, the old primary, {of_postgres}; {}",
+        "PostgreSQL on {name}, the former primary, {of_postgres}; {}",
         daemon(logs, incident, settings, taken)
     ))
 }
 
-/// Whether the last answer of the old primary, long after another had taken over, was that of a primary.
+/// Returns whether the former primary's last probe response, after another member had taken over, was that of a primary.
 fn writes_on(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) -> bool {
     let answers = tied(logs, incident.tied).flat_map(|log| log.probes(old)).filter(|(_, g)| g.answered);
     let last = answers.max_by_key(|(at, _)| *at).filter(|(at, g)| *at > taken && g.writes());
@@ -71,8 +72,8 @@ fn writes_on(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) 
     last.is_some_and(|(at, _)| !ended(at))
 }
 
-/// The last that tells what state the old primary's PostgreSQL is in. A daemon that starts finds a PostgreSQL that ran all
-/// the time: it does not run again then.
+/// Returns the last mark that shows the state of the former primary's PostgreSQL. A daemon that starts also finds an instance
+/// that was running all the time, which does not count as a restart of PostgreSQL.
 fn last_state(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) -> Option<Mark> {
     let tells =
         |m: &&Mark| m.at >= taken && kept(logs, **m).deed.who == old && tells(&kept(logs, **m).deed.what);
@@ -81,20 +82,21 @@ fn last_state(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64)
     })
 }
 
-/// Since when the old primary was heard to run as a standby, and whether it follows: all that is known without its own log.
+/// Returns since when the former primary's heartbeats show a standby, and whether it follows the new primary. Nothing more is
+/// known without its own log.
 fn heard_back(logs: &[Gathered], incident: &Incident, taken: i64) -> Option<(i64, bool)> {
     let (_, won) = incident.winner?;
     let told = tied(logs, incident.tied).flat_map(|log| log.heartbeats(incident.about.0));
     let mut told: Vec<(i64, &Told)> = told.filter(|(at, _)| taken <= *at).collect();
     told.sort_by_key(|(at, _)| *at);
-    // As it was at the end.
+    // Only the state at the end of the logs counts.
     told.last().filter(|(_, last)| last.standby)?;
     let follows = told.iter().find(|(_, told)| told.streams && told.knows >= won);
     let back = told.iter().find(|(_, told)| told.standby)?;
     Some((follows.unwrap_or(back).0, follows.is_some()))
 }
 
-/// When the WAL receiver of a member was first seen to stream from another, after a common instant.
+/// Returns when the WAL receiver of `member` was first seen to stream from `from`, after the common time `after`.
 fn streams_since<'a>(
     mut logs: impl Iterator<Item = &'a Gathered>,
     member: MemberId,
@@ -106,7 +108,8 @@ fn streams_since<'a>(
     streams.map(|seen| log.at(seen.seq)).find(|at| *at >= after)
 }
 
-/// Whether the postmaster that is found is the one that was there before, as far as its own log tells.
+/// Returns whether the postmaster at the mark `found` is the same process as at the mark `before`, as far as the member's own
+/// log shows it.
 fn ran_on(logs: &[Gathered], before: Mark, found: Mark) -> bool {
     let is_found = matches!(kept(logs, found).deed.what, What::PostmasterSeen { .. });
     let was_up = matches!(kept(logs, before).deed.what, What::Followed { .. } | What::PostmasterSeen { .. });
@@ -128,7 +131,7 @@ fn ran_on(logs: &[Gathered], before: Mark, found: Mark) -> bool {
         && !log.kept[before.kept..found.kept].iter().any(ended)
 }
 
-/// Whether it tells what state the old primary's PostgreSQL is in.
+/// Returns whether the action shows the state of the former primary's PostgreSQL.
 const fn tells(what: &What) -> bool {
     matches!(
         what,
@@ -140,25 +143,25 @@ const fn tells(what: &What) -> bool {
     )
 }
 
-/// When the daemon beside it was last heard.
+/// Describes when the former primary's daemon was last known to be running.
 fn daemon(logs: &[Gathered], incident: &Incident, settings: &Settings, taken: i64) -> String {
     let old = incident.about.0;
     let end = tied(logs, incident.tied).filter_map(Gathered::end).max().unwrap_or(incident.ended);
     let own = tied(logs, incident.tied).filter(|log| log.me() == Some(old)).filter_map(Gathered::end);
     let heard = tied(logs, incident.tied).filter_map(|log| log.heartbeats(old).last().map(|(at, _)| at));
     match own.chain(heard).max() {
-        None => "its daemon was never heard in these logs".to_owned(),
+        None => "these logs contain no heartbeat from its daemon".to_owned(),
         Some(last) if end - last <= 2 * i64::try_from(settings.heartbeat_interval.0).unwrap_or(i64::MAX) => {
             let started = incident
                 .records(logs)
                 .rfind(|(at, k)| *at > taken && k.deed.who == old && k.deed.what == What::Started);
             let again = started.map_or(String::new(), |(at, _)| {
-                format!("started again at +{} and ", span(at - incident.began))
+                format!("was restarted at +{} and ", span(at - incident.began))
             });
-            format!("its daemon {again}was there until these logs end")
+            format!("its daemon {again}was running at the end of these logs")
         }
         Some(last) => format!(
-            "its daemon was last heard at {}{}, and not again until these logs end, {} later",
+            "its daemon was last seen at {}{}, and not again before the end of these logs, {} later",
             if last < incident.began { "" } else { "+" },
             span(last - incident.began),
             span(end - last)

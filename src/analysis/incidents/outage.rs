@@ -1,5 +1,5 @@
-//! Owns for how long nobody could write: from the old primary's end to the new one's beginning, or to the end of the
-//! logs. Where only the last answer is known and not the end, it must say so.
+//! Determines the length of the write outage: from the former primary's last write to the new primary's first write, or to the
+//! end of the logs. If only the last probe response is known and not the actual end, the result must say so.
 
 use super::cause::{Why, cause};
 use super::clocks::tied;
@@ -13,61 +13,66 @@ use pgfo_replay::WallNanos;
 use serde::Serialize;
 use std::ops::Range;
 
-/// A daemon that looked at its PostgreSQL within so many tenths of a heartbeat was not late: it looks with every one.
+/// A daemon probes its PostgreSQL at every heartbeat. It was on time if its last probe is at most this many tenths of a
+/// heartbeat interval old.
 const PROMPT_TENTHS: u64 = 13;
 
-/// A standby may notice the end of its upstream so much earlier than the daemon beside that one.
+/// A standby may notice the loss of its upstream server this much earlier than the upstream server's own daemon.
 const AT_ONCE_NANOS: i64 = 100_000_000;
 
-/// A primary that was not seen to write for so many heartbeats before the logs end does not write.
+/// A primary that was not seen to accept writes for this many heartbeats before the end of the logs counts as not accepting
+/// writes.
 const SILENT_HEARTBEATS: u64 = 3;
 
-/// A time without a primary that takes writes.
+/// A period without a primary that accepts writes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Outage {
-    /// When the old primary was last seen to take writes, since the first sign, nanoseconds.
+    /// When the former primary was last seen to accept writes, in nanoseconds since the first sign of failure.
     pub seen_writing_ns: Option<i64>,
-    /// When it certainly took none any more, since the first sign, nanoseconds.
+    /// When the former primary had certainly stopped accepting writes, in nanoseconds since the first sign of failure.
     pub stopped_ns: Option<i64>,
-    /// When the new one took writes at the latest, since the first sign, nanoseconds; `None`: nobody did until these logs end.
+    /// The latest time at which the new primary began to accept writes, in nanoseconds since the first sign of failure. `None`
+    /// if no member did before the end of these logs.
     pub ended_ns: Option<i64>,
-    /// At least so long, nanoseconds; `None`: not known.
+    /// The lower bound of the length, in nanoseconds; `None` if unknown.
     pub at_least_ns: Option<i64>,
-    /// At most so long, nanoseconds; `None`: not known.
+    /// The upper bound of the length, in nanoseconds; `None` if unknown.
     pub at_most_ns: Option<i64>,
-    /// For clients that still reached an old primary which was cut off: it took their writes until it was fenced, in vain.
+    /// The outage for clients that could still reach a partitioned former primary. That primary accepted their writes until it
+    /// was fenced, and those writes are lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub within_reach: Option<WithinReach>,
 }
 
-/// The time without a primary for clients on the side of one that was cut off.
+/// The write outage for clients on the former primary's side of a network partition.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct WithinReach {
-    /// The old primary.
+    /// The former primary.
     pub of: String,
-    /// At least so long, nanoseconds.
+    /// The lower bound of the length, in nanoseconds.
     pub at_least_ns: i64,
-    /// At most so long, nanoseconds.
+    /// The upper bound of the length, in nanoseconds.
     pub at_most_ns: i64,
 }
 
-/// When the old primary took no writes any more.
+/// The time at which the former primary stopped accepting writes.
 #[derive(Clone, Copy)]
 struct End {
     at: i64,
-    /// Whether others only heard of it: then it may have been earlier.
+    /// Whether the time comes from another member's log. In that case the primary may have stopped earlier.
     heard: bool,
 }
 
-/// Returns the outage of an incident that somebody won, or that goes on.
+/// Returns the outage of an incident that has a winner or is still in progress.
 pub(super) fn outage(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<Outage> {
     let Some(winner) = incident.winner else { return ongoing(logs, incident, settings) };
     let begins = beginning(logs, incident.tied, winner.1)?;
     let old = incident.about.0;
-    // Who won anew may have been seen to take writes again before it was heard to.
+    // A re-elected primary may have been seen to accept writes again before its announcement arrived.
     let stood = || incident.records(logs).find(|(_, k)| k.deed.term == Some(winner.1)).map(|(at, _)| at);
     let until = if winner.0 == old { stood().unwrap_or(begins.latest) } else { begins.latest };
-    // What an old primary took that was cut off, nobody has any more: it served for as long as others saw it.
+    // The writes that a partitioned former primary accepted are lost, so it counts as serving only while other members could
+    // reach it.
     let why = cause(logs, incident, settings).map(|cause| cause.kind);
     let is_apart = winner.0 != old && why.is_some_and(Why::is_cut_off);
     let seers = tied(logs, incident.tied).filter(|log| !is_apart || log.me() != Some(old));
@@ -84,10 +89,10 @@ pub(super) fn outage(logs: &[Gathered], incident: &Incident, settings: &Settings
         let wrote = last_written((logs, incident), own(), Some(old), until)?;
         let of = settings.name(old).to_owned();
         let Some(End { at: fenced, .. }) = self::stopped(logs, incident, Some(wrote), begins.latest) else {
-            // It wrote on beside the new one.
+            // The former primary kept accepting writes alongside the new primary.
             return Some(WithinReach { of, at_least_ns: 0, at_most_ns: 0 });
         };
-        // Its daemon looks with every heartbeat, and the guard ends what still serves.
+        // Its daemon probes it at every heartbeat, and the guard stops an instance that is still serving.
         let is_prompt = fenced - wrote <= heartbeats(settings, PROMPT_TENTHS) / 10;
         let at_least_ns = (begins.earliest.unwrap_or(fenced) - fenced).max(0);
         let at_most_ns = (begins.latest - if is_prompt { fenced } else { wrote }).max(at_least_ns);
@@ -103,7 +108,7 @@ pub(super) fn outage(logs: &[Gathered], incident: &Incident, settings: &Settings
     })
 }
 
-/// The outage of an incident that nobody won, if nobody was seen to take writes again.
+/// Returns the outage of an incident without a winner, if no member was seen to accept writes again.
 fn ongoing(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<Outage> {
     let end = tied(logs, incident.tied).filter_map(Gathered::end).max()?;
     let writing = last_written((logs, incident), tied(logs, incident.tied), None, end);
@@ -124,8 +129,8 @@ fn ongoing(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Optio
     })
 }
 
-/// Whether the old primary took writes right until it was seen to end: its own daemon was there and did not stand still, so
-/// that it saw the end as it came.
+/// Returns whether the former primary accepted writes right up to its observed end. That holds if its own daemon was running
+/// and not stalled, and therefore saw the end immediately.
 fn is_witnessed(logs: &[Gathered], incident: &Incident, settings: &Settings, stopped: Option<End>) -> bool {
     let Some(End { at, heard: false }) = stopped else { return false };
     let old = incident.about.0;
@@ -135,7 +140,8 @@ fn is_witnessed(logs: &[Gathered], incident: &Incident, settings: &Settings, sto
         let starts = log.kept.iter().filter(|k| k.deed.what == What::Started);
         starts.map(|k| log.at(k.record.seq))
     });
-    // One that stood still for less than a heartbeat may have missed no look, but others noticed before it did.
+    // A daemon that was stalled for less than a heartbeat may have missed no probe, but other members then noticed the failure
+    // first.
     let is_earlier = |(seen, k): (i64, &Kept)| {
         k.deed.who != old && k.deed.what == What::Sign && looked <= seen && seen < at - AT_ONCE_NANOS
     };
@@ -144,8 +150,8 @@ fn is_witnessed(logs: &[Gathered], incident: &Incident, settings: &Settings, sto
         && !incident.records(logs).any(is_earlier)
 }
 
-/// Returns when the old primary, or anybody, last took writes before a common instant, as far as these logs tell: it did when
-/// its own reign began, whatever was seen of it in an earlier one.
+/// Returns when the member `who`, or any member, last accepted writes before a common time, as far as these logs show it. A
+/// primary accepted writes at the start of its term, regardless of what was seen in an earlier term.
 fn last_written<'a>(
     (all, incident): (&[Gathered], &Incident),
     logs: impl Iterator<Item = &'a Gathered> + Clone,
@@ -157,7 +163,7 @@ fn last_written<'a>(
     last_within(logs, who, begun.unwrap_or(i64::MIN)..before).or(begun)
 }
 
-/// Returns when a member, or anybody, was last seen to take writes before a common instant.
+/// Returns when the member `who`, or any member, was last seen to accept writes before a common time.
 pub(super) fn last_writing<'a>(
     logs: impl Iterator<Item = &'a Gathered> + Clone,
     who: Option<MemberId>,
@@ -173,12 +179,12 @@ fn last_within<'a>(
 ) -> Option<i64> {
     let is_meant = |member: MemberId| who.is_none_or(|who| who == member);
     let seen = logs.clone().filter_map(|log| {
-        // The answer may have been on its way for as long as the probe took.
+        // The response may be as old as the duration of the probe.
         let at = |g: &Glance| log.at(g.seq).saturating_sub_unsigned(g.took.0);
         let mut answers = log.glances.iter().rev().map(|g| (at(g), g));
         answers.find(|(at, g)| is_meant(g.target) && g.writes() && when.contains(at))
     });
-    // A heartbeat may come long after it was true: it counts only where nobody had an answer.
+    // A heartbeat may arrive long after it was sent, so it counts only if no member has a probe response.
     let heard = || {
         let told = logs.clone().flat_map(|log| log.told.iter().map(|t| (log.at(t.seq), t)));
         told.filter(|(at, t)| is_meant(t.from) && t.lsn.is_some() && when.contains(at))
@@ -188,7 +194,8 @@ fn last_within<'a>(
     seen.map(|(at, _)| at).max().or_else(heard)
 }
 
-/// The first that ended the old primary after it was last seen: what came before, it had survived.
+/// Returns the first event that stopped the former primary after it was last seen to accept writes. The primary had survived
+/// all earlier events.
 fn stopped(logs: &[Gathered], incident: &Incident, writing: Option<i64>, before: i64) -> Option<End> {
     let stopped = incident.records(logs).find(|(at, k)| {
         k.deed.who == incident.about.0
@@ -199,7 +206,7 @@ fn stopped(logs: &[Gathered], incident: &Incident, writing: Option<i64>, before:
     stopped.map(|(at, k)| End { at, heard: k.deed.heard })
 }
 
-/// When others first lost the old primary after they last saw it.
+/// Returns when other members first lost contact with the former primary after they last saw it.
 fn lost_by_others(logs: &[Gathered], incident: &Incident, seen: Option<i64>) -> Option<End> {
     let lost = incident.records(logs).find(|(at, k)| {
         seen.is_none_or(|seen| seen <= *at) && k.deed.who != incident.about.0 && k.deed.what.is_doubt()
@@ -207,7 +214,7 @@ fn lost_by_others(logs: &[Gathered], incident: &Incident, seen: Option<i64>) -> 
     lost.map(|(at, _)| End { at, heard: true })
 }
 
-/// Whether a primary takes no writes from here on. While its fence is under way, it may still.
+/// Returns whether a primary accepts no writes after this event. It may still accept writes while its fence is in progress.
 const fn stops(what: &What, event: &Event) -> bool {
     matches!(
         what,
@@ -219,57 +226,57 @@ const fn stops(what: &What, event: &Event) -> bool {
     ) || matches!(event, Event::Observed(Observation::PostmasterGone { .. }))
 }
 
-/// `nobody could write for 2.717 s`.
+/// Returns a clause such as `writes were unavailable for 2.717 s`.
 pub(super) fn outage_words(outage: &Outage, began: i64) -> Option<String> {
     if outage.ended_ns.is_none() {
         return ongoing_words(outage, began);
     }
     let length = bounds_words(outage.at_least_ns, outage.at_most_ns)?;
     Some(match &outage.within_reach {
-        None => format!("nobody could write for {length}"),
+        None => format!("writes were unavailable for {length}"),
         Some(near) if near.at_most_ns == 0 => format!(
-            "clients could not write for {length}; those that still reached {}, cut off as it was, went on, and what it took from \
-             them is lost",
+            "writes were unavailable for {length}; clients that could still reach the isolated {} kept writing to \
+             it, and those writes are lost",
             near.of
         ),
         Some(near) => format!(
-            "clients could not write for {length}; those that still reached {}, cut off as it was, for {}, and what it took \
-             from them meanwhile is lost",
+            "writes were unavailable for {length}; for clients that could still reach the isolated {}, the outage \
+             lasted {}, and their writes to it during the isolation are lost",
             near.of,
             bounds_words(Some(near.at_least_ns), Some(near.at_most_ns))?
         ),
     })
 }
 
-/// `1.204 s at least, 1.911 s at most`.
+/// Returns a phrase such as `1.204 s at least and 1.911 s at most`.
 fn bounds_words(at_least: Option<i64>, at_most: Option<i64>) -> Option<String> {
     Some(match (at_least, at_most) {
         (Some(least), Some(most)) if least == most => span(least),
-        (Some(least), Some(most)) => format!("{} at least, {} at most", span(least), span(most)),
+        (Some(least), Some(most)) => format!("{} at least and {} at most", span(least), span(most)),
         (Some(least), None) => format!("{} at least", span(least)),
         (None, Some(most)) => format!("{} at most", span(most)),
         (None, None) => return None,
     })
 }
 
-/// `nobody could write since 22:13:47.003, 32.660 s until these logs end`.
+/// Returns a clause such as `writes have been unavailable since 22:13:47.003 (32.660 s until the end of these logs)`.
 fn ongoing_words(outage: &Outage, began: i64) -> Option<String> {
     let is_exact = outage.at_least_ns == outage.at_most_ns;
     let (since, length, how) = match (outage.stopped_ns, outage.seen_writing_ns) {
-        (Some(at), None) => (at, outage.at_least_ns?, "nobody could write, at the latest"),
-        (Some(at), Some(_)) if is_exact => (at, outage.at_least_ns?, "nobody could write"),
-        (_, Some(at)) => (at, outage.at_most_ns?, "nobody was seen to take writes"),
+        (Some(at), None) => (at, outage.at_least_ns?, "writes have been unavailable at least"),
+        (Some(at), Some(_)) if is_exact => (at, outage.at_least_ns?, "writes have been unavailable"),
+        (_, Some(at)) => (at, outage.at_most_ns?, "no member has been seen to accept writes"),
         (None, None) => return None,
     };
     Some(since_words(how, began + since, length))
 }
 
-/// Says that something has been so since a common instant.
+/// Returns a clause that states that `what` has been true since a common time.
 pub(super) fn since_words(what: &str, since: i64, length: i64) -> String {
-    format!("{what} since {}, {} until these logs end", clock(since), span(length))
+    format!("{what} since {} ({} until the end of these logs)", clock(since), span(length))
 }
 
-/// `22:13:47.003`.
+/// Returns a time of day such as `22:13:47.003`.
 fn clock(at: i64) -> String {
     let time = time(WallNanos(at));
     let of_day = time.split_once('T').map_or(time.as_str(), |(_, of_day)| of_day);

@@ -1,5 +1,6 @@
-//! Owns whether two PostgreSQLs took writes at the same time, whatever their daemons believed: what one of them took then is
-//! lost. It goes by answers only, and must never take a clock that is off, or an answer that came late, for two primaries.
+//! Detects a split brain: two PostgreSQL instances that accepted writes at the same time, regardless of what their daemons
+//! believed. The writes of one instance are then lost. The check uses only probe responses, and must never mistake a wrong
+//! clock or a late response for two primaries.
 
 use super::clocks::{tied, tied_most};
 use super::gathered::{Gathered, Glance, heartbeats};
@@ -8,30 +9,30 @@ use crate::events::{Announcement, Decision, Event, Lsn, MemberId, Settings};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 
-/// Clocks that messages tie together may still differ by so much.
+/// Clocks that were aligned by messages may still differ by this much.
 const CLOCKS_DIFFER_NANOS: i64 = 50_000_000;
-/// One that was not seen to write for so many heartbeats may have been stopped meanwhile.
+/// An instance that was not seen to accept writes for this many heartbeats may have been stopped in the meantime.
 const UNSEEN_HEARTBEATS: u64 = 3;
 
-/// Two that took writes at the same time.
+/// Two members that accepted writes at the same time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Both {
     pub members: [String; 2],
-    /// Since when, at the latest: RFC 3339, UTC.
+    /// The latest time at which the overlap began, in RFC 3339 and UTC.
     pub since: String,
-    /// For how long, at least, nanoseconds.
+    /// The minimum length of the overlap, in nanoseconds.
     pub at_least_ns: i64,
     pub words: String,
 }
 
-/// A time in which a member was seen to take writes, from one answer to the next.
+/// A period in which consecutive probe responses showed a member accepting writes.
 struct Reign {
     who: MemberId,
     from: (i64, Option<Lsn>),
     to: (i64, Option<Lsn>),
 }
 
-/// Returns all that overlap, in order.
+/// Returns all overlaps, in order.
 pub fn both_wrote(logs: &[Gathered]) -> Vec<Both> {
     let Some(settings) = logs.iter().find_map(Gathered::settings) else { return Vec::new() };
     let all: Vec<usize> = (0..logs.len()).collect();
@@ -53,7 +54,7 @@ pub fn both_wrote(logs: &[Gathered]) -> Vec<Both> {
 fn reigns(logs: &[Gathered], number: usize, settings: &Settings, who: MemberId) -> Vec<Reign> {
     let answers = tied(logs, number).flat_map(|log| {
         let meant = log.glances.iter().filter(move |g| g.target == who && g.answered);
-        // It was so at some time between question and answer.
+        // The response describes some moment between the request and the response.
         let ends = move |g: &Glance| log.at(g.seq);
         meant.map(move |g| (ends(g).saturating_sub_unsigned(g.took.0), ends(g), g))
     });
@@ -76,7 +77,8 @@ fn reigns(logs: &[Gathered], number: usize, settings: &Settings, who: MemberId) 
     reigns
 }
 
-/// The newest announcement of a member, whom the others follow by it.
+/// Returns the latest announcement that names `who` as the primary. The other members follow a primary because of its
+/// announcement.
 fn announced(logs: &[Gathered], who: MemberId) -> Option<Announcement> {
     let told = logs.iter().flat_map(|log| &log.kept).filter_map(|k| match &k.record.event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => Some(*a),
@@ -95,7 +97,7 @@ fn both(
     let at = |lsn: Option<Lsn>| lsn.map_or("an unknown position".to_owned(), |lsn| lsn.to_string());
     let (earlier, later) = if one.from.0 <= other.from.0 { (one, other) } else { (other, one) };
     let term = |reign: &Reign| announced(logs, reign.who).map(|a| a.term);
-    // The cluster goes on with the newest winner.
+    // The cluster continues with the latest winner.
     let (stray, leads) = if term(earlier) > term(later) { (later, earlier) } else { (earlier, later) };
     let (stray_name, leads_name) = (settings.name(stray.who), settings.name(leads.who));
     let fork = announced(logs, leads.who).and_then(|a| a.fork()).map(|(_, lsn)| lsn);
@@ -103,18 +105,21 @@ fn both(
     let goes_on = end - until <= heartbeats(settings, UNSEEN_HEARTBEATS);
     let since_text = time(WallNanos(since));
     let words = format!(
-        "{} and {} took writes at the same time, since {since_text} at the latest, for {} at least{}. The others follow \
-         {leads_name}, which went on from {}: what {stray_name} took after that is lost once it follows, too. In the end \
-         {stray_name} was at {}, {leads_name} at {}{}",
+        "{} and {} accepted writes at the same time (split brain), starting no later than {since_text}, for at least \
+         {}{}. The other members follow {leads_name}, which continued from {}. The writes that {stray_name} accepted \
+         after that position will be lost when it rejoins. The last known positions are {} on {stray_name} and {} on \
+         {leads_name}{}",
         settings.name(earlier.who),
         settings.name(later.who),
         span(until - since),
-        if goes_on { ", and still did when these logs end" } else { "" },
+        if goes_on { ", and were still doing so at the end of these logs" } else { "" },
         at(fork.or(leads.from.1)),
         at(stray.to.1),
         at(leads.to.1),
         if goes_on {
-            format!(". Stop PostgreSQL on {stray_name}, and keep its data until you have compared them")
+            format!(
+                ". Stop PostgreSQL on {stray_name}, and keep its data until you have compared the two instances"
+            )
         } else {
             String::new()
         },

@@ -1,5 +1,5 @@
-//! Owns the page about one incident, as data: which records it shows, in which part. What a record says is
-//! the story's business; here is only what follows from several of them: distances, and who is missing.
+//! The report about one incident, as data: which records it shows, and in which section. The `story` module words each record.
+//! This module adds only the facts that follow from several records, such as durations and missing members.
 
 use super::candidates::{Candidate, candidates};
 use super::cause::{Cause, cause};
@@ -24,46 +24,46 @@ use crate::story::{fence_reason, listed, lost_transactions};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 
-/// What a page is about, in a word for machines.
+/// The machine-readable kind of a report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     FailedOver,
-    /// The primary stayed, or came back.
+    /// The primary kept its role, or came back.
     PrimaryStayed,
-    /// Nobody leads at the end of these logs.
+    /// The cluster has no primary at the end of these logs.
     NobodyTookOver,
-    /// These logs end before it was decided.
+    /// These logs end before the outcome was decided.
     LogsEnd,
-    /// A former primary was kept from writing.
+    /// A former primary was prevented from writing.
     FormerPrimaryRefused,
-    /// Nobody is a primary at the end of these logs, and no member knows who was.
+    /// The cluster has no primary at the end of these logs, and no member knows of a former one.
     #[default]
     NoPrimary,
 }
 
-/// A record that the page shows.
+/// A record that the report shows.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Line {
-    /// Since the first sign, nanoseconds; `None`: by a clock that can't be compared with the others'.
+    /// Nanoseconds since the first sign of failure; `None` if the member's clock cannot be compared with the other clocks.
     pub after_ns: Option<i64>,
     pub member: String,
     pub record: u64,
     pub text: String,
-    /// How often the same was said again.
+    /// How many more times the same text was recorded.
     pub again: u64,
 }
 
-/// The page.
+/// The report about one incident.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Page {
-    /// Number among the incidents of these logs, from 1.
+    /// The number of the incident within these logs, from 1.
     pub number: usize,
     pub cluster: String,
     pub kind: Kind,
-    /// Common time of the first sign, nanoseconds since 1970.
+    /// The common time of the first sign of failure, in nanoseconds since 1970.
     pub began_ns: i64,
-    /// The same as RFC 3339, UTC, milliseconds.
+    /// The same time in RFC 3339 and UTC, with milliseconds.
     pub began: String,
     /// The failed primary, if it is known.
     pub primary: Option<String>,
@@ -71,57 +71,58 @@ pub struct Page {
     pub winner: Option<String>,
     pub won_term: Option<u64>,
     pub headline: String,
-    /// What shadows would have done, and how much sooner; only in theirs.
+    /// What pgfo would have done, and how much sooner. Only for logs that were written in shadow mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shadow: Option<String>,
-    /// What members had found to be in a failover's way, before it came.
+    /// The findings of the readiness checks before the incident.
     pub known_before: Vec<String>,
-    /// Why the primary failed; only where it did.
+    /// Why the primary failed, if it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
-    /// The operator's pause within which that was.
+    /// The operator's pause during which the primary failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
-    /// What was seen, by whom, in order.
+    /// What each member observed, in order.
     pub seen: Vec<Line>,
-    /// Who would stand, and who did not, and why.
+    /// Which members ran for election, which did not, and why.
     pub stood: Vec<Line>,
-    /// Why nobody was elected, where nobody was.
+    /// Why no member was elected, if none was.
     pub why_not: Vec<String>,
     pub candidates: Vec<Candidate>,
     pub votes: Vec<Line>,
-    /// Who voted for the winner.
+    /// The members that voted for the winner.
     pub voters: Vec<String>,
     pub taken_over: Vec<Line>,
     /// How long each phase took.
     pub phases: Vec<Phase>,
-    /// For how long nobody could write; only where somebody took over, or nobody could until the logs end.
+    /// The write outage. Only if a member took over, or if writes were unavailable until the end of the logs.
     pub write_outage: Option<Outage>,
-    /// What may be lost; only where another took over.
+    /// The data that may be lost. Only if another member took over.
     pub loss: Option<Loss>,
     /// The committed transactions that were lost, once a member has counted them in its WAL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_transactions: Option<u64>,
-    /// Followers, and the old primary.
+    /// The records about standbys that follow the new primary, and about the former primary.
     pub afterwards: Vec<Line>,
-    /// What became of the old primary; only where another took over.
+    /// The state of the former primary. Only if another member took over.
     pub old_primary: Option<String>,
-    /// Members whose logs are not at hand: of them only what they told is known.
+    /// The members whose logs are not available. Only their messages to other members are known.
     pub missing_logs: Vec<String>,
-    /// Whose clock was set meanwhile, or off, and by how much; all times here are corrected.
+    /// The clocks that were set or wrong during the incident, and by how much. All times in the report are corrected.
     pub clocks: Vec<String>,
 }
 
 impl Page {
-    /// Makes the page about the incident of a number.
+    /// Creates the report about an incident, which has the given number.
     pub fn of(logs: &[Gathered], incident: &Incident, number: usize) -> Self {
-        // An incident has marks, and a mark has a log whose settings were read.
+        // An incident has at least one mark, and the log of every mark has settings.
         let settings = incident.marks.iter().find_map(|m| logs[m.log].settings()).cloned();
-        let settings = settings.unwrap_or_else(|| unreachable!("a record is kept only under settings"));
+        let settings =
+            settings.unwrap_or_else(|| unreachable!("a record is kept only after settings were read"));
         let write_outage = outage(logs, incident, &settings);
         let why = cause(logs, incident, &settings);
         let stopped = write_outage.as_ref().and_then(|o| Some(o.stopped_ns? + incident.began));
-        // It went on writing for itself.
+        // A partitioned primary kept writing on its own.
         let stopped = stopped.filter(|_| !why.as_ref().is_some_and(|why| why.kind.is_cut_off()));
         let view = View { logs, incident, settings: &settings };
         let kind = view.kind(write_outage.as_ref());
@@ -173,7 +174,7 @@ impl Page {
         }
     }
 
-    /// Makes a page that tells nothing yet.
+    /// Creates an empty report.
     pub(super) fn blank(
         logs: &[Gathered],
         settings: &Settings,
@@ -215,7 +216,7 @@ impl View<'_> {
         }
     }
 
-    /// Whether it only tells of a former primary that was kept from being one.
+    /// Returns whether the incident only concerns a former primary that was prevented from writing.
     fn is_of_former_primary(&self) -> bool {
         let fails = |k: &Kept| matches!(k.deed.what, What::HeldDown(_) | What::Sign | What::Expired);
         !self.marks().any(fails) && self.marks().any(|k| kept_from_writing(&k.deed.what).is_some())
@@ -224,49 +225,55 @@ impl View<'_> {
     fn headline(&self, kind: Kind, outage: Option<&Outage>) -> String {
         let (primary, term) = self.incident.about;
         let old = self.settings.name(primary);
-        let silent = if self.is_silent(term) { ", which it never announced" } else { "" };
+        let silent = if self.is_silent(term) { " (never announced)" } else { "" };
         let of_term = format!("primary of term {term}{silent}");
         let outage = outage.and_then(|outage| outage_words(outage, self.incident.began));
         let outage = outage.map_or(String::new(), |words| format!("; {words}"));
         match (kind, self.incident.winner) {
             (Kind::FailedOver, Some((winner, won))) => {
                 let by = self.settings.name(winner);
-                let silent = if self.is_silent(won) { ", but never announced it" } else { "" };
+                let silent = if self.is_silent(won) { " (never announced)" } else { "" };
                 let after = match back_too_late(self.logs, self.incident) {
                     Some(log) => format!(
-                        ", while {} was away: when is not in {}",
-                        log.audit().member().unwrap_or("its member"),
+                        ", while {} was out of contact, so the time is not recorded in {}",
+                        log.audit().member().unwrap_or("this member"),
                         if self.logs.len() == 1 { "this log" } else { "these logs" }
                     ),
                     None => self.incident.told_at(self.logs).map_or(String::new(), |at| {
-                        format!(", {} after the first sign", span(at - self.incident.began))
+                        format!(", {} after the first sign of failure", span(at - self.incident.began))
                     }),
                 };
                 if winner == primary {
-                    return format!("{by} stayed the primary, by winning term {won} anew{after}{outage}");
+                    return format!(
+                        "{by} remained the primary and was re-elected in term {won}{after}{outage}"
+                    );
                 }
-                format!("{by} took over from {old}, {of_term}, by winning term {won}{silent}{after}{outage}")
+                format!(
+                    "{by} took over from {old}, {of_term}, by winning the election in term {won}{silent}{after}{outage}"
+                )
             }
             (Kind::NobodyTookOver, _) => {
                 let known = if missing_logs(self.logs, self.settings).next().is_some() {
-                    ", as far as these logs tell"
+                    ", as far as these logs show"
                 } else {
                     ""
                 };
                 let down = names(self.settings, self.incident.down.iter().copied());
                 let down = match (self.incident.down.is_empty(), known) {
                     (true, _) => String::new(),
-                    (_, "") => format!(": at the end of these logs {down} held it down"),
-                    _ => format!(": at their end {down} held it down"),
+                    (_, "") => format!(": at the end of these logs, {down} reported it as down"),
+                    _ => format!(": at their end, {down} reported it as down"),
                 };
                 let promoting = self.incident.promoting(self.logs).map_or(String::new(), |(winner, won)| {
                     let by = self.settings.name(winner);
-                    format!("; these logs end while {by}, which won term {won}, is promoted")
+                    format!(
+                        "; these logs end during the promotion of {by}, which won the election in term {won}"
+                    )
                 });
-                format!("nobody took over from {old}, {of_term}{known}{down}{outage}{promoting}")
+                format!("no member took over from {old}, {of_term}{known}{down}{outage}{promoting}")
             }
             (Kind::LogsEnd, _) => format!(
-                "not known: these logs end while {old}, {of_term}, was suspected by {}",
+                "outcome not known: at the end of these logs, {old}, {of_term}, was suspected to be down by {}",
                 names(self.settings, self.incident.suspects(self.logs).into_iter())
             ),
             (Kind::FormerPrimaryRefused, _) => {
@@ -277,19 +284,19 @@ impl View<'_> {
                 let name = self.settings.name(who);
                 if who == primary {
                     return format!(
-                        "{name}, {of_term}, was kept from writing{why}; nobody had taken over{outage}"
+                        "{name}, {of_term}, was prevented from writing{why}; no member had taken over{outage}"
                     );
                 }
-                format!("{name}, a former primary, was kept from writing{why}")
+                format!("{name}, a former primary, was prevented from writing{why}")
             }
             _ => {
                 let is_suspected = self.marks().any(|k| k.deed.what == What::Sign);
                 let why = match (self.incident.grave, is_suspected) {
-                    (true, _) => "it was held down, and seen again",
-                    (false, true) => "it was suspected only",
-                    (false, false) => "others only asked about it",
+                    (true, _) => "it was reported as down, and then became reachable again",
+                    (false, true) => "a failure was suspected but not confirmed",
+                    (false, false) => "other members only asked whether it was down",
                 };
-                format!("no failover: {old} stayed the {of_term}; {why}")
+                format!("no failover: {old} remained the {of_term}; {why}")
             }
         }
     }
@@ -307,7 +314,7 @@ impl View<'_> {
         voters.into_iter().map(|voter| self.settings.name(voter).to_owned()).collect()
     }
 
-    /// Whether nobody was ever told who won a term.
+    /// Returns whether the winner of a term was never announced.
     fn is_silent(&self, term: Term) -> bool {
         silent_terms(self.logs).contains(&term)
     }
@@ -316,19 +323,19 @@ impl View<'_> {
         self.incident.records(self.logs).map(|(_, k)| k)
     }
 
-    /// Whether another had taken over by then: what is seen later led to nothing any more.
+    /// Returns whether another member had already taken over at the mark. Later observations had no effect on the failover.
     fn is_over(&self, mark: Mark) -> bool {
         let is_dated = self.logs[mark.log].tied == self.incident.tied;
         is_dated && self.incident.told_at(self.logs).is_some_and(|taken| mark.at > taken)
     }
 
-    /// Whether it is the fence of a member that had stood for the failed primary's place.
+    /// Returns whether the record belongs to the fence of a member that had run for election to replace the failed primary.
     fn is_of_try(&self, k: &Kept) -> bool {
         k.deed.what.is_of_fence() && self.incident.has_tried(k.deed.who)
     }
 
     fn is_of_take_over(&self, k: &Kept) -> bool {
-        // An announcement of the failed primary itself may still be passed on.
+        // An announcement of the failed primary itself may still be forwarded.
         let is_later = k.deed.term > Some(self.incident.about.1);
         match k.deed.what {
             What::Won { .. } | What::PromotionOrdered | What::Promoted { .. } | What::Announced => is_later,
@@ -348,7 +355,7 @@ impl View<'_> {
             What::Fence(_) | What::FenceEnded { .. } | What::Released => {
                 !self.is_over(mark) && !self.is_of_try(k)
             }
-            // Heard from members whose logs are not at hand: all that is known of what they saw.
+            // For a member whose log is not available, its pre-vote request is the only evidence of what it observed.
             What::Asked => k.deed.heard && !self.is_over(mark),
             What::Ended { .. } | What::Serves(_) => old && !self.is_over(mark),
             What::Lost(peer) => (peer == self.incident.about.0 || old) && !self.is_over(mark),
@@ -369,7 +376,7 @@ impl View<'_> {
         }
     }
 
-    /// The chosen records; what was said before in the same words is counted only.
+    /// Returns the lines of the selected records. A repeated text is only counted.
     fn lines(&self, is: impl Fn(Mark, &Kept) -> bool) -> Vec<Line> {
         let mut lines: Vec<Line> = Vec::new();
         let mut last: Option<(Mark, What)> = None;
@@ -378,7 +385,7 @@ impl View<'_> {
             if !is(*mark, k) {
                 continue;
             }
-            // Two logs that heard the same of a third, whose log is not at hand.
+            // Two logs received the same message from a third member, whose log is not available.
             let heard_twice = last.is_some_and(|(m, what)| {
                 let before = kept(self.logs, m);
                 k.deed.heard && what == k.deed.what && before.deed == k.deed && m.log != mark.log
@@ -387,7 +394,7 @@ impl View<'_> {
             let member = self.logs[mark.log].audit().member().unwrap_or("?").to_owned();
             let is_dated = self.logs[mark.log].tied == self.incident.tied;
             let after_ns = is_dated.then_some(mark.at - self.incident.began);
-            // The first sign has a line of its own, whatever was said and taken back before it.
+            // The first sign of failure gets its own line, even if the same text was recorded and retracted earlier.
             let is_same = |l: &Line| (l.after_ns < Some(0)) == (after_ns < Some(0)) && l.text == k.text;
             if let Some(line) = lines.iter_mut().find(|l| l.member == member && is_same(l)) {
                 line.again += 1;
@@ -399,28 +406,28 @@ impl View<'_> {
     }
 }
 
-/// Members whose logs are not at hand.
+/// Returns the members whose logs are not available.
 fn missing_logs<'a>(logs: &'a [Gathered], settings: &'a Settings) -> impl Iterator<Item = &'a str> {
     let names = settings.ids().map(|m| settings.name(m));
     names.filter(|name| !logs.iter().any(|log| log.audit().member() == Some(name)))
 }
 
-/// What kept a former primary from writing, and why.
+/// Returns what prevented a former primary from writing, and why.
 fn kept_from_writing(what: &What) -> Option<String> {
     match what {
-        What::Fence(Some(why)) => Some(format!("it was fenced, because {}", because(why))),
+        What::Fence(Some(why)) => Some(format!("it was fenced because {}", because(why))),
         What::Fence(None) => Some("its guard fenced it".to_owned()),
         What::FollowRefused { .. } => {
-            Some("its WAL went past the fork, it needs a rewind or a new base backup".to_owned())
+            Some("it has WAL after the fork point and needs a rewind or a new base backup".to_owned())
         }
         What::PostmasterSeen { sealed: true } => {
-            Some("standby.signal, which its fence had left, lets it run read-only".to_owned())
+            Some("it runs read-only because its fence created standby.signal".to_owned())
         }
         _ => None,
     }
 }
 
-/// A reason in words, without what follows from it.
+/// Returns the reason for a fence, without the clause about its consequence.
 fn because(why: &FenceReason) -> String {
     let words = fence_reason(why);
     words.split_once("; ").map_or(words.clone(), |(reason, _)| reason.to_owned())

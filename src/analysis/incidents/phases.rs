@@ -1,5 +1,5 @@
-//! Owns how long each phase of a failover took, from the marks of an incident. It must never guess: a
-//! phase whose ends are not both in the logs is left out.
+//! Computes the duration of each phase of a failover from the marks of an incident. It must never guess: a phase is omitted
+//! unless the logs contain both its start and its end.
 
 use super::gathered::Gathered;
 use super::held_down::{could_not_stand, quorum_held_down};
@@ -9,22 +9,23 @@ use crate::detection::{Deed, What};
 use crate::events::{Decision, Event, MemberId, NoElection, Settings};
 use serde::Serialize;
 
-/// A shorter stretch between two phases is the records' own granularity.
+/// A shorter gap between two phases only reflects the granularity of the records.
 const GAP_NANOS: i64 = 100_000_000;
 
-/// Candidacies with less between them belong to one stretch of tries: longer than any pause between two attempts.
+/// Candidacies that are closer together than this belong to one series of attempts. The value is longer than any delay between
+/// two attempts.
 const PAUSE_NANOS: i64 = 5_000_000_000;
 
-/// What somebody did, and which mark tells of it.
+/// An action, and the mark that records it.
 type Told = (Mark, Deed);
 
 /// One phase.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Phase {
     pub name: &'static str,
-    /// From the first sign to its beginning, nanoseconds.
+    /// The start of the phase, in nanoseconds since the first sign of failure.
     pub begins_ns: i64,
-    /// How long it took, nanoseconds.
+    /// The duration of the phase, in nanoseconds.
     pub took_ns: i64,
     pub what: String,
 }
@@ -37,22 +38,23 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     let sign = incident.began;
     let decided = incident.winner.or_else(|| incident.promoting(logs));
     let candidate = decided.map(|(member, _)| member);
-    // What came before the first sign was taken back, and is no part of any phase.
+    // Signs before the first sign of failure were retracted, and belong to no phase.
     let since = incident.marks.iter().filter(|m| sign <= m.at);
     let told: Vec<Told> = since.map(|m| (*m, kept(logs, *m).deed)).collect();
     let first = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(told.iter(), by, is);
     let last = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(told.iter().rev(), by, is);
     let old = Some(incident.about.0);
-    // What the old primary does at its return belongs to what came afterwards.
+    // The former primary's actions after its return belong to the section "Afterwards".
     let taken = incident.told_at(logs);
     let held_down = |by: Option<MemberId>| first(by, &|w| matches!(w, What::HeldDown(_)));
     let agreed =
         quorum_held_down(logs, incident, settings).filter(|at| taken.is_none_or(|taken| *at <= taken));
     let by_winner = candidate.and_then(|winner| held_down(Some(winner)));
     let down = agreed.into_iter().chain(by_winner).min().or_else(|| held_down(None));
-    // Its guard may have waited for the lease to run out, after enough members held it down.
+    // Its guard may have waited for the lease to expire after enough members reported the primary as down.
     let expired = first(old, &|w| *w == What::Expired).filter(|at| taken.is_none_or(|taken| *at <= taken));
-    // Who was away finds only at its return that it ran out: nobody extends it once a quorum holds the primary down.
+    // A primary that was offline notices the expiry only when it returns. No voter renews the lease once a quorum reports the
+    // primary as down.
     let lease = i64::try_from(settings.lease_duration.0).unwrap_or(i64::MAX);
     let expired = expired.filter(|at| agreed.is_none_or(|agreed| at - agreed <= lease));
     let fence =
@@ -73,48 +75,63 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     let won = last(candidate, &|w| matches!(w, What::Won { .. }));
     let ordered = last(candidate, &|w| *w == What::PromotionOrdered);
     let promoted = last(candidate, &|w| matches!(w, What::Promoted { done: true }));
-    // The old primary learns and follows when it is back, as does whoever was away: nobody waits for them. The winner
-    // itself learns only what a lost log took from it.
+    // The former primary, like any member that was offline, learns of the winner and follows it when it returns. The failover
+    // does not wait for those members. The winner itself only learns announcements that it lost with its log.
     let late = told_too_late(logs, incident);
     let last_other = |is: &dyn Fn(&What) -> bool| {
         let is_other =
             |(m, deed): &&Told| ![old, candidate].contains(&Some(deed.who)) && !late.contains(&m.log);
         at(told.iter().rev().filter(is_other), None, is)
     };
-    // Where the winner's records are missing, who learned first is all that is known of its announcement.
+    // If the winner's records are missing, the first member that learned of it is the only evidence of the announcement.
     let learned = last_other(&|w| *w == What::Learned).filter(|at| promoted.is_some() || taken < Some(*at));
     let followed = last_other(&|w| matches!(w, What::Followed { streams: true }));
     let tried = asked.map_or_else(Vec::new, |until| tries(&told, incident, until));
     let tried = tried.into_iter().map(|(from, to)| {
-        let what = "candidacies that were given up, found too few votes, or could not be promoted";
+        let what = "elections that were abandoned, got too few votes, or ended in a failed promotion";
         ("earlier tries", Some(from), Some(to), what)
     });
     let spans = [
-        ("detection", Some(sign), down, "from the first sign until it was held down"),
+        (
+            "detection",
+            Some(sign),
+            down,
+            "from the first sign of failure until the primary was reported as down",
+        ),
         (
             "lease",
             down.filter(|_| asked.is_none_or(|asked| Some(asked) >= expired)),
             expired,
-            "until the old primary's lease ran out: nobody may stand before",
+            "until the former primary's lease expired; no election can start earlier",
         ),
-        ("fence", fence, over, "until no process was left and its tenure was given up"),
-        ("pre-vote", asked, planned, "from asking what the others hold until a candidacy was planned"),
-        ("waiting", planned, stood, "for promises to the old primary to run out, and for better ranks"),
-        ("freeze", stood, votes, "until the positions stood still"),
+        ("fence", fence, over, "until no process was left and the lease was released"),
+        (
+            "pre-vote",
+            asked,
+            planned,
+            "from asking the other members for their verdicts until an election was scheduled",
+        ),
+        (
+            "waiting",
+            planned,
+            stood,
+            "for the leases granted to the former primary to expire, and for higher-ranked candidates",
+        ),
+        ("freeze", stood, votes, "until the WAL receivers had stopped"),
         ("vote", votes, won, "until a quorum had voted"),
-        ("arming", won, ordered, "until the guard held the deadline of the new term"),
+        ("arming", won, ordered, "until the guard was armed for the new term"),
         ("promotion", ordered, promoted, "until PostgreSQL had left recovery"),
         (
             "announcement",
             taken.or(promoted),
             learned,
-            "until the last member that was there had learned of it, the old primary aside",
+            "until all reachable members, except the former primary, knew the new primary",
         ),
         (
             "others follow",
             taken.or(promoted),
             followed,
-            "until the last standby that was there streamed from it, the old primary aside",
+            "until all reachable standbys, except the former primary, streamed from the new primary",
         ),
     ];
     let mut phases: Vec<Phase> = tried
@@ -130,7 +147,7 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     let undecided = |until_ns: i64| {
         let why = could_not_stand(logs, incident, settings, sign + until_ns)
             .or_else(|| last_refusal(logs, incident, sign + until_ns));
-        let any = "none of these: too few held it down, or it still wrote, or nobody could stand";
+        let any = "too few voters reported the primary as down, it still accepted writes, or no member could run for election";
         ("undecided", why.unwrap_or_else(|| any.to_owned()))
     };
     let gap = |until_ns: i64| {
@@ -140,7 +157,7 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     phases
 }
 
-/// When somebody, or anybody, did something, by the first of some deeds.
+/// Returns the time of the first matching action by the member `by`, or by any member.
 fn at<'a>(
     mut told: impl Iterator<Item = &'a Told>,
     by: Option<MemberId>,
@@ -150,7 +167,7 @@ fn at<'a>(
     found.map(|(mark, _)| mark.at)
 }
 
-/// From when to when candidacies in lower terms, which came to nothing, were under way before a common instant.
+/// Returns the periods before the common time `until` in which failed elections in lower terms were in progress.
 fn tries(told: &[Told], incident: &Incident, until: i64) -> Vec<(i64, i64)> {
     let Some((_, won)) = incident.winner else { return Vec::new() };
     let mut tries: Vec<(i64, i64)> = Vec::new();
@@ -169,7 +186,7 @@ fn tries(told: &[Told], incident: &Incident, until: i64) -> Vec<(i64, i64)> {
     tries
 }
 
-/// The last word of whoever tried to stand before a common instant, and found too few who could vote.
+/// Returns the text of the last election before the common time `until` that was abandoned because too few members could vote.
 fn last_refusal(logs: &[Gathered], incident: &Incident, until: i64) -> Option<String> {
     let mut before = incident.records(logs).rev().filter(|(at, _)| (incident.began..until).contains(at));
     before.find_map(|(_, k)| match &k.record.event {
@@ -180,18 +197,18 @@ fn last_refusal(logs: &[Gathered], incident: &Incident, until: i64) -> Option<St
     })
 }
 
-/// Why election and promotion are not in these logs.
+/// Returns why the election and the promotion are not in these logs.
 fn not_told(settings: &Settings, logs: &[Gathered], candidate: Option<MemberId>) -> String {
-    let name = candidate.map_or("who won", |member| settings.name(member));
+    let name = candidate.map_or("the winner", |member| settings.name(member));
     let why = if logs.iter().any(|log| log.me() == candidate) {
-        "lost its records of then"
+        "has lost the records of that period"
     } else {
-        "is not at hand"
+        "is not available"
     };
-    format!("election and promotion: the log of {name} {why}")
+    format!("election and promotion: the event log of {name} {why}")
 }
 
-/// Tells of each stretch that no phase covers, up to the take-over if there was one; `told` names one by its end.
+/// Adds an entry for each gap that no phase covers, up to the takeover if there was one. `told` describes a gap, given its end.
 fn fill(phases: &mut Vec<Phase>, taken_ns: Option<i64>, told: impl Fn(i64) -> (&'static str, String)) {
     let mut filled: Vec<Phase> = Vec::new();
     let mut until = 0;

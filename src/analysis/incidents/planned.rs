@@ -1,5 +1,5 @@
-//! Owns what an operator had planned when an incident began: a pause, a restart. It must never take a pause that began later for one
-//! that kept members from acting.
+//! Determines which planned operation was in effect when an incident began: a pause or a restart. A pause that began later must
+//! never be reported as having prevented a failover.
 
 use super::clocks::tied;
 use super::gathered::Gathered;
@@ -10,15 +10,15 @@ use crate::events::MemberId;
 use crate::story::planned;
 use serde::Serialize;
 
-/// A stop in order that takes longer than this is not taken for the restart's.
+/// A clean shutdown that takes longer than this is not attributed to the restart.
 const RESTART_NANOS: i64 = 60_000_000_000;
 
-/// The operator's pause within which the primary went down.
+/// The operator's pause during which the primary went down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Pause {
     pub by: String,
     pub reason: String,
-    /// From the first sign until it ended, nanoseconds; `None`: not within these logs.
+    /// The end of the pause, in nanoseconds since the first sign of failure; `None` if it did not end within these logs.
     pub ended_ns: Option<i64>,
     pub words: String,
 }
@@ -34,12 +34,14 @@ pub(super) fn pause(logs: &[Gathered], incident: &Incident) -> Option<Pause> {
     let held = tied(logs, incident.tied).filter_map(of_log);
     let (held, ended_ns) = held.min_by_key(|(_, ended)| ended.unwrap_or(i64::MAX))?;
     let end = match (ended_ns, incident.winner) {
-        (Some(after), _) => format!("it ended {} after the first sign", span(after)),
-        (None, Some(_)) => "it ended with the election".to_owned(),
-        (None, None) => "it lasts as these logs end; `pgfo resume` ends it".to_owned(),
+        (Some(after), _) => format!("the pause ended {} after the first sign of failure", span(after)),
+        (None, Some(_)) => "the pause ended with the election".to_owned(),
+        (None, None) => {
+            "the pause is still in effect at the end of these logs; end it with `pgfo resume`".to_owned()
+        }
     };
     let words =
-        format!("the cluster was paused {}, so that nobody took over by itself; {end}", planned(&held));
+        format!("the cluster was paused {}, so there was no automatic failover; {end}", planned(&held));
     Some(Pause { by: held.by.clone(), reason: held.why.clone(), ended_ns, words })
 }
 
@@ -50,7 +52,7 @@ pub(super) fn is_restart(logs: &[Gathered], incident: &Incident) -> bool {
     ordered.any(|at| (0..=RESTART_NANOS).contains(&(incident.began - at)))
 }
 
-/// Returns when the primary was told to give over, if the incident is that switchover.
+/// Returns when the switchover was ordered and its target, if the incident is a switchover.
 pub fn switchover_ordered(logs: &[Gathered], incident: &Incident) -> Option<(i64, MemberId)> {
     let (old, term) = incident.about;
     let told = tied(logs, incident.tied).filter_map(|log| {

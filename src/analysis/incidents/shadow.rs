@@ -1,4 +1,5 @@
-//! Owns what shadows supposed: whom they would have promoted, and how much sooner than whoever looks after the cluster did.
+//! Describes an incident in shadow mode: which member pgfo would have promoted, and how much sooner than the cluster's actual
+//! manager did.
 
 use super::gathered::{Gathered, Kept};
 use super::incident::Incident;
@@ -7,11 +8,11 @@ use crate::detection::What;
 use crate::events::{SHADOW, Settings};
 use pgfo_replay::WallNanos;
 
-/// Returns it in words; `None`: these are no shadows' logs.
+/// Returns the description, or `None` if these logs were not written in shadow mode.
 pub(super) fn supposed(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<String> {
     let title = settings.cluster.strip_suffix(SHADOW)?;
-    let told = format!("Shadows of cluster {title} wrote these logs: pgfo has changed nothing");
-    // What others did may look like an incident of its own.
+    let told = format!("These logs of cluster {title} were written in shadow mode: pgfo changed nothing");
+    // The actions of the cluster's actual manager may look like a separate incident.
     let first = |since: i64, until: i64, is: fn(&What) -> bool| {
         let later = |(at, kept): &(i64, &Kept)| {
             (since..=until).contains(at) && is(&kept.deed.what) && kept.deed.term > Some(incident.about.1)
@@ -26,8 +27,12 @@ pub(super) fn supposed(logs: &[Gathered], incident: &Incident, settings: &Settin
         format!("{told}. It would have promoted {} at {}", settings.name(who), time(WallNanos(ordered)));
     Some(match first(ordered, i64::MAX, |what| *what == What::Announced) {
         Some((taken, winner)) => {
-            format!("{would}; {} was seen to lead {} later", settings.name(winner), span(taken - ordered))
+            format!(
+                "{would}; {} was seen as the primary {} later",
+                settings.name(winner),
+                span(taken - ordered)
+            )
         }
-        None => format!("{would}; nobody was promoted within these logs"),
+        None => format!("{would}; no member was promoted within these logs"),
     })
 }

@@ -1,5 +1,5 @@
-//! Owns the splitting of logs into incidents: all their records, in the order of common time, are told apart as those of one
-//! log are. It judges nothing.
+//! Splits logs into incidents. The records of all logs are sorted by common time, and then split like the records of a single
+//! log. This module does not evaluate the incidents.
 
 use super::first_sign::{BEFORE_NANOS, first_sign};
 use super::gathered::{Gathered, Kept};
@@ -9,11 +9,11 @@ use crate::analysis::{Audit, Senders, Sent};
 use crate::detection::{Detector, What, is_drawn_on};
 use crate::events::{MemberId, Term};
 
-/// Returns all incidents that the logs tell of, in order of their beginning.
+/// Returns all incidents in the logs, ordered by their start.
 pub fn incidents(logs: &[Gathered]) -> Vec<Incident> {
     let mut detector = Detector::default();
     let mut marks: Vec<Vec<Mark>> = Vec::new();
-    // A lost connection alone is no incident, but the first sign of one that follows.
+    // A lost connection alone is not an incident, but it can be the first sign of an incident that follows.
     let mut before: Vec<Mark> = Vec::new();
     for mark in in_order(logs) {
         let Kept { record, deed, known: Some(known), .. } = kept(logs, mark) else { continue };
@@ -41,7 +41,7 @@ pub fn incidents(logs: &[Gathered]) -> Vec<Incident> {
     all
 }
 
-/// Returns all that counts, in the order of common time. What only echoes a record that is at hand does not.
+/// Returns all relevant records in order of common time. A received message is skipped if the record that sent it is available.
 fn in_order(logs: &[Gathered]) -> Vec<Mark> {
     let audits: Vec<&Audit> = logs.iter().map(Gathered::audit).collect();
     let senders = Senders::of(&audits);
@@ -54,12 +54,12 @@ fn in_order(logs: &[Gathered]) -> Vec<Mark> {
         let counting = gathered.kept.iter().enumerate().filter(counts);
         marks.extend(counting.map(|(kept, k)| Mark { at: gathered.happened(k), log, kept }));
     }
-    // Stable: records of one log keep their order.
+    // The sort is stable, so the records of one log keep their order.
     marks.sort_by_key(|m| m.at);
     marks
 }
 
-/// Whether a connection that was lost belongs to the failure of a primary that shows at `shown`.
+/// Returns whether a lost connection belongs to the failure of a primary that becomes visible at `shown`.
 fn is_first(logs: &[Gathered], about: (MemberId, Term), lost: Mark, shown: i64) -> bool {
     let k = kept(logs, lost);
     let of_primary = k.deed.what == What::Lost(about.0) || k.deed.who == about.0;

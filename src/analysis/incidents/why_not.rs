@@ -1,5 +1,5 @@
-//! Owns why nobody took over: the last word of each member that tried, what each member said last of itself, and what
-//! an operator can do. It must never tell a reason that no record holds.
+//! Explains why no member took over: each candidate's last reason, each member's last reported state, and what the operator can
+//! do. It must never report a reason that no record contains.
 
 use super::clocks::tied;
 use super::gathered::{Gathered, Standing};
@@ -12,16 +12,17 @@ use crate::events::{Decision, Event, MemberId, NoElection, Refusal, Settings, Un
 use crate::runbook::Heading;
 use crate::story::{ability, electable};
 
-/// A member that said nothing for so many heartbeats before the logs end may have said otherwise since.
+/// A member that sent nothing for this many heartbeats before the end of the logs may have changed its state since.
 const RECENT_HEARTBEATS: u64 = 3;
 
-const PAUSED: &str = "`pgfo resume`, or start the daemon of the paused primary; once nothing is left of its PostgreSQL, \
-                      `pgfo adopt NAME --paused-primary-is-gone` ends the pause";
-const DISK: &str = "give the event logs room on their disks again";
-const BY_NAME: &str = "`pgfo adopt NAME` makes one the primary all the same";
-const STANDBY_DOWN: &str = "start PostgreSQL on a standby, and see that it answers the daemon beside it";
+const PAUSED: &str = "run `pgfo resume`, or start the daemon of the paused primary; if no process of its PostgreSQL is left, `pgfo adopt \
+     NAME --paused-primary-is-gone` ends the pause";
+const DISK: &str = "free up space on the disks that hold the event logs";
+const BY_NAME: &str = "run `pgfo adopt NAME` to promote a standby anyway";
+const STANDBY_DOWN: &str =
+    "start PostgreSQL on a standby, and make sure that the local daemon can connect to it";
 
-/// Returns it, a sentence for each member.
+/// Returns the explanation, with one sentence for each member.
 pub(super) fn why_not(
     logs: &[Gathered],
     incident: &Incident,
@@ -36,28 +37,29 @@ pub(super) fn why_not(
         return said;
     }
     if said.is_empty() {
-        said.push("nobody asked for votes within these logs".to_owned());
+        said.push("no member requested votes within these logs".to_owned());
     }
     said.extend(where_all_stand(logs, settings));
     let (primary, term) = incident.about;
     if silent_terms(logs).contains(&term) {
         let name = settings.name(primary);
         said.push(format!(
-            "before `pgfo adopt`: {name} took writes as the primary of term {term}, and may be the only one that has them; \
-             whoever else is adopted loses them"
+            "before you run `pgfo adopt`: {name} accepted writes as the primary of term {term} and may have the only \
+             copy of them; adopting another member loses those writes"
         ));
     }
     said
 }
 
-/// What each member said last of itself, and the remedy.
+/// Returns each member's last reported state, and the remedy.
 pub(super) fn where_all_stand(logs: &[Gathered], settings: &Settings) -> Vec<String> {
     let last: Vec<_> = settings.ids().map(|m| (m, last_said(logs, m))).collect();
     let told = last.iter().map(|(member, last)| told(settings, *member, *last));
     told.chain(what_to_do(settings, &last)).collect()
 }
 
-/// The last word of each member that could not, and when those that refused had seen the primary last.
+/// Returns the last reason of each member that could not be elected, and when the members that refused had last reached the
+/// primary.
 fn tries(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<String> {
     let mut said: Vec<String> = Vec::new();
     for member in settings.ids() {
@@ -74,7 +76,7 @@ fn tries(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<Str
     said
 }
 
-/// `; node3 had its last answer from node1 0.400 s before`, if its log is at hand.
+/// Returns a clause such as `; node3 last got a response from node1 0.400 s earlier`, if that member's log is available.
 fn saw_last(
     logs: &[Gathered],
     incident: &Incident,
@@ -90,7 +92,7 @@ fn saw_last(
         Some(before - log.at(answer.seq))
     });
     seen.map_or(String::new(), |ago| {
-        format!("; {name} had its last answer from {} {} before", settings.name(primary), span(ago))
+        format!("; {name} last got a response from {} {} earlier", settings.name(primary), span(ago))
     })
 }
 
@@ -111,7 +113,8 @@ fn seers(event: &Event) -> Vec<MemberId> {
     }
 }
 
-/// What a member said last of what it can do, in whichever log, and how long before the logs end.
+/// Returns a member's last report in any log of whether it can vote and be promoted, and the report's age at the end of the
+/// logs.
 fn last_said(logs: &[Gathered], member: MemberId) -> Option<(i64, &Standing)> {
     let said = logs.iter().filter_map(|log| {
         let standing = log.standings.get(&member)?;
@@ -123,19 +126,19 @@ fn last_said(logs: &[Gathered], member: MemberId) -> Option<(i64, &Standing)> {
 
 fn told(settings: &Settings, member: MemberId, last: Option<(i64, &Standing)>) -> String {
     let name = settings.name(member);
-    let Some((ago, standing)) = last else { return format!("nothing was heard of {name}") };
+    let Some((ago, standing)) = last else { return format!("no heartbeat was received from {name}") };
     let mut text = ability(settings, member, &standing.able);
     if !matches!(standing.electable, Err(Unelectable::Witness)) {
         text = format!("{text}; it {}", electable(&standing.electable));
     }
     let recent = RECENT_HEARTBEATS * settings.heartbeat_interval.0;
     if ago > i64::try_from(recent).unwrap_or(i64::MAX) {
-        text = format!("{text} (last heard {} before these logs end)", span(ago));
+        text = format!("{text} (last heartbeat {} before the end of these logs)", span(ago));
     }
     text
 }
 
-/// The remedy, where too few can vote, or nobody can be promoted.
+/// Returns the remedy if too few members can vote or no member can be promoted.
 fn what_to_do(settings: &Settings, last: &[(MemberId, Option<(i64, &Standing)>)]) -> Option<String> {
     let said = || last.iter().filter_map(|(member, last)| Some((*member, last.as_ref()?.1)));
     let quorum = Quorum::of(settings);
@@ -143,14 +146,14 @@ fn what_to_do(settings: &Settings, last: &[(MemberId, Option<(i64, &Standing)>)]
     let able = said().filter(|(m, standing)| settings.votes(*m) && standing.able.is_ok()).count();
     if able < needed {
         let remedy = said().find_map(|(_, standing)| of_refusal(standing.able.as_ref().err()?));
-        let remedy = remedy.unwrap_or_else(|| "bring back the daemons that are not heard".to_owned());
-        return Some(format!("only {able} of {voters} voters can vote, {needed} are needed: {remedy}"));
+        let remedy = remedy.unwrap_or_else(|| "bring the unreachable daemons back online".to_owned());
+        return Some(format!("only {able} of {voters} voters can vote, and {needed} are needed: {remedy}"));
     }
     if said().any(|(_, standing)| standing.electable.is_ok()) {
         return None;
     }
     let remedy = said().find_map(|(_, standing)| of_unelectable(standing.electable.as_ref().err()?))?;
-    Some(format!("nobody can be promoted: {remedy}"))
+    Some(format!("no member can be promoted: {remedy}"))
 }
 
 fn of_refusal(why: &Refusal) -> Option<String> {
@@ -180,6 +183,6 @@ fn of_unelectable(why: &Unelectable) -> Option<String> {
 fn logs_lost() -> String {
     let heading = Heading::LogsLost;
     format!(
-        "bring back whoever remembers, and its log with it; if those logs are lost for good, see {heading}"
+        "bring back the members that still have their event logs; if those logs are lost permanently, see {heading}"
     )
 }

@@ -1,7 +1,8 @@
-//! Finds standbys that have more WAL than their primary, as after the primary's data was restored from a snapshot (M7).
+//! Finds standbys that have more WAL than their primary, for example after the primary's data was restored from a snapshot
+//! (M7).
 //!
-//! Heartbeats have different ages, so a standby of a busy primary often seems to be ahead. The primary is therefore asked again. Its
-//! answer is newer than every heartbeat, and a standby that is beyond it really is ahead.
+//! Heartbeats have different ages, so a standby of a busy primary often appears to be ahead. This module therefore queries the
+//! primary again. That answer is newer than every heartbeat, so a standby beyond that position really is ahead.
 
 use crate::actors::postgres_of;
 use crate::cli::status::report::Fault;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time that the primary has to answer.
+/// The timeout for the primary's answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the standbys that are ahead of the primary on its timeline, each with the difference in bytes.
@@ -35,7 +36,7 @@ pub(super) async fn standbys(
             let (system_id, timeline, received) = (Some(now.system_id), now.timeline, now.write_lsn);
             beyond(view, &PostgresState { system_id, timeline, received, ..reported })
         }
-        // The status has its own fault for a primary that does not answer.
+        // The status reports a separate fault for a primary that does not answer.
         _ => BTreeMap::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! What the daemon answers over its control socket, and how it tells records to people.
+//! Answers requests on the daemon's control socket, and writes event log records to the text log.
 
 use super::ahead;
 use super::beside::Beside;
@@ -34,12 +34,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Deadline of a look into the data directory.
+/// Timeout for reading from the data directory or the log directory.
 const LOOK_MAX: Duration = Duration::from_millis(500);
-/// How often a start that waits for the peers checks whether they were heard.
+/// How often a start that waits for the peers checks whether their heartbeats have arrived.
 const PEERS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns what tells records to the text log: the same story that a replay tells. Who waits for a rejoin hears of them, too.
+/// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the
+/// records to commands that wait for a rejoin or a configuration check.
 pub(super) fn teller(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> Teller {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
@@ -60,7 +61,7 @@ pub(super) fn teller(logger: Logger, rejoins: Rejoins, start_checks: StartChecks
     })
 }
 
-/// What a status tells beside the view.
+/// The sources of status information other than the view.
 pub(super) struct Around {
     pub(super) config: watch::Receiver<Config>,
     pub(super) peers: Peers,
@@ -73,13 +74,13 @@ pub(super) struct Around {
 }
 
 impl Around {
-    /// Returns what is in force now.
+    /// Returns the current configuration.
     fn config(&self) -> Config {
         self.config.borrow().clone()
     }
 }
 
-/// Answers requests for as long as the socket lives.
+/// Answers requests until the socket is closed.
 pub(super) async fn answer(
     mut asked: mpsc::Receiver<Incoming>,
     sequencer: Addr<Sequencer>,
@@ -99,30 +100,34 @@ pub(super) async fn answer(
                 | Request::Export { .. }
         );
         if changes && around.config().shadow {
-            let remedy = "none is needed in a trial; the manual tells how to take over (\"Try pgfo beside repmgr or Patroni\")";
+            let remedy = "a trial needs no changes; to let pgfo take control, see \"Try pgfo beside repmgr or Patroni\" in the manual";
             end(
                 reply,
-                Err(ControlError::new("shadow", "this daemon is a shadow, and changes nothing", remedy)),
+                Err(ControlError::new(
+                    "shadow",
+                    "this daemon runs in shadow mode and makes no changes",
+                    remedy,
+                )),
             );
             continue;
         }
         match request {
             Request::Version => end(reply, Ok(json!({ "version": env!("CARGO_PKG_VERSION") }))),
             Request::Status => {
-                // For the next one: whoever mends something asks again.
+                // Rerun the readiness checks for the next status request: an operator who fixes something asks again.
                 look_now.notify_one();
                 let around = around.clone();
-                // Standbys are asked for it, and one may hang: others need not wait.
+                // The status queries the standbys, and one of them may hang. Other requests must not wait for that.
                 actix::spawn(async move {
                     end(reply, told(&sequencer, &around).await);
                 });
             }
             Request::MayStart if around.config().shadow => {
-                let why = "this daemon is a shadow, and changes nothing";
+                let why = "this daemon runs in shadow mode and makes no changes";
                 end(reply, Ok(json!({ "unsealed": true, "by": "pause", "why": why })));
             }
             Request::MayStart => {
-                // The answer may wait for the peers; other requests need not.
+                // The answer may wait for the peers. Other requests must not wait for that.
                 actix::spawn(async move {
                     end(reply, view_for_start(&sequencer).await.map(|l| may_start(&l)));
                 });
@@ -157,7 +162,7 @@ pub(super) async fn answer(
             Request::Switchover { to, drain_ms, dry_run } => {
                 let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
                 let wish = Wish { to, drain: Nanos::from_millis(drain_ms), dry_run };
-                // The primary is asked for it, and may hang.
+                // The checks query the primary, which may hang.
                 actix::spawn(async move {
                     let known = async || view(&sequencer).await;
                     end(reply, switch_over(wish, known, &around.config(), &daemon).await);
@@ -173,14 +178,14 @@ pub(super) async fn answer(
             }
             Request::Resume { vouched } => {
                 let daemon = daemon.clone();
-                // It may wait for the first answer of a PostgreSQL that has just started.
+                // The request may wait for the first answer of a PostgreSQL instance that has just started.
                 actix::spawn(async move {
                     end(reply, pausing::resume(vouched, async || view(&sequencer).await, &daemon).await);
                 });
             }
             Request::Restart { name, dry_run } => {
                 let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
-                // That PostgreSQL is asked for it, and may hang.
+                // The request queries that member's PostgreSQL, which may hang.
                 actix::spawn(async move {
                     end(
                         reply,
@@ -236,7 +241,7 @@ pub(super) async fn answer(
             }
             Request::Divergence { found, limit } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
-                // The verdict waits for the disk.
+                // The verdict waits for a flush of the event log.
                 actix::spawn(async move {
                     end(reply, losses::judge(found, limit, &around.rejoins, &daemon).await)
                 });
@@ -270,7 +275,7 @@ pub(super) async fn answer(
             }
             Request::Export { from, to } => {
                 let Ok(log) = sequencer.send(GetLog).await else { continue };
-                // The handler of a long export waits when its client is slow: on a thread of its own.
+                // A long export blocks when its client is slow, so it runs on a separate thread.
                 tokio::task::spawn_blocking(move || {
                     let mut out = Chunks(&reply);
                     let done = log.export_to(from, to, None, &mut out);
@@ -293,12 +298,12 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
     let before = view(sequencer).await?;
     let (seen, ahead) =
         tokio::join!(obstacles.look(&before), ahead::standbys(&before, obstacles.connectors()));
-    // Read after the look, which may take its time.
+    // Read the view again, because the queries above may have taken some time.
     let view = view(sequencer).await?;
     let stale_lock = match (&config.postgres, view.local.runs) {
         (Some(postgres), Some(false)) => {
             let data = postgres.data_directory.clone();
-            // Its disk may hang; what can't be looked at is not told.
+            // The disk may hang. If the check times out, nothing is reported.
             let looking = tokio::task::spawn_blocking(move || stale_lock(&data));
             tokio::time::timeout(LOOK_MAX, looking).await.ok().and_then(Result::ok).flatten()
         }
@@ -306,7 +311,7 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
     };
     let rejoin = {
         let state_dir = config.log.directory.clone();
-        // What can't be looked at is not told; PostgreSQL's start says it.
+        // If the check fails, nothing is reported here. The next start of PostgreSQL reports the problem.
         let looking = tokio::task::spawn_blocking(move || standing(&state_dir));
         let found = tokio::time::timeout(LOOK_MAX, looking).await.ok().and_then(Result::ok);
         found.and_then(Result::ok).filter(|standing| *standing != Standing::Free)
@@ -328,7 +333,7 @@ async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json
         poolers: poolers.borrow().clone(),
     };
     serde_json::to_value(status(&view, config, &beside)).map_err(|why| {
-        ControlError::new("internal", format!("the status can't be written: {why}"), "report it as a bug")
+        ControlError::new("internal", format!("could not serialize the status: {why}"), "report it as a bug")
     })
 }
 
@@ -346,7 +351,7 @@ impl Write for Chunks<'_> {
 }
 
 fn end(reply: Replier, answer: Result<serde_json::Value, ControlError>) {
-    // A client that went away needs no answer.
+    // A client that has disconnected needs no answer.
     let _ = match answer {
         Ok(value) => reply.done(value),
         Err(error) => reply.error(error),
@@ -355,11 +360,11 @@ fn end(reply: Replier, answer: Result<serde_json::Value, ControlError>) {
 
 async fn view(sequencer: &Addr<Sequencer>) -> Result<MemberView, ControlError> {
     sequencer.send(GetLedger).await.map_err(|e| {
-        ControlError::new("internal", format!("the sequencer is gone: {e}"), "see the daemon's log")
+        ControlError::new("internal", format!("the sequencer has stopped: {e}"), "see the daemon's log")
     })
 }
 
-/// M7: returns the view once the peers have had the time to report a rollback of the log.
+/// M7: returns the view once the peers have had time to report a rollback of the event log.
 async fn view_for_start(sequencer: &Addr<Sequencer>) -> Result<MemberView, ControlError> {
     loop {
         let view = view(sequencer).await?;
@@ -370,15 +375,15 @@ async fn view_for_start(sequencer: &Addr<Sequencer>) -> Result<MemberView, Contr
     }
 }
 
-/// L9: a former primary runs unsealed only with a standing lease of this boot. `by` is what allows it; whether a guard
-/// holds the end of that lease, and whether the data was guarded before, `pgfo guard` looks up itself.
+/// L9: a former primary may start unsealed only with a valid lease from this boot. The key `by` names what allows the start.
+/// `pgfo guard` itself checks whether a guard is armed for the end of that lease, and whether the data was guarded before.
 fn may_start(view: &MemberView) -> serde_json::Value {
     let allowed = |by: &str, why: &str| json!({ "unsealed": true, "by": by, "why": why });
     let refused = |why: String| json!({ "unsealed": false, "why": why });
     if view.nobody_knows_a_primary() {
-        allowed("nobody", "all members agree that there is no primary of any term yet")
+        allowed("nobody", "all members agree that the cluster has never had a primary")
     } else if view.knows_no_primary() {
-        refused("this member knows of no primary, but not all others can be asked".to_owned())
+        refused("this member knows of no primary, but some other members are unreachable".to_owned())
     } else if view.duplicate {
         refused("another process runs under this member's name, so this host is a clone".to_owned())
     } else if view.is_copy() {
@@ -386,7 +391,7 @@ fn may_start(view: &MemberView) -> serde_json::Value {
             "this member's event log was rolled back, so its data may lack committed transactions".to_owned(),
         )
     } else if view.pause_allows_start() {
-        // Before the lease: that of the time before the pause may stand, and its guard is stood down.
+        // Check the pause before the lease: a lease from before the pause may still be valid, but its guard is disarmed.
         allowed("pause", "the cluster is paused for this primary")
     } else if view.pause_protects() && view.tenure.is_some() {
         refused(
@@ -394,10 +399,10 @@ fn may_start(view: &MemberView) -> serde_json::Value {
                 .to_owned(),
         )
     } else if view.lease_stands() {
-        allowed("lease", "this member holds a standing lease")
+        allowed("lease", "this member holds a valid lease")
     } else {
         let term = view.announced_term();
-        let primary = view.primary().map_or("nobody", |p| view.settings.name(p));
+        let primary = view.primary().map_or("no member", |p| view.settings.name(p));
         refused(format!("this member holds no lease; {primary} is the primary of term {term}"))
     }
 }

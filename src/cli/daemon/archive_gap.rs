@@ -1,5 +1,5 @@
-//! Closes the gap that a failover leaves in the WAL archive (A1). As a standby, this member notes how far the primary has archived.
-//! After its promotion it archives the segments from there to the fork. None of this is part of the promotion.
+//! Closes the gap that a failover leaves in the WAL archive (A1). As a standby, this member records how far the primary has
+//! archived. After its promotion it archives the segments from there to the fork. None of this is part of the promotion.
 
 use super::history::{in_thread, leading};
 use super::settings;
@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep};
 
 const TICK: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// The longest pause between two questions to a primary whose archiving makes no progress.
+/// The longest interval between two queries to a primary whose archiving makes no progress.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// The longest pause between two attempts to archive.
+/// The longest interval between two attempts to archive.
 const FILL_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long a former primary whose daemon is reachable gets to start, and to report what it has archived.
+/// How long to wait for a former primary with a reachable daemon to start and report what it has archived.
 const FORMER_MAX: Duration = Duration::from_secs(4);
 
 const SETTINGS: &str = "SELECT current_setting('archive_mode'), \
@@ -37,7 +37,7 @@ pub(super) struct ArchiveGapWatch {
     pub(super) config: watch::Receiver<Config>,
     pub(super) data_dir: PathBuf,
     pub(super) sequencer: Addr<Sequencer>,
-    /// Has the readiness checks run again, which report the gap.
+    /// Triggers the readiness checks, which report the gap.
     pub(super) recheck: Arc<Notify>,
     pub(super) logger: Logger,
 }
@@ -66,7 +66,7 @@ impl Backoff {
         Self { due: Instant::now(), pause: TICK }
     }
 
-    /// Returns whether the next attempt is due, and if so doubles the pause after it.
+    /// Returns whether the next attempt is due. If so, doubles the interval before the following attempt.
     fn take_turn(&mut self, pause_max: Duration) -> bool {
         let is_due = Instant::now() >= self.due;
         if is_due {
@@ -86,7 +86,7 @@ impl ArchiveGapWatch {
                 && let Err(why) = self.tick(&view, answer, &mut run).await
                 && failure.replace(why.clone()).as_ref() != Some(&why)
             {
-                info!(self.logger, "the state of the WAL archive could not be checked"; "why" => why);
+                info!(self.logger, "could not check the state of the WAL archive"; "why" => why);
             }
             sleep(TICK).await;
         }
@@ -164,7 +164,7 @@ impl ArchiveGapWatch {
         Ok(())
     }
 
-    /// Marks the local segments as done that the primary has archived; returns whether others are left.
+    /// Marks local segments as done if the primary has archived them. Returns whether other segments remain.
     async fn mark_archived(&self, primary: &Link) -> Result<bool, String> {
         let mark = |gap: ArchiveGap| {
             let dir = self.data_dir.clone();
@@ -193,7 +193,7 @@ impl ArchiveGapWatch {
         let (before, mut gap) = (run.gap.clone(), self.load().await?);
         let (copy, dir) = (gap.clone(), self.data_dir.clone());
         if let Err(why) = in_thread(move || copy.keep_copies(&dir)).await {
-            warn!(self.logger, "unarchived WAL segments could not be copied"; "why" => why);
+            warn!(self.logger, "could not copy unarchived WAL segments"; "why" => why);
         }
         let former =
             view.history.iter().rev().map(|winner| winner.primary).find(|member| *member != view.me());
@@ -204,7 +204,7 @@ impl ArchiveGapWatch {
                     run.fill = Backoff::new();
                     return Ok(());
                 }
-                // The archive itself is asked next.
+                // The next step checks the archive itself.
                 Err(_) => {}
             }
         }
@@ -226,8 +226,8 @@ impl ArchiveGapWatch {
         Ok(())
     }
 
-    /// Returns the last segment that a former primary has archived. Its status files count only until it is on the new timeline: a
-    /// rewind replaces them with this member's.
+    /// Returns the last segment that a former primary has archived. Its archive status files are valid only until it is on the
+    /// new timeline, because a rewind replaces them with this member's files.
     async fn last_archived_by(&self, view: &MemberView, former: MemberId) -> Result<String, String> {
         let newest = view.announced().map_or(0, |winner| winner.lineage.timeline.0);
         let sql = format!(
@@ -241,7 +241,7 @@ impl ArchiveGapWatch {
         Ok(rows(&self.connect(former).await?, &sql).await?.concat().concat())
     }
 
-    /// Returns the segment size if `archive_mode` is `on`, and the operator's commands.
+    /// Returns the segment size if `archive_mode` is `on`, and the operator's archive and restore commands.
     async fn settings(&self, view: &MemberView) -> Result<(Option<u64>, ArchiveCommands), String> {
         let row = rows(&self.connect(view.me()).await?, SETTINGS).await?.concat();
         let [mode, segment_bytes, archive, restore] =

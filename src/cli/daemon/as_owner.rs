@@ -1,4 +1,5 @@
-//! `pgfo daemon --check` by root: the daemon runs as PostgreSQL's user, who may read less. So that user checks.
+//! `pgfo daemon --check` when run as root. The daemon runs as PostgreSQL's user, who can read fewer files, so the check runs as
+//! that user.
 
 use super::DaemonArgs;
 use crate::cli::exit::Exit;
@@ -6,10 +7,11 @@ use crate::cli::owner;
 use crate::config::Config;
 use std::io::Write as _;
 
-/// What `setpriv` ends with where it can't run the program as that user.
+/// The exit codes of `setpriv` when it cannot run the program as that user.
 const NOT_RUN: [i32; 3] = [1, 126, 127];
 
-/// Has the owner of the data directory check, if this is root, and returns how that ended; `None`: check here.
+/// If this process is root, runs the check as the owner of the data directory and returns its exit code. Returns `None` if this
+/// process has to run the check itself.
 pub(super) fn check(args: &DaemonArgs, config: &Config) -> anyhow::Result<Option<Exit>> {
     let Some(postgres) = &config.postgres else { return Ok(None) };
     let Some((mut command, uid)) = owner::this_program(&postgres.data_directory)? else { return Ok(None) };
@@ -21,7 +23,9 @@ pub(super) fn check(args: &DaemonArgs, config: &Config) -> anyhow::Result<Option
         Some(code) if !NOT_RUN.contains(&code) => Exit::Usage,
         _ => return Ok(None),
     };
-    anstream::eprintln!("pgfo: checked as user {uid}, who owns the data directory, since the daemon runs so");
+    anstream::eprintln!(
+        "pgfo: checked as user {uid}, because the daemon runs as the owner of the data directory"
+    );
     std::io::stderr().write_all(&out.stderr)?;
     crate::cli::pipe::stdout().write_all(&out.stdout)?;
     Ok(Some(exit))

@@ -1,4 +1,4 @@
-//! Puts a member together: log, roles, I/O actors, supervision; and takes it apart again in order.
+//! Starts the parts of a member (event log, roles, I/O actors and supervision) and shuts them down cleanly.
 
 use super::archive_gap::ArchiveGapWatch;
 use super::disk::watch_the_disk;
@@ -47,16 +47,16 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Orders to the daemon that may wait: there are two kinds.
+/// Capacity of the daemon's order queues.
 const ORDERS_MAX: usize = 8;
-/// Beside the log: what the members' host names meant.
+/// The file in the log directory that caches the IP addresses of the members' host names.
 const ADDRESSES_NAME: &str = "addresses";
-/// Beside the log: where the other members were last seen.
+/// The file in the log directory that records the addresses from which the other members last connected.
 const ORIGINS_NAME: &str = "origins.json";
-/// Told to end again within this time, the daemon ends whether or not a quorum agreed to pause.
+/// After a second stop signal within this time, the daemon exits even if no quorum agreed to pause.
 const TOLD_AGAIN_MAX: Duration = Duration::from_secs(120);
 
-/// Runs the member until it ends.
+/// Runs the member until it stops.
 pub(super) async fn serve(
     config: Config,
     path: PathBuf,
@@ -65,7 +65,7 @@ pub(super) async fn serve(
     text: LogFlusher,
 ) -> anyhow::Result<Ended> {
     let core_settings = settings::settings(&config);
-    // Recovery: one fold for every role and the sequencer's own view, from the newest checkpoint on.
+    // Recovery: a single fold from the newest checkpoint restores every role and the sequencer's view.
     let (opened, recovered) = match open_log(&config.log.directory, LogOptions::default(), &core_settings) {
         Ok(opened) => opened,
         Err(why) => {
@@ -73,11 +73,14 @@ pub(super) async fn serve(
             return Ok(Ended::With(Exit::Unreadable));
         }
     };
-    // M6, M10: the roles learn of a file that is newer than the log.
+    // M6, M10: if the member list file is newer than the event log, the roles are informed.
     let newer_list =
         config.membership.list().filter(|list| recovered.states.view.is_older_than(list)).cloned();
     if members::settle(&config, &recovered.states.view)? {
-        info!(logger, "the log knows other members than the file beside it");
+        info!(
+            logger,
+            "the member list in the event log differs from the members file; restarting with the list from the log"
+        );
         return Ok(Ended::ToBeginAnew);
     }
     members::keep(&config, &logger);
@@ -93,12 +96,12 @@ pub(super) async fn serve(
     }
     let complaining = logger.clone();
     names::keep_in(config.log.directory.join(ADDRESSES_NAME), move |why| {
-        warn!(complaining, "the other members' addresses can't be kept for a time without a name server"; "why" => %why);
+        warn!(complaining, "could not cache the other members' addresses for use during a DNS outage"; "why" => %why);
     });
     let log = Arc::new(opened.log);
     let process = ProcessIdentity {
         incarnation: opened.incarnation,
-        boot_id: os::boot_id().context("the kernel's boot identity")?,
+        boot_id: os::boot_id().context("could not read the kernel's boot ID")?,
         nonce: rand::random(),
     };
     let shell = |name| RoleShell::start(name, core_settings.clone(), &recovered.states);
@@ -114,7 +117,7 @@ pub(super) async fn serve(
         limits: settings::limits(&config),
         logger: logger.clone(),
     })
-    .context("starting the log's upkeep")?;
+    .context("could not start event log maintenance")?;
 
     let (orders_in, mut orders) = mpsc::channel(ORDERS_MAX);
     let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
@@ -124,7 +127,7 @@ pub(super) async fn serve(
     let (lost_guard, guard_lost) = mpsc::channel(1);
     let (guard_in, guard) = watch::channel(GuardSeen::default());
     let (peers, peer_events) = PeerLink::start::<Envelope>(link_config(&config, &process, listening.address))
-        .context("listening for the other members")?;
+        .context("could not listen for the other members")?;
     let links = peers.clone();
     let targets = settings::targets(&config)?;
     let operator_config = settings::operator(&config)?;
@@ -193,7 +196,7 @@ pub(super) async fn serve(
             },
         )
     };
-    let (prober, operator) = parts.context("the hands did not start")?;
+    let (prober, operator) = parts.context("the I/O actors did not start")?;
     let daemon = Observer::new(Actor::Daemon, sequencer.clone().recipient());
     daemon
         .tell(Observation::ProcessStarted(Box::new(ProcessStart {
@@ -215,13 +218,13 @@ pub(super) async fn serve(
             let seen = Observer::new(Actor::PostgresController, sequencer.clone().recipient());
             suppose_a_guard(&seen, promotion_ordered).await;
             let others = watch_others(sequencer.clone(), daemon.clone(), taken_in);
-            spawn_vital("watch on what others do", &logger, others);
+            spawn_vital("shadow observer", &logger, others);
         } else {
             keep_guard(&config, &path, operator.clone(), guard_lost, logger.clone()).await?;
         }
         let seen = Observer::new(Actor::PostgresController, sequencer.clone().recipient());
         let watching = watch_postmaster(postgres.data_directory.clone(), unit, seen, held, logger.clone());
-        spawn_vital("watch on the postmaster", &logger, watching);
+        spawn_vital("postmaster monitor", &logger, watching);
     }
     let (interval_in, interval) = watch::channel(config.heartbeat.interval);
     let ticking = Observer::new(Actor::Clock, sequencer.clone().recipient());
@@ -229,16 +232,12 @@ pub(super) async fn serve(
     spawn_vital("heartbeat", &logger, beat(interval, log.clone(), ticking, prober.clone()));
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     let heard = Observer::new(Actor::PeerLink, sequencer.clone().recipient());
-    spawn_vital(
-        "link to the other members",
-        &logger,
-        listen_to_peers(peer_events, heard, logger.clone(), names),
-    );
+    spawn_vital("peer link", &logger, listen_to_peers(peer_events, heard, logger.clone(), names));
     let disk = watch_the_disk(log.clone(), opened.conditions, daemon.clone(), logger.clone());
-    spawn_vital("watch on the log's disk", &logger, disk);
+    spawn_vital("event log disk monitor", &logger, disk);
     let control_path = config.node.run_directory.join(crate::cli::CONTROL_SOCKET);
     let (_control, asked) = ControlServer::start(&control_path)
-        .with_context(|| format!("listening on the control socket {}", control_path.display()))?;
+        .with_context(|| format!("could not listen on the control socket {}", control_path.display()))?;
     link_to_control(&config.log.directory, &control_path, &logger);
     let obstacles = Obstacles::new(&config, notes)?;
     let (foresight, foresight_config) = watch::channel(settings::foresight(&config)?);
@@ -254,7 +253,7 @@ pub(super) async fn serve(
         seen: poolers_in,
         logger: logger.clone(),
     };
-    spawn_vital("drivers of poolers", &logger, drivers.run(driven_now));
+    spawn_vital("pooler drivers", &logger, drivers.run(driven_now));
     let own_parts = OwnParts {
         config: config_now,
         guard: guard.clone(),
@@ -267,9 +266,9 @@ pub(super) async fn serve(
         observer: Observer::new(Actor::PostgresController, sequencer.clone().recipient()),
     };
     let (own_in, own) = watch::channel(Vec::new());
-    spawn_vital("watch on the daemon's own parts", &logger, own_parts.watch(own_in));
+    spawn_vital("self-checks", &logger, own_parts.watch(own_in));
     let looking = look_ahead(foresight_config, own, look_now.clone(), sequencer.clone(), ahead);
-    spawn_vital("look ahead", &logger, looking);
+    spawn_vital("readiness checks", &logger, looking);
     if config.postgres.is_some() && !config.shadow {
         let rejoining = Rc::new(Rejoining {
             config: configured.subscribe(),
@@ -300,14 +299,14 @@ pub(super) async fn serve(
             observer: Observer::new(Actor::PostgresController, sequencer.clone().recipient()),
             logger: logger.clone(),
         };
-        spawn_vital("check of the standby's history", &logger, history.run());
+        spawn_vital("standby history check", &logger, history.run());
         let (config, sequencer, recheck) = (configured.subscribe(), sequencer.clone(), look_now.clone());
         let gap = ArchiveGapWatch { config, data_dir, sequencer, recheck, logger: logger.clone() };
-        spawn_vital("check of the WAL archive", &logger, gap.run());
+        spawn_vital("WAL archive check", &logger, gap.run());
     }
     if let Some(operator) = operator.clone().filter(|_| !config.shadow) {
         let attaching = attaching::watch(configured.subscribe(), sequencer.clone(), operator);
-        spawn_vital("upstream of this standby", &logger, attaching);
+        spawn_vital("standby upstream check", &logger, attaching);
     }
     let around = answers::Around {
         config: configured.subscribe(),
@@ -321,15 +320,15 @@ pub(super) async fn serve(
     };
     let answering = answers::answer(asked, sequencer.clone(), daemon.clone(), around, look_now);
     spawn_vital("control socket", &logger, answering);
-    spawn_vital("watch on the certificate", &logger, certificate::watch(links.clone(), logger.clone()));
+    spawn_vital("certificate monitor", &logger, certificate::watch(links.clone(), logger.clone()));
     let guardian = Watchdog {
         sequencer: sequencer.clone(),
         roles: roles.iter().map(|(n, a)| (n.name(), a.clone())).collect(),
         prober: prober.clone(),
         logger: logger.clone(),
     };
-    spawn_vital("guardian", &logger, guardian.run());
-    // Without systemd there is nobody to tell.
+    spawn_vital("watchdog", &logger, guardian.run());
+    // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     info!(logger, "running"; "version" => env!("CARGO_PKG_VERSION"), "control" => %control_path.display());
 
@@ -349,10 +348,10 @@ pub(super) async fn serve(
         links,
     };
     let ended = running.until_told_to_end(&mut orders, &logger).await?;
-    // Asking for the log releases what is held back from it; a sequencer that is gone holds nothing.
+    // The request for the log flushes the records that the sequencer holds back. A sequencer that has stopped holds none.
     let _released = running.sequencer.send(GetLog).await;
     let Running { keeper, .. } = running;
-    tokio::task::spawn_blocking(|| keeper.stop()).await.context("ending the log's upkeep")?;
+    tokio::task::spawn_blocking(|| keeper.stop()).await.context("could not stop event log maintenance")?;
     if let Some(log) = Arc::into_inner(log)
         && let Err(why) = log.close()
     {
@@ -361,7 +360,7 @@ pub(super) async fn serve(
     Ok(ended)
 }
 
-/// A running member, as far as signals concern it.
+/// The parts of a running member that signal handling needs.
 struct Running {
     path: PathBuf,
     config: Config,
@@ -389,7 +388,7 @@ impl Running {
         let mut hang_up = signal(SignalKind::hangup()).context("SIGHUP")?;
         let mut told: Option<Instant> = None;
         let mut config = self.config.clone();
-        // Whether new members are still to be reached.
+        // Set while a restart for a changed member list waits for a valid configuration.
         let mut waits = false;
         loop {
             tokio::select! {
@@ -406,27 +405,27 @@ impl Running {
                             Ok(new) => {
                                 self.driven.send_replace(new);
                             }
-                            Err(e) => warn!(logger, "poolers are driven by the configuration of before: {:#}", e),
+                            Err(e) => warn!(logger, "could not reload the pooler settings; the previous ones remain in use: {:#}", e),
                         }
                     }
-                    // Whoever mended something wants to know whether it helped: all is tried again.
+                    // An operator who fixed something wants to know whether it helped, so all checks run again.
                     self.configured.send_replace(config.clone());
                     match settings::foresight(&config) {
                         Ok(new) => {
                             self.foresight.send_replace(new);
                         }
-                        Err(e) => warn!(logger, "looking ahead goes by the configuration of before: {:#}", e),
+                        Err(e) => warn!(logger, "could not reload the readiness check settings; the previous ones remain in use: {:#}", e),
                     }
                     continue;
                 }
                 order = orders.recv() => match order {
                     Some(DaemonOrder::Stop) | None => break,
                     Some(DaemonOrder::StartAnew) => {
-                        // Without its head, the log is given another incarnation when it is opened (M1).
+                        // A log without its head file gets a new incarnation when it is next opened (M1).
                         let head = self.config.log.directory.join(HEAD_NAME);
-                        crit!(logger, "this log was rolled back: starting anew, to be registered by the others");
+                        crit!(logger, "the event log was rolled back: restarting so that the other members can register it again");
                         std::fs::remove_file(&head)
-                            .with_context(|| format!("removing the head {}", head.display()))?;
+                            .with_context(|| format!("could not remove the event log's head file {}", head.display()))?;
                         return Ok(Ended::With(Exit::Internal));
                     }
                     Some(DaemonOrder::ChangeMembers(listed)) => {
@@ -440,45 +439,48 @@ impl Running {
                                 }
                             }
                             Change::OfLinks if Config::load(&self.path).is_ok() => {
-                                info!(logger, "the members changed: beginning anew to reach them");
+                                info!(logger, "the member list changed: restarting the daemon to connect to the members");
                                 return Ok(Ended::ToBeginAnew);
                             }
-                            // The next process would end at once, and PostgreSQL with the lease.
+                            // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
+                            // expires.
                             Change::OfLinks => {
-                                error!(logger, "the members changed, and can't be reached anew: the configuration is wrong; \
-                                    mend it, and reload pgfo");
+                                error!(logger, "the member list changed, but the daemon cannot restart because the configuration is \
+                                     invalid; fix the configuration and reload pgfo");
                                 waits = true;
                             }
                         }
                         continue;
                     }
                     Some(DaemonOrder::StayRunning) => {
-                        warn!(logger, "staying: no quorum agreed to pause, and without the daemon the guard would \
-                            stop PostgreSQL at the lease's end; tell it again within two minutes to end it all the same");
+                        warn!(logger, "shutdown refused: no quorum agreed to pause, and without the daemon the guard would stop \
+                             PostgreSQL when the lease expires; send the signal again within two minutes to force the \
+                             shutdown");
                         continue;
                     }
                 },
             }
-            // Whom it refused hours ago asks anew: it must not end without a pause then.
+            // A signal long after a refused one is a new request, and must not stop the daemon without a pause.
             if told.replace(Instant::now()).is_some_and(|before| before.elapsed() < TOLD_AGAIN_MAX) {
-                warn!(logger, "told twice: ending at once");
+                warn!(logger, "received a second shutdown request: exiting immediately");
                 return Ok(Ended::With(Exit::Forced));
             }
-            info!(logger, "told to end");
+            info!(logger, "received a shutdown request");
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
             if self.config.shadow {
-                // It protects nothing that a pause would have to cover, and the others are to see what happens here.
+                // A shadow protects nothing, so it needs no pause. The other shadows must keep observing what happens on this
+                // host.
                 break;
             }
             let data_dir = self.config.postgres.as_ref().map(|p| p.data_directory.clone());
-            // Not awaited here: a second signal must get through.
+            // Not awaited here, so that a second signal is still handled.
             actix::spawn(ask_to_end(self.sequencer.clone(), data_dir, logger.clone()));
         }
-        info!(logger, "ending in order");
+        info!(logger, "shutting down cleanly");
         Ok(Ended::With(Exit::Ok))
     }
 
-    /// All or nothing; says what changed.
+    /// Reloads the configuration, either completely or not at all, and logs the changes.
     async fn reload(&self, old: &Config, logger: &Logger) -> Option<Config> {
         let new = match Config::load(&self.path) {
             Ok((new, warnings)) => {
@@ -501,8 +503,8 @@ impl Running {
             }
         };
         if changes.is_empty() {
-            info!(logger, "the configuration was read again: nothing changed");
-            // But for the members that count before a change of theirs is settled.
+            info!(logger, "the configuration was reloaded: nothing changed");
+            // The configuration can still differ in the members that count until a membership change is settled.
             return Some(new).filter(|new| new != old);
         }
         let (targets, operator) = match (settings::targets(&new), settings::operator(&new)) {
@@ -524,7 +526,7 @@ impl Running {
             _ => true,
         };
         if !(retimed && reconfigured) {
-            end_at_once(logger, "an actor is gone", &"it took no new configuration");
+            end_at_once(logger, "an actor has stopped", &"it did not accept the new configuration");
         }
         let settings = Box::new(settings::settings(&new));
         let configuration_digest = settings::digest(&new);
@@ -549,19 +551,19 @@ fn make_run_directory(path: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
-    builder.create(path).with_context(|| format!("making the run directory {}", path.display()))
+    builder.create(path).with_context(|| format!("could not create the run directory {}", path.display()))
 }
 
-/// Lets `pgfo replay` of this log find who holds it.
+/// Creates the link by which `pgfo replay` finds the daemon that has this log open.
 fn link_to_control(log_dir: &Path, control: &Path, logger: &Logger) {
     let link = log_dir.join(crate::control::LIVE_LOG_LINK);
     let removed = os::if_there(std::fs::remove_file(&link));
     if let Err(why) = removed.and_then(|_| std::os::unix::fs::symlink(control, &link)) {
-        warn!(logger, "the log's link to the control socket can't be made"; "link" => %link.display(), "why" => %why);
+        warn!(logger, "could not create the link from the log directory to the control socket"; "link" => %link.display(), "why" => %why);
     }
 }
 
-/// Returns how this member is linked to the others, listening on `listen`.
+/// Returns the configuration of the peer link, which listens on `listen`.
 pub(super) fn link_config(config: &Config, process: &ProcessIdentity, listen: SocketAddr) -> LinkConfig {
     let me = config.this_member();
     let security = match &config.tls {

@@ -1,5 +1,5 @@
-//! Has this standby stream from the standby that its configuration names, for as long as that one follows the primary; else from the
-//! primary. Without such a name it leaves everything as it is.
+//! Points this standby at its configured upstream standby while that upstream follows the primary, and otherwise at the
+//! primary. Does nothing if no upstream is configured.
 
 use super::seen::is_primary;
 use crate::actors::{Attach, GetLedger, PostgresController, Sequencer};
@@ -10,10 +10,10 @@ use actix::Addr;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What is seen twice in a row does not pass by itself.
+/// The poll interval. A state must be seen in two consecutive polls, so that transient states are ignored.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Looks for as long as the daemon runs.
+/// Polls for as long as the daemon runs.
 pub(super) async fn watch(
     config: watch::Receiver<Config>,
     sequencer: Addr<Sequencer>,
@@ -22,7 +22,7 @@ pub(super) async fn watch(
     let mut seen = None;
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        // The guardian notices when an actor is gone.
+        // The watchdog detects an actor that has stopped.
         let Ok(view) = sequencer.send(GetLedger).await else { continue };
         let wanted = wanted(&view, &config.borrow());
         let lasts = seen == wanted;
@@ -35,13 +35,13 @@ pub(super) async fn watch(
     }
 }
 
-/// Returns from whom it is to stream; `None`: nothing is to be done.
+/// Returns the member that this standby should stream from, or `None` if no action is needed.
 fn wanted(view: &MemberView, config: &Config) -> Option<MemberId> {
     let named = config.this_member().upstream.as_ref()?;
     let primary = view.primary().filter(|p| *p != view.me() && is_primary(view, *p))?;
     let calm = view.verdict == Verdict::Reachable && view.paused.is_none() && view.planned_pause.is_none();
     let upstream = config.membership.id_of(named).filter(|id| follows(view, *id) && !leads_back(config, *id));
-    // E3: the data here has to be of the winner's line.
+    // E3: the local data must be on the elected primary's timeline history.
     let fits =
         view.freeze.is_none() && !view.diverged() && view.lineage == view.announced().map(|w| w.lineage);
     (calm && fits).then_some(upstream.unwrap_or(primary))
@@ -53,7 +53,7 @@ fn follows(view: &MemberView, member: MemberId) -> bool {
     postgres.is_some_and(|p| p.alive && p.in_recovery == Some(true) && p.streaming && p.timeline == timeline)
 }
 
-/// Whether members name each other in a circle: then nobody would get anything.
+/// Returns whether the upstream settings form a cycle, in which no standby would receive WAL.
 fn leads_back(config: &Config, from: MemberId) -> bool {
     let members = config.membership.members();
     let next = |id: &MemberId| config.membership.id_of(members.get(usize::from(id.0))?.upstream.as_ref()?);

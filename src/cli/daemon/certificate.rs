@@ -1,5 +1,5 @@
-//! This member's certificate, by which the others know it: loaded again on SIGHUP, complained of before it expires. It must
-//! never take half of a renewal, nor let an expiry be a surprise.
+//! This member's TLS certificate: reloads it on SIGHUP and warns before it expires. A reload must never apply only part of a
+//! renewal, and a certificate must never expire without a warning.
 
 use crate::actors::Envelope;
 use crate::os;
@@ -8,13 +8,13 @@ use slog::{Logger, info, warn};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long before its expiry a certificate is complained of.
+/// How many days before expiry the warnings begin.
 const COMPLAIN_BEFORE_DAYS: i64 = 30;
 
 /// The links to the other members, which hold the certificate that is in use.
 pub(super) type Peers = PeerHandle<Envelope>;
 
-/// Complains once a day, for as long as there is a reason.
+/// Logs a warning once a day while the certificate is expired or about to expire.
 pub(super) async fn watch(peers: Peers, logger: Logger) {
     loop {
         if let Some(why) = complaint(&peers) {
@@ -24,34 +24,34 @@ pub(super) async fn watch(peers: Peers, logger: Logger) {
     }
 }
 
-/// Loads all files again, or none; says which.
+/// Reloads all TLS files or none, and logs the result.
 pub(super) fn reload(peers: &Peers, logger: &Logger) {
     match peers.reload_tls() {
         Err(why) => warn!(logger, "the certificates were not reloaded: {}", why),
         Ok(()) => {
             if let Some(left) = days_left(peers) {
-                info!(logger, "the certificates were loaded again"; "days_left" => left);
+                info!(logger, "the certificates were reloaded"; "days_left" => left);
             }
         }
     }
 }
 
-/// Names the certificate among what a failover would stumble over.
+/// The name of the certificate's readiness check.
 pub(super) const CHECK: &str = "certificate";
-/// What helps.
-pub(super) const REMEDY: &str = "make a new one (pgfo cert member) and send SIGHUP";
+/// The remedy for an expiring certificate.
+pub(super) const REMEDY: &str = "create a new one with `pgfo cert member` and send SIGHUP to the daemon";
 
-/// Returns what to say of the certificate, if something is to be said.
+/// Returns the certificate's problem together with its remedy, if there is a problem.
 pub(super) fn complaint(peers: &Peers) -> Option<String> {
     problem_in_use(peers).map(complaint_of)
 }
 
-/// Returns what is wrong with the certificate that is in use, if something is.
+/// Returns the problem with the certificate in use, if any.
 pub(super) fn problem_in_use(peers: &Peers) -> Option<String> {
     days_left(peers).and_then(problem_of)
 }
 
-/// Returns how many whole days are left, negative once it has expired; `None` without certificates.
+/// Returns the number of whole days until expiry, negative after expiry. Returns `None` if TLS is not configured.
 fn days_left(peers: &Peers) -> Option<i64> {
     peers.certificate_expires_unix_s().map(days_until)
 }
@@ -62,14 +62,14 @@ fn days_until(expires_unix_s: i64) -> i64 {
     (expires_unix_s - now).div_euclid(day)
 }
 
-/// Returns what is wrong with a certificate that expires then, if something is.
+/// Returns the problem with a certificate that expires at the given time, if any.
 pub(super) fn problem(expires_unix_s: i64) -> Option<String> {
     problem_of(days_until(expires_unix_s))
 }
 
 fn problem_of(days_left: i64) -> Option<String> {
     let when = match days_left {
-        ..0 => "has expired: no new connection stands".to_owned(),
+        ..0 => "has expired, so new connections between members fail".to_owned(),
         0 => "expires within a day".to_owned(),
         1..COMPLAIN_BEFORE_DAYS => format!("expires in less than {} days", days_left + 1),
         _ => return None,

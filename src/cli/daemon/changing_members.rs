@@ -1,5 +1,5 @@
-//! `pgfo member`: tells who the members are, and passes on that the operator wants others (M6). It looks whether that would leave a
-//! cluster that works, and decides nothing.
+//! The daemon's side of `pgfo member`: lists the members and forwards the operator's changes to the core (M6). It checks
+//! whether the cluster would still work after a change, but decides nothing.
 
 use super::certificate::Peers;
 use super::naming::unknown;
@@ -13,7 +13,7 @@ use crate::events::{ListedMember, MemberId, MemberList, Observation, OperatorReq
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Tells who the members are, and whether a quorum knows it.
+/// Returns the members, and whether a quorum knows this list.
 pub(super) fn members(view: &MemberView, config: &Config) -> Members {
     let list = view.listed.as_ref().map(|listed| &listed.list);
     let is_up_to_date = |m: MemberId| {
@@ -27,7 +27,7 @@ pub(super) fn members(view: &MemberView, config: &Config) -> Members {
     let pending = pending(view, config);
     Members {
         edition: list.map_or(0, |list| list.edition),
-        // This process may be about to begin anew, to reach them.
+        // This process may be about to restart in order to connect to the new members.
         settled: view.listed_before().is_empty()
             && pending.is_none()
             && view.is_quorum(is_up_to_date)
@@ -38,7 +38,7 @@ pub(super) fn members(view: &MemberView, config: &Config) -> Members {
     }
 }
 
-/// Describes the change that this member has accepted and that is not in force (M9).
+/// Describes the change that this member has accepted but that is not yet in effect (M9).
 fn pending(view: &MemberView, config: &Config) -> Option<String> {
     let (proposed, in_force) = (view.pending_list()?, in_force(view, config));
     let (at, changed) = proposed.members.iter().enumerate().find(|(at, m)| in_force.get(*at) != Some(m))?;
@@ -59,7 +59,7 @@ pub(super) async fn withdraw(
     if !view.listed_before().is_empty() {
         return Err(ControlError::new(
             "committed",
-            "the change is committed, and completes once most of the former voters are connected and no pause is active",
+            "the change is committed, and completes once a majority of the former voters is connected and no pause is active",
             "reverse it afterwards with `pgfo member set` or `pgfo member add`",
         ));
     }
@@ -82,13 +82,14 @@ pub(super) async fn withdraw(
     Ok(json!({ "withdrawn": pending }))
 }
 
-/// Returns the members by number: the log is ahead of the configuration that this process began with.
+/// Returns the members in the order of their numbers. The list in the event log is newer than the configuration that this
+/// process started with.
 pub(super) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
     let configured = || config.membership.members().iter().map(Member::listed).collect();
     view.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
 }
 
-/// Asks for the list with this member as it is given, new or changed; `seen` is the edition that this is a change of.
+/// Requests a member list that contains `wanted` as a new or changed entry. `seen` is the edition that the change is based on.
 pub(super) async fn change(
     wanted: ListedMember,
     seen: u32,
@@ -101,8 +102,8 @@ pub(super) async fn change(
     if edition != seen {
         return Err(ControlError::new(
             "changed-meanwhile",
-            "the members were changed since they were looked at",
-            "look again, and repeat the command if you still want it",
+            "the member list changed after this command read it",
+            "check `pgfo member list`, and repeat the command if you still want the change",
         ));
     }
     let mut members = in_force(view, config);
@@ -120,25 +121,25 @@ pub(super) async fn change(
     Ok(json!({ "edition": edition }))
 }
 
-/// What is wrong with an entry by itself, or beside the others, with the remedy.
+/// Validates an entry, on its own and against the other members. The error holds the problem and its remedy.
 fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String, &'static str)> {
     let name = &wanted.name;
     if !crate::config::is_name(name) {
         return Err((
-            format!("{name:?} can't be a member's name"),
+            format!("{name:?} is not a valid member name"),
             "use up to 63 letters, digits, \"-\", \"_\" and \".\"",
         ));
     }
     let others = || members.iter().filter(|m| m.name != *name && !m.removed);
     if let Some(alike) = members.iter().find(|m| m.name != *name && m.name.eq_ignore_ascii_case(name)) {
         return Err((
-            format!("there is a member {}", alike.name),
-            "choose a name that differs by more than its case",
+            format!("a member named {} already exists", alike.name),
+            "choose a name that differs in more than letter case",
         ));
     }
     if members.len() >= MEMBERS_MAX && !members.iter().any(|m| m.name == *name) {
-        let problem = format!("{MEMBERS_MAX} members are the most, and those that left are counted");
-        return Err((problem, "give a member the name of one that left"));
+        let problem = format!("a cluster can have at most {MEMBERS_MAX} members, including removed ones");
+        return Err((problem, "reuse the name of a removed member"));
     }
     if wanted.removed {
         return Ok(());
@@ -146,26 +147,32 @@ fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String
     let address = PeerAddress::parse(&wanted.address)
         .map_err(|why| (format!("the address {:?} {why}", wanted.address), "write it as \"host:port\""))?;
     if let Some(other) = others().find(|m| m.address == address.to_string()) {
-        return Err((format!("{address} is the address of {}", other.name), "give each member its own"));
+        return Err((
+            format!("{address} is the address of {}", other.name),
+            "give each member its own address",
+        ));
     }
     if let Some(upstream) = &wanted.upstream
         && !others().any(|m| m.name == *upstream && m.conninfo.is_some())
     {
         let problem =
-            format!("{upstream} is no other member with PostgreSQL, from which {name} could stream");
+            format!("{name} cannot stream from {upstream}, which is not another member with PostgreSQL");
         return Err((problem, "see `pgfo member list`"));
     }
     if let Some(text) = &wanted.conninfo {
-        let conninfo =
-            Conninfo::new(text).map_err(|why| (format!("conninfo: {why}"), "write it as libpq has it"))?;
+        let conninfo = Conninfo::new(text)
+            .map_err(|why| (format!("conninfo: {why}"), "use the libpq connection string format"))?;
         if conninfo.has_secret() {
-            return Err(("conninfo holds a password".to_owned(), "write it to ~/.pgpass on every host"));
+            return Err((
+                "conninfo contains a password".to_owned(),
+                "put the password in ~/.pgpass on every host",
+            ));
         }
     }
     Ok(())
 }
 
-/// Whether the cluster can agree to it now, and would go on.
+/// Checks that the cluster can commit the change now and would still work afterwards.
 fn possible(
     wanted: &ListedMember,
     members: &[ListedMember],
@@ -176,21 +183,24 @@ fn possible(
     let Some(primary) = view.primary().filter(|p| is_primary(view, *p) && view.reaches(*p)) else {
         return refused(
             "no-primary",
-            "no primary leads that could have the others agree".to_owned(),
+            "a membership change requires a reachable primary, and there is none".to_owned(),
             "see `pgfo status`",
         );
     };
     let leads = view.settings.name(primary);
     if wanted.name == leads && (wanted.removed || wanted.conninfo.is_none()) {
-        let remedy = "hand over first: `pgfo switchover`";
+        let remedy = "run `pgfo switchover` first";
         return refused("is-primary", format!("{leads} is the primary"), remedy);
     }
     if view.paused.is_some() || view.planned_pause.is_some() {
-        return refused("paused", "the cluster is paused".to_owned(), "`pgfo resume` ends it");
+        return refused("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`");
     }
     let older = |m: &MemberId| peers.release(*m) == Release::V0_1;
     if let Some(old) = view.settings.others().find(older) {
-        let why = format!("{} runs a release that can't change its members", view.settings.name(old));
+        let why = format!(
+            "{} runs a pgfo release that does not support membership changes",
+            view.settings.name(old)
+        );
         return refused("older-release", why, "upgrade pgfo there first");
     }
     let numbered = || (0..=u8::MAX).map(MemberId).zip(members).filter(|(_, m)| m.votes && !m.removed);
@@ -198,15 +208,19 @@ fn possible(
     let heard = numbered().filter(|(id, _)| view.reaches(*id)).count();
     if voters.voters == 0 || heard < voters.needed() {
         let why = format!(
-            "of the {} members that would vote, only {heard} are heard, and {} are needed to elect anybody",
+            "of the {} members that would vote, only {heard} are reachable, and an election requires {}",
             voters.voters,
             voters.needed()
         );
-        return refused("no-quorum", why, "bring their daemons back, or take their votes first");
+        return refused(
+            "no-quorum",
+            why,
+            "start the daemons of the unreachable members, or remove their votes first",
+        );
     }
     if let Some((_, missing)) = numbered().find(|(id, _)| !view.has_joined(*id)) {
-        let why = format!("{} has not joined yet, and would have a vote", missing.name);
-        return refused("not-joined", why, "start pgfo there first; it has joined some seconds later");
+        let why = format!("{} would have a vote, but has not joined yet", missing.name);
+        return refused("not-joined", why, "start pgfo there first; the member joins within seconds");
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Watches the event log's disk and says when it takes no records: an error, or a call that does not come
-//! back. It decides nothing; the roles neither vote nor stand meanwhile, and keep their lease.
+//! Monitors the event log's disk and reports when it accepts no records, because of an error or a call that does not return. It
+//! decides nothing. Meanwhile the roles neither vote nor run for election, but keep their lease.
 
 use crate::actors::Observer;
 use crate::events::{Event, Observation};
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// A disk that has not come back for so long hangs: no flush that works takes a second.
+/// A disk call that takes this long counts as hung. A working flush takes less than a second.
 const HUNG_AFTER: Duration = Duration::from_secs(3);
-/// How often a hung one is looked at.
+/// How often a hung disk is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why the log can't be written now, for one reason or both.
+/// The reasons why the log cannot be written now. Both can apply.
 #[derive(Debug, Default)]
 struct Disk {
     error: Option<String>,
@@ -26,13 +26,13 @@ impl Disk {
         self.error.is_none() && !self.hung
     }
 
-    /// Takes a change in; returns what there is to tell of it.
+    /// Applies a change and returns the observation to report, if any.
     fn change(&mut self, change: impl FnOnce(&mut Self)) -> Option<Observation> {
         let worked = self.works();
         change(self);
         match (worked, self.works()) {
             (true, false) => {
-                let hung = || format!("the disk has not come back for {} s", HUNG_AFTER.as_secs());
+                let hung = || format!("the disk has not responded for {} s", HUNG_AFTER.as_secs());
                 Some(Observation::LogStalled { why: self.error.clone().unwrap_or_else(hung) })
             }
             (false, true) => Some(Observation::LogRecovered),
@@ -41,7 +41,7 @@ impl Disk {
     }
 }
 
-/// Watches for ever.
+/// Monitors the disk for as long as the daemon runs.
 pub(super) async fn watch_the_disk(
     log: Arc<EventLog<Event>>,
     mut conditions: mpsc::Receiver<LogCondition>,
@@ -68,7 +68,7 @@ pub(super) async fn watch_the_disk(
         };
         match &told {
             Some(Observation::LogStalled { why }) => crit!(logger,
-                "the event log can't be written: this member neither votes nor stands"; "why" => why),
+                "could not write the event log: this member neither votes nor runs for election"; "why" => why),
             Some(_) => info!(logger, "the event log can be written again"),
             None => continue,
         }
@@ -78,7 +78,7 @@ pub(super) async fn watch_the_disk(
     }
 }
 
-/// The first instant at which what is under way, or begins now, can be a hang.
+/// Returns the time until the current disk call, or one that starts now, could first count as hung.
 fn next_look(busy: Duration) -> Duration {
     match HUNG_AFTER.saturating_sub(busy) {
         Duration::ZERO => LOOK_INTERVAL,

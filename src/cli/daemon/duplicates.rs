@@ -1,4 +1,5 @@
-//! Reports second processes that use a member's name (I5). The findings are sent to all members, so the original shows them, too.
+//! Reports duplicate processes that use a member's name (I5). The findings are sent to all members, so the original member also
+//! shows them.
 
 use super::certificate::Peers;
 use crate::events::Foreseen;

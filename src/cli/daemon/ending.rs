@@ -1,4 +1,5 @@
-//! The order to end: what PostgreSQL's own end began is finished first. It decides nothing, and never waits long.
+//! Handles a shutdown request. If PostgreSQL has already stopped, the seal and the lease release complete first. This module
+//! decides nothing and never waits long.
 
 use crate::actors::{GetLedger, Observe, Sequencer};
 use crate::events::{Actor, Observation, OperatorRequest};
@@ -9,20 +10,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A dead primary is sealed and its lease released within a tenth of a second, on a slow disk within seconds.
+/// A dead primary is sealed and its lease released within 0.1 s, or within seconds on a slow disk.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
-/// How often to look whether it is.
+/// How often to check whether the lease is released.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks the roles to let the daemon end. When a host shuts down, PostgreSQL has just stopped: a daemon that ended with it
-/// would leave the others to wait for the lease, or for a pause that protects nothing.
+/// Asks the roles to let the daemon stop. When a host shuts down, PostgreSQL has just stopped. If the daemon exited
+/// immediately, the other members would wait for the lease to expire, or for a pause that protects nothing.
 pub(super) async fn ask_to_end(sequencer: Addr<Sequencer>, data_dir: Option<PathBuf>, logger: Logger) {
     let stopped = |dir: PathBuf| matches!(Postmaster::open(&dir), Err(PostmasterError::NotRunning { .. }));
     if data_dir.is_some_and(stopped) {
         await_release(&sequencer, &logger).await;
     }
     let observation = Observation::OperatorRequested(OperatorRequest::Stop);
-    // The sequencer's end is the guardian's business.
+    // The watchdog handles a sequencer that has stopped.
     let _ = sequencer.send(Observe { actor: Actor::Daemon, observation }).await;
 }
 
@@ -34,10 +35,13 @@ async fn await_release(sequencer: &Addr<Sequencer>, logger: &Logger) {
             return;
         }
         if Instant::now() >= until {
-            return warn!(logger, "ending though the lease is not released: the others wait for its end");
+            return warn!(
+                logger,
+                "shutting down without releasing the lease: the other members have to wait for it to expire"
+            );
         }
         if !std::mem::replace(&mut said, true) {
-            info!(logger, "PostgreSQL has stopped: the lease is released before this daemon ends");
+            info!(logger, "PostgreSQL has stopped: releasing the lease before shutdown");
         }
         sleep(LOOK_INTERVAL).await;
     }

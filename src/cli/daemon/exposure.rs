@@ -1,4 +1,5 @@
-//! How much WAL a failover would lose now, and why no standby takes over from an old primary that has far more (E14).
+//! Reports how much WAL a failover would lose now, and why no standby takes over from a former primary that has far more WAL
+//! (E14).
 
 use crate::actors::postgres_of;
 use crate::cli::status::report::{FailoverLoss, Fault, Member, Role, State, bytes};
@@ -6,7 +7,8 @@ use crate::core::{MemberView, TAKEOVER_GAP_MAX};
 use crate::events::{Lsn, MemberId, Unelectable};
 use crate::runbook::Heading;
 
-/// A standby's position leaves out an incomplete record, so one that streams may stay up to a WAL page behind an idle primary.
+/// A standby's position excludes an incomplete record, so a streaming standby may stay up to one WAL page behind an idle
+/// primary.
 const WAL_PAGE_BYTES: u64 = 8_192;
 
 /// The standby with the most WAL of the primary's history. Any successor fetches that WAL first (E7).
@@ -27,7 +29,7 @@ fn best_standby<'m>(view: &MemberView, members: &'m [Member]) -> Option<Best<'m>
     view.settings.ids().zip(members).filter_map(of).max_by_key(|best| (best.lsn, best.electable.is_ok()))
 }
 
-/// Returns what the loss of the primary's host would cost now, if that is more than a moment's lag.
+/// Returns the WAL that would be lost if the primary's host failed now, unless the lag is only momentary.
 pub(super) fn failover_loss(view: &MemberView, members: &[Member]) -> Option<FailoverLoss> {
     let best = best_standby(view, members)?;
     let bytes = best.member.lag_bytes.filter(|bytes| *bytes > 0)?;
@@ -41,7 +43,7 @@ pub(super) fn failover_loss(view: &MemberView, members: &[Member]) -> Option<Fai
 }
 
 impl FailoverLoss {
-    /// Returns whether the cluster is degraded by it. A smaller loss is only a hint.
+    /// Returns whether the loss makes the cluster degraded. A smaller loss is only a hint.
     pub(super) const fn is_fault(&self) -> bool {
         self.beyond_lag_max || self.bytes > TAKEOVER_GAP_MAX
     }
@@ -63,21 +65,23 @@ impl FailoverLoss {
     }
 }
 
-/// Explains that the standbys wait for the old primary, if they do.
+/// Explains why the standbys are waiting for the former primary, if they are.
 pub(super) fn old_primary_awaited(view: &MemberView, members: &[Member]) -> Option<String> {
     let best = best_standby(view, members)?;
     let restarting = view.restarting_far_ahead(best.lsn);
     let (primary, end) = restarting.or_else(|| view.standby_far_ahead(best.lsn))?;
     let (primary, standby) = (view.settings.name(primary), &best.member.name);
     let next = match restarting {
-        Some(_) => format!("{primary} is elected again once its PostgreSQL runs; start it if it is stopped"),
+        Some(_) => {
+            format!("{primary} will be elected again once its PostgreSQL runs; start it if it is stopped")
+        }
         None => format!(
-            "{primary} is elected again if it can be; otherwise {standby} has to stream that WAL first"
+            "{primary} will be elected again if it is eligible; otherwise {standby} has to stream that WAL first"
         ),
     };
     Some(format!(
         "no standby takes over, because {standby} lacks {} of the WAL of {primary}: {next}; `pgfo adopt {standby}` \
-         promotes {standby} and gives up that WAL",
+         promotes {standby} and discards that WAL",
         bytes(end.bytes_since(best.lsn))
     ))
 }

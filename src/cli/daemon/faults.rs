@@ -1,5 +1,5 @@
-//! What `pgfo status` finds wrong, each with its remedy: whoever reads it may have been woken by it. A cluster without any is
-//! healthy; it must never hide one.
+//! The faults that `pgfo status` reports. Each includes its remedy, because the reader may have just been paged. A cluster
+//! without faults is healthy, so this module must never hide one.
 
 use super::ahead;
 use super::apart::{alone_with_its_verdict, is_apart, last_known, silent_for};
@@ -16,7 +16,7 @@ use crate::rejoin::Standing;
 use crate::runbook::Heading;
 use crate::story::{self, grouped, identity, unelectable};
 
-/// Returns what is wrong, the gravest first.
+/// Returns the faults, the most severe first.
 pub(super) fn faults(
     view: &MemberView,
     primary: Option<MemberId>,
@@ -27,20 +27,25 @@ pub(super) fn faults(
     let mut found: Vec<Fault> = unshown.map(|why| Fault::new(Heading::Unidentified, why)).collect();
     let all_shown = found.is_empty();
     found.extend(beside.stale_lock.as_ref().map(|why| {
-        Fault::new(Heading::StaleLock, format!("{why}; remove that file once no PostgreSQL runs there"))
+        Fault::new(
+            Heading::StaleLock,
+            format!("{why}; remove that file once no PostgreSQL instance runs there"),
+        )
     }));
     let is_apart = is_apart(view);
     let may_elect = primary.is_none() && !is_apart && view.announced().is_some() && view.paused.is_none();
     let stuck = may_elect.then(|| nobody_takes_over(view, members, beside)).flatten();
     match (view.announced(), primary) {
-        // A primary whose PostgreSQL is not shown is not adopted: that was said.
+        // An unidentified primary is not adopted. That fault is already reported above.
         (None, _) if !all_shown => {}
         (None, _) => found.push(Fault::new(Heading::NeverAdopted, never_adopted(view))),
         (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
         (Some(a), None) => {
             let is_down = || {
                 let then = match may_elect && stuck.is_none() {
-                    true => "; the others can elect another one by themselves: look again in 10 seconds",
+                    true => {
+                        "; the other members can elect a new primary automatically: check again in 10 seconds"
+                    }
                     false => "",
                 };
                 format!("the primary of term {}, {}, is down{then}", a.term, view.settings.name(a.primary))
@@ -65,12 +70,12 @@ pub(super) fn faults(
     if view.quorum().voters == 2 {
         found.push(Fault::new(
             Heading::TwoVoters,
-            "two voters: if a whole node is lost, nobody can take over; add a witness",
+            "there are only two voters: if one host fails, no standby can take over; add a witness",
         ));
     }
     if view.has_left(view.me()) {
         let what = format!(
-            "{me} was removed from the cluster, and rests; `pgfo member add` on another member brings it back"
+            "{me} was removed from the cluster and is inactive; to add it again, run `pgfo member add` on another member"
         );
         let heading = if view.has_former_data() { Heading::MajorityLost } else { Heading::MembersChanged };
         found.insert(0, Fault::new(heading, what));
@@ -78,7 +83,7 @@ pub(super) fn faults(
     found
         .extend(beside.pending_change.as_ref().map(|what| Fault::new(Heading::ChangePending, what.as_str())));
     let of_member = |(id, m)| of_member(view, id, m, beside, primary.is_some());
-    // Who is still to come is no fault, as long as nobody counts on its vote.
+    // A member that has not joined yet is not a fault, as long as it has no vote.
     let is_expected = |(id, m): &(MemberId, &Member)| {
         !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
     };
@@ -90,15 +95,18 @@ pub(super) fn faults(
     found
 }
 
-/// What the reader can do where no member knows a primary.
+/// Returns the message and remedy for a cluster in which no member knows a primary.
 fn never_adopted(view: &MemberView) -> &'static str {
     match view.settings.is_shadow() {
-        true => "nobody is known to lead yet: all shadows have to run, and one PostgreSQL to accept writes",
+        true => {
+            "no primary is known yet: all shadow daemons must run, and one PostgreSQL instance must accept writes"
+        }
         false => "no primary was ever adopted: all members must be reachable, or use `pgfo adopt`",
     }
 }
 
-/// I2: says which PostgreSQL answers a member that neither leads nor vouches for it, and what to change.
+/// I2: describes why a member cannot verify the identity of its PostgreSQL, and what to change. Such a member neither becomes
+/// the primary nor confirms the state of that instance.
 fn unshown(view: &MemberView, member: MemberId) -> Option<String> {
     let name = view.settings.name(member);
     if let Some(stranger) = view.stranger().filter(|_| member == view.me()) {
@@ -106,19 +114,20 @@ fn unshown(view: &MemberView, member: MemberId) -> Option<String> {
     }
     is_unshown(view, member).then(|| {
         format!(
-            "{name} was not shown that the PostgreSQL which answers it is the one that it would fence, and neither leads nor \
-             vouches for it: `pgfo status` there says why, and what to change"
+            "{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`, so it cannot be the \
+             primary or report on that instance: run `pgfo status` on {name} for the cause and the remedy"
         )
     })
 }
 
-/// Says what keeps the members from electing another primary by themselves, if something does.
+/// Describes what prevents the automatic election of a new primary, if anything does.
 fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
     let quorum = view.quorum();
     let able = members.iter().filter(|m| m.votes && m.able == Some(true)).count();
     if able < quorum.needed() {
         return Some(format!(
-            "nobody can take over: {able} of {} voters can vote, {} are needed; start the daemons of the others",
+            "no standby can take over: only {able} of {} voters can vote, and {} are needed; start the daemons of \
+             the other members",
             quorum.voters,
             quorum.needed()
         ));
@@ -132,15 +141,15 @@ fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> 
     let standbys = view.settings.ids().zip(members).filter(|(_, m)| m.role == Role::Standby);
     let reason = |m: &Member| Some(format!("{}: {}", m.name, m.unelectable_because.as_ref()?));
     let mut said: Vec<String> = standbys.clone().filter_map(|(_, m)| reason(m)).collect();
-    // Where an obstacle is in the way of each, naming one does not help.
+    // If every standby has an obstacle to promotion, `pgfo adopt` does not help.
     if said.is_empty()
         || standbys
             .into_iter()
             .any(|(id, _)| !beside.obstacles.get(&id).is_some_and(|o| o.prevents_promotion()))
     {
-        said.push("`pgfo adopt NAME` names one".to_owned());
+        said.push("choose a primary with `pgfo adopt NAME`".to_owned());
     }
-    Some(format!("nobody takes over by itself: {}", said.join("; ")))
+    Some(format!("no standby takes over automatically: {}", said.join("; ")))
 }
 
 fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
@@ -150,19 +159,23 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
         let heard = pause.primary == view.me() || view.heartbeat(pause.primary).is_some();
         let more = match heard {
             true => String::new(),
-            false => format!("; {whose} is not heard, and has to be, even when the time is up"),
+            false => {
+                format!("; {whose} is unreachable, and the pause cannot expire until it is reachable again")
+            }
         };
         let who = story::planned(planned);
-        return Some(format!("paused {who}: nobody takes over; `pgfo resume` ends it{more}"));
+        return Some(format!("paused {who}: automatic failover is off; `pgfo resume` ends the pause{more}"));
     }
     let lost = match primary {
         Some(_) => "",
         None => {
-            "; if that is not possible, make sure that nothing is left of its PostgreSQL, and name another: \
-                 `pgfo adopt NAME --paused-primary-is-gone`"
+            "; if that is not possible, make sure that no PostgreSQL process remains there, and choose another \
+             primary with `pgfo adopt NAME --paused-primary-is-gone`"
         }
     };
-    Some(format!("paused: nothing automatic happens until the daemon of {whose} runs again: start it{lost}"))
+    Some(format!(
+        "paused: automatic failover is off until the daemon of {whose} runs again: start that daemon{lost}"
+    ))
 }
 
 fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_primary: bool) -> Vec<Fault> {
@@ -185,9 +198,9 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
             down(&format!("; pgfo could not start it: {why}"))
         }
         (State::StoppedSealed, None) => down(
-            "; if it does not come back as a standby by itself, start it there (`systemctl start` its unit)",
+            "; if PostgreSQL does not restart as a standby automatically, start its unit there with `systemctl start`",
         ),
-        // Its own fault explains it, and the usual advice to rejoin would discard the newer data.
+        // A separate fault explains this state, and the usual advice to rejoin would discard the newer data.
         (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
         // R3: a WAL receiver proves nothing about the data that it is applied to.
         (State::Streaming | State::NotStreaming, _) if other_history(view, id, m.state).is_some() => {
@@ -196,17 +209,17 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
             Some(why) => Some(Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
-            // Without a primary there is nobody to stream from: that was said.
+            // Without a primary there is nothing to stream from, and the missing primary is already reported.
             None => has_primary.then(|| Fault::new(Heading::NotStreaming, so)),
         },
-        // PostgreSQL's own words are told.
+        // A readiness finding already reports PostgreSQL's own error message.
         (State::NoAnswerYet, _) if foreseen::refuses_pgfo(view, id) => None,
         (State::NotAnswering | State::NoAnswerYet, _) => down(""),
         (State::Running | State::Streaming, _) if m.role == Role::UnannouncedPrimary => {
             let (heading, what) = match view.announced() {
-                Some(_) => (Heading::UnelectedPrimary, "runs as a primary that nobody elected"),
-                // As at each set-up.
-                None => (Heading::NeverAdopted, "runs as a primary, and is not adopted yet"),
+                Some(_) => (Heading::UnelectedPrimary, "runs as a primary, but was not elected"),
+                // This is the normal state during setup.
+                None => (Heading::NeverAdopted, "runs as a primary, but has not been adopted yet"),
             };
             Some(Fault::new(heading, format!("{name} {what}")))
         }
@@ -221,16 +234,17 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         };
         found.push(Fault::new(heading, what));
     }
-    // That the cluster is paused is said once.
+    // A pause is reported once, not for each member.
     if m.able == Some(false) && m.votes && view.paused.is_none() {
         let why = m.unable_because.as_deref().unwrap_or("unknown");
-        found.push(Fault::new(Heading::CannotVote, format!("{name} can't vote: {why}")));
+        found.push(Fault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }
     found.extend(not_promoted(view, id).map(|why| Fault::new(Heading::CannotVote, why)));
     found
 }
 
-/// Adds the reason why the last rejoin of a member stopped. A rejoin that waits for the operator names the ways out itself (R4).
+/// Appends the reason why the member's last rejoin stopped. If the rejoin waits for the operator, that reason lists the options
+/// (R4).
 fn with_last_rejoin(fault: String, id: MemberId, beside: &Beside) -> String {
     match beside.rejoins.stopped.get(&id) {
         Some(why) => format!("{fault}. Its last rejoin stopped: {why}"),
@@ -238,7 +252,7 @@ fn with_last_rejoin(fault: String, id: MemberId, beside: &Beside) -> String {
     }
 }
 
-/// Says how far the rejoin of a member is that does not stream yet.
+/// Describes the progress of the rejoin of a member that does not stream yet.
 fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Option<String> {
     let name = &m.name;
     let own = beside.rejoin.as_ref().filter(|_| id == view.me());
@@ -247,7 +261,8 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
         _ if !is_down && m.state != State::NotStreaming => None,
         (Some(Standing::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
             format!(
-                "{name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin {name}`, which goes on"
+                "PostgreSQL on {name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin \
+                 {name}` to continue"
             ),
             id,
             beside,
@@ -255,19 +270,19 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
         (_, Some(rejoin)) => {
             let step = || story::rejoin_step(rejoin.step).to_owned();
             let far = rejoin.progress.as_ref().map_or_else(step, story::rejoin_progress);
-            Some(format!("{name}: a rejoin is under way: {far}"))
+            Some(format!("{name}: a rejoin is in progress: {far}"))
         }
-        (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is under way")),
+        (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
         _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
             let step = story::rejoin_step(*step);
             let fault =
-                format!("{name}: its rejoin broke off ({step}); run `pgfo rejoin {name}`, which goes on");
+                format!("{name}: the rejoin was aborted ({step}); run `pgfo rejoin {name}` to continue");
             with_last_rejoin(fault, id, beside)
         }),
     }
 }
 
-/// Says what is broken in a member that has no vote: one with a vote says that it can't vote.
+/// Describes a defect of a non-voting member. For a voting member, the fault "cannot vote" reports the same defect.
 fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
     let electable = match member == view.me() {
         true => view.electable(),
@@ -277,10 +292,11 @@ fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
         matches!(why, Unelectable::LogStalled | Unelectable::Quarantined | Unelectable::NotRegistered)
     })?;
     let name = view.settings.name(member);
-    (!view.settings.votes(member)).then(|| format!("{name} can't be promoted: {}", unelectable(&why)))
+    (!view.settings.votes(member)).then(|| format!("{name} cannot be promoted: {}", unelectable(&why)))
 }
 
-/// Says that a standby's data belongs to another history, where [`cannot_follow`] does not, or does not say why.
+/// Reports that a standby's data belongs to another history, in the cases where [`cannot_follow`] reports nothing or gives no
+/// reason.
 fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<String> {
     let why = match view.foreign_history.as_ref().filter(|_| member == view.me()) {
         Some(why) => format!(" ({why})"),
@@ -289,18 +305,18 @@ fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<St
     };
     let name = view.settings.name(member);
     Some(format!(
-        "{name} can't follow the primary as it is: its data has diverged from the cluster's history{why}; it needs a rewind or a \
-         new base backup: run `pgfo rejoin {name}`"
+        "{name} cannot follow the primary: its data has diverged from the cluster's history{why}; it needs a rewind \
+         or a new base backup: run `pgfo rejoin {name}`"
     ))
 }
 
-/// Says why a standby does not follow the primary, if its data is what is in the way.
+/// Describes why a standby cannot follow the primary, if its data is the cause.
 pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<String> {
     let winner = view.announced().filter(|a| a.primary != member)?;
     let past = if member == view.me() {
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
         match view.past_fork_bytes() {
-            // One that is frozen, and past a fork, has no way left to learn its line.
+            // A standby that is frozen and past a fork can no longer learn its timeline history.
             None if view.lineage.is_none()
                 && !view.diverged()
                 && (view.frozen_at().is_none() || view.before_any_fork()) =>
@@ -310,7 +326,7 @@ pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<Strin
             past => past,
         }
     } else {
-        // Not past the fork by its position, it may still be on a line of its own, which only its own log tells.
+        // A standby whose position is not past the fork may still have diverged. Only its own event log shows that.
         let diverged = view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::Diverged));
         match past_fork_of(view, member) {
             None | Some(0) if diverged => None,
@@ -319,11 +335,11 @@ pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<Strin
     };
     let why = match past {
         Some(0) => return None,
-        Some(bytes) => format!("it has {} bytes past the fork", grouped(bytes)),
-        None => "its line of history is not among the primary's".to_owned(),
+        Some(bytes) => format!("it has {} bytes of WAL past the timeline fork", grouped(bytes)),
+        None => "its timeline is not part of the primary's timeline history".to_owned(),
     };
     let (name, primary) = (view.settings.name(member), view.settings.name(winner.primary));
     Some(format!(
-        "{name} can't follow {primary} as it is: {why}; it needs a rewind or a new base backup: run `pgfo rejoin {name}`"
+        "{name} cannot follow {primary}: {why}; it needs a rewind or a new base backup: run `pgfo rejoin {name}`"
     ))
 }

@@ -1,5 +1,5 @@
-//! `pgfo adopt --others-are-gone` and `--replace-history`: describes the consequences, and passes the request to the core, which
-//! decides (O1, O2). It also words the faults and refusals that lead the operator to these commands (O3).
+//! `pgfo adopt --others-are-gone` and `--replace-history`: describes the consequences and forwards the request to the core,
+//! which decides (O1, O2). This module also builds the faults and refusals that point the operator to these commands (O3).
 
 use super::certificate::Peers;
 use super::changing_members::in_force;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long each member's PostgreSQL may take to say whether it is a primary. A lost host takes all of it.
+/// Timeout for asking each member's PostgreSQL whether it is a primary. The query to a lost host takes the full timeout.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Answers `{"primary":true}` once the adoption is complete; before that, the plan.
@@ -47,7 +47,7 @@ pub(super) async fn force(
     if view.adoption.sole_survivor || view.tenure > Some(view.announced_term()) || !members_apply {
         return Ok(json!({ "asked": name, "primary": false }));
     }
-    // The only member needs no further removal: it is a quorum.
+    // A sole member is a quorum by itself, so no other member has to be removed.
     let removes = asked.others_gone && !alone;
     let allowed = match removes {
         true => view.may_continue_alone(asked.replace_history),
@@ -83,7 +83,7 @@ pub(super) async fn force(
             false => OperatorRequest::ReplaceHistory,
         };
         daemon.tell(Observation::OperatorRequested(request)).await;
-        // After the request, which keeps the other members from running for election when the pause ends.
+        // Resume only after the request above, which keeps the other members from running for election when the pause ends.
         if silent_pause.is_some() {
             daemon.tell(Observation::OperatorRequested(OperatorRequest::Resume { vouched: true })).await;
         }
@@ -143,7 +143,7 @@ fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption) -> Plan {
     }
     if !outdated.is_empty() {
         warnings.push(format!(
-            "The old data on {} stays, and cannot be elected: `pgfo rejoin NAME --rebuild` replaces it.",
+            "The old data on {} is kept, but cannot be promoted: replace it with `pgfo rejoin NAME --rebuild`.",
             listed(&outdated)
         ));
     }
@@ -169,11 +169,11 @@ fn refusal(view: &MemberView, why: NoAdoption) -> ControlError {
     let me = view.settings.name(view.me());
     let (code, remedy) = match why {
         NoAdoption::NoPostgres => ("no-postgres", "run the command on a member with PostgreSQL".to_owned()),
-        NoAdoption::DaemonImpaired => ("daemon-impaired", "`pgfo status` says what to repair".to_owned()),
-        NoAdoption::Unidentified => ("postgres-not-shown", "`pgfo status` says what to change".to_owned()),
+        NoAdoption::DaemonImpaired => ("daemon-impaired", "`pgfo status` shows what to repair".to_owned()),
+        NoAdoption::Unidentified => ("postgres-not-shown", "`pgfo status` shows what to change".to_owned()),
         NoAdoption::PrimaryLives { member } => {
             let primary = view.settings.name(member);
-            ("primary-lives", format!("to give up its data, stop PostgreSQL on {primary} first"))
+            ("primary-lives", format!("to discard its data, stop PostgreSQL on {primary} first"))
         }
         NoAdoption::QuorumReachable => (
             "quorum-reachable",
@@ -210,13 +210,14 @@ pub(super) fn has_other_data(view: &MemberView, member: MemberId) -> bool {
     )
 }
 
-/// O3: refuses a command that would let a member lead with data that is not the cluster's.
+/// O3: refuses a command that would make a member the primary with data that is not the cluster's.
 pub(super) fn other_data_refusal(view: &MemberView, member: MemberId) -> ControlError {
     let name = view.settings.name(member);
     ControlError::new(
         "data-changed",
         format!(
-            "the data of {name} has another system identifier or history than the cluster, as after pg_upgrade or a restore"
+            "the data of {name} has a different system identifier or history than the cluster, as happens after \
+             pg_upgrade or a restore"
         ),
         format!(
             "to make it the cluster's data, run `pgfo adopt {name} --replace-history` on {name}; to keep the cluster's \
@@ -231,9 +232,9 @@ pub(super) fn fault(view: &MemberView, member: MemberId) -> Option<Fault> {
     let name = view.settings.name(member);
     let what = match unelectable(view, member)? {
         Unelectable::DataChanged => format!(
-            "the data of {name} was restored or upgraded, and has another system identifier or history than the cluster: \
-             `pgfo adopt {name} --replace-history` makes it the cluster's data; under another primary, `pgfo rejoin {name} \
-             --rebuild` replaces it"
+            "the data of {name} was restored or upgraded, and has a different system identifier or history than the \
+             cluster: to make it the cluster's data, run `pgfo adopt {name} --replace-history`; to replace it with \
+             the data of another primary, run `pgfo rejoin {name} --rebuild`"
         ),
         Unelectable::FormerData => format!(
             "{name} has data from before the cluster's history was replaced, and cannot take over; pgfo keeps that data \

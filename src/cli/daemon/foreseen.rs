@@ -1,4 +1,5 @@
-//! What a failover would stumble over, as every member found it and told the others: whoever asks one sees it of all.
+//! Collects the readiness findings of all members. Each member sends its findings to the others, so the status of any member
+//! shows them all.
 
 use super::own_parts::{COMMAND, GUARD, POOLER};
 use super::{certificate, duplicates};
@@ -8,7 +9,7 @@ use crate::core::MemberView;
 use crate::events::{Foreseen, MemberId};
 use crate::runbook::Heading;
 
-/// Every finding, with the member that made it.
+/// Returns every finding with the member that reported it.
 fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &Foreseen)> {
     let of = |m: MemberId| {
         view.foreseen_by(m).into_iter().flat_map(move |f| f.found.iter().map(move |one| (m, one)))
@@ -16,7 +17,7 @@ fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &Foreseen)> {
     view.settings.ids().flat_map(of)
 }
 
-/// Whether the daemon that is asked knows more of it than it last told the others.
+/// Returns whether the local daemon has newer information than the finding that it last sent to the others.
 fn is_known_better(view: &MemberView, member: MemberId, one: &Foreseen) -> bool {
     member == view.me() && [GUARD, certificate::CHECK].contains(&one.check.as_str())
 }
@@ -26,13 +27,13 @@ pub(super) fn faults(view: &MemberView) -> Vec<Fault> {
     told.map(|(one, text)| Fault::new(heading(&one.check), text)).collect()
 }
 
-/// Returns what is only good to know.
+/// Returns the findings that are only informational.
 pub(super) fn hints(view: &MemberView) -> Vec<String> {
     told(view, true).into_iter().map(|(_, text)| text).collect()
 }
 
-/// Returns what was found, each with a sentence that names its members. What several found alike, such as a missing privilege, is
-/// said once.
+/// Returns the findings, each with a sentence that names the affected members. A finding that several members share, such as a
+/// missing privilege, appears once.
 fn told(view: &MemberView, hints: bool) -> Vec<(&Foreseen, String)> {
     let mut said: Vec<(Vec<&str>, &Foreseen)> = Vec::new();
     let tells = |(m, one): &(MemberId, &Foreseen)| one.hint == hints && !is_known_better(view, *m, one);
@@ -46,8 +47,8 @@ fn told(view: &MemberView, hints: bool) -> Vec<(&Foreseen, String)> {
     said.into_iter().map(|(names, one)| (one, format!("{}: {one}", names.join(", ")))).collect()
 }
 
-/// Returns where the runbook tells of a check. Another release may know checks that this one does not: they all tell what a failover
-/// would stumble over.
+/// Returns the runbook heading for a check. Another release may have checks that this release does not know. They are all
+/// readiness checks, so they get the general heading.
 fn heading(check: &str) -> Heading {
     match check {
         GUARD | monitor::CHECK => Heading::Unguarded,
@@ -63,7 +64,7 @@ fn heading(check: &str) -> Heading {
     }
 }
 
-/// Returns the findings for machines.
+/// Returns the findings for the JSON output.
 pub(super) fn details(view: &MemberView) -> Vec<ForeseenBy> {
     let one = |(member, one): (MemberId, &Foreseen)| ForeseenBy {
         member: view.settings.name(member).to_owned(),
@@ -75,20 +76,25 @@ pub(super) fn details(view: &MemberView) -> Vec<ForeseenBy> {
     all(view).map(one).collect()
 }
 
-/// Whether a member's own PostgreSQL does not let pgfo in, which says all that its state would.
+/// Returns whether a member's own PostgreSQL rejects pgfo's login. That finding makes a fault about the member's state
+/// redundant.
 pub(super) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
     all(view).any(|(m, one)| m == member && one.check == "login")
 }
 
-/// Returns why a member's promotion would fail for what it found itself, in a few words; the complaint has all of them.
+/// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
 pub(super) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
     let needed = |one: &Foreseen, any: &[&str]| any.iter().any(|part| one.what.contains(part));
     let why = |one: &Foreseen| match one.check.as_str() {
         GUARD => Some("its guard is missing"),
-        COMMAND if needed(one, &["promote_command", "validation_command"]) => Some("a command is missing"),
-        "superuser" | "alter-system" => Some("a right is missing"),
-        "functions" if needed(one, &["pg_promote", "pg_reload_conf"]) => Some("a right is missing"),
-        "allow-alter-system" | "auto-conf-mounted" | "command-line" => Some("its settings can't be changed"),
+        COMMAND if needed(one, &["promote_command", "validation_command"]) => {
+            Some("a configured command is missing")
+        }
+        "superuser" | "alter-system" => Some("a privilege is missing"),
+        "functions" if needed(one, &["pg_promote", "pg_reload_conf"]) => Some("a privilege is missing"),
+        "allow-alter-system" | "auto-conf-mounted" | "command-line" => {
+            Some("pgfo cannot change its PostgreSQL settings")
+        }
         _ => None,
     };
     all(view).filter(|(m, one)| *m == member && !one.hint).find_map(|(_, one)| why(one))

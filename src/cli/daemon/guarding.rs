@@ -1,4 +1,5 @@
-//! Keeps a guard at hand: reaches it, starts it, and finds it again (L6). It asks nothing of it.
+//! Keeps the daemon connected to a guard: connects to it, starts it if necessary, and reconnects (L6). This module does not arm
+//! the guard.
 
 use crate::actors::{GuardReached, PostgresController};
 use crate::config::{Config, FencingMode};
@@ -15,19 +16,21 @@ use tokio::time::{Instant, sleep};
 
 /// How long a guard may take to start.
 const START_MAX: Duration = Duration::from_secs(5);
-/// Pause before a guard is looked for again.
+/// Delay before the next attempt to find a guard.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long a guard that this daemon did not start may take to be back, and how often it is looked for.
+/// How long to wait for the restart of a guard that this daemon did not start. `LOOK` is the poll interval.
 const RESTART_MAX: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(50);
-/// How long the guard of a unit takes to serve once there is room for it.
+/// How long the guard of a systemd unit takes to serve once the previous guard has exited.
 const ROOM_MAX: Duration = Duration::from_millis(300);
-/// How long a guard that was reached may take to show that it is no dying one.
+/// How long to wait for a newly connected guard to answer, which shows that it is not exiting.
 const ANSWER_MAX: Duration = Duration::from_millis(200);
-/// The same under a service manager, whose unit for the guard must not find its place taken; there may be none.
+/// Replaces `RESTART_MAX` under a service manager. The daemon waits longer so that its own guard does not displace the guard of
+/// the unit. Such a unit may not exist.
 const UNIT_MAX: Duration = Duration::from_secs(30);
 
-/// Reaches the guard, starting it if need be, and again whenever it is `lost`. The run directory must be there.
+/// Connects to the guard and starts it if necessary. Reconnects whenever `lost` signals a lost connection. The run directory
+/// must exist.
 pub(super) async fn keep_guard(
     config: &Config,
     path: &Path,
@@ -43,22 +46,28 @@ pub(super) async fn keep_guard(
             warn!(logger, "fencing.mode = \"daemon\": a dead daemon leaves PostgreSQL unguarded");
             let (client, events) =
                 guard::inline::start(&postgres.data_directory, reserve, guard::log::stderr())?;
-            operator.send(GuardReached(client, events)).await.context("the operator did not start")
+            operator
+                .send(GuardReached(client, events))
+                .await
+                .context("the PostgreSQL controller did not start")
         }
         FencingMode::Guard => {
-            let exe = std::env::current_exe().context("this program's own path")?;
+            let exe = std::env::current_exe().context("could not determine the path of this program")?;
             let args =
                 vec!["guard".into(), "--config".into(), path.into(), "--serve".into(), "--detach".into()];
             let run_dir = config.node.run_directory.clone();
-            // systemd says so to what it started.
+            // systemd sets this variable for the processes that it starts.
             let managed = std::env::var_os("INVOCATION_ID").is_some();
             let mut finder = Finder { exe, args, run_dir, own: false, managed };
-            let (client, events) = finder.first().await.context("starting the guard")?;
-            operator.send(GuardReached(client, events)).await.context("the operator did not start")?;
+            let (client, events) = finder.first().await.context("could not start the guard")?;
+            operator
+                .send(GuardReached(client, events))
+                .await
+                .context("the PostgreSQL controller did not start")?;
             actix::spawn(async move {
                 while lost.recv().await.is_some() {
                     let (client, events) = finder.find(&logger).await;
-                    // The guardian notices when the operator is gone.
+                    // The watchdog detects a controller that has stopped.
                     let _ = operator.send(GuardReached(client, events)).await;
                     sleep(RETRY).await;
                 }
@@ -68,19 +77,19 @@ pub(super) async fn keep_guard(
     }
 }
 
-/// Finds a guard that was lost.
+/// Reconnects to a lost guard or starts a new one.
 struct Finder {
     exe: PathBuf,
     args: Vec<OsString>,
     run_dir: PathBuf,
-    /// Whether this daemon started the last one.
+    /// Whether this daemon started the most recent guard.
     own: bool,
     /// Whether a service manager runs this daemon.
     managed: bool,
 }
 
 impl Finder {
-    /// Reaches the guard that serves already, or starts one.
+    /// Connects to a running guard, or starts one.
     async fn first(&mut self) -> Result<(GuardClient, GuardEvents), GuardError> {
         match self.reconnect(if self.managed { RESTART_MAX } else { Duration::ZERO }).await {
             Some(reached) => Ok(reached),
@@ -90,7 +99,8 @@ impl Finder {
 
     async fn find(&mut self, logger: &Logger) -> (GuardClient, GuardEvents) {
         loop {
-            // One of this daemon's own nobody starts but it. It may have made room for its unit's.
+            // Only this daemon restarts a guard that it started. That guard may have exited to make way for the guard of the
+            // unit.
             let patience = match (self.own, self.managed) {
                 (true, false) => Duration::ZERO,
                 (true, true) => ROOM_MAX,
@@ -98,13 +108,13 @@ impl Finder {
                 (false, false) => RESTART_MAX,
             };
             if let Some(reached) = self.reconnect(patience).await {
-                // It may be its unit's, which starts it anew.
+                // This may be the guard of the unit, which systemd restarts.
                 self.own = false;
                 return reached;
             }
             match self.spawn().await {
                 Ok(reached) => return reached,
-                Err(why) => warn!(logger, "no guard can be reached or started"; "why" => %why),
+                Err(why) => warn!(logger, "could not connect to a guard or start one"; "why" => %why),
             }
             sleep(RETRY).await;
         }
@@ -116,13 +126,13 @@ impl Finder {
         Ok(reached)
     }
 
-    /// Waits for a guard that another starts.
+    /// Waits for a guard that another process starts.
     async fn reconnect(&self, within: Duration) -> Option<(GuardClient, GuardEvents)> {
         let until = Instant::now() + within;
         loop {
             if let Ok((client, events)) = GuardClient::connect(&self.run_dir).await {
-                // One that is just ending still takes connections, and the word to stand down would be lost with it. One that
-                // hangs is a guard.
+                // An exiting guard still accepts connections, and a request to disarm would be lost with it. A guard that
+                // hangs still counts as a guard.
                 let answer = client.request(Request::Status, ANSWER_MAX).await;
                 if !matches!(answer, Err(GuardError::Disconnected { .. })) {
                     return Some((client, events));

@@ -1,5 +1,5 @@
-//! Watches which history the local standby's data is on (R3, E13): compares it with the primary's, marks data that has diverged,
-//! reports the mark to the roles, and has the standby's access to the WAL archive adjusted.
+//! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
+//! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
 
 use crate::actors::{AdjustArchiveAccess, GetLedger, Observer, PostgresController, Sequencer};
 use crate::config::Config;
@@ -19,7 +19,7 @@ const ROUND: Duration = Duration::from_secs(60);
 /// How often it is checked while it does not stream, or after a check that failed.
 const SOON: Duration = Duration::from_secs(5);
 
-/// What a check depends on. The next check is due as soon as any of it changes.
+/// The inputs of a check. The next check is due as soon as one of them changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Situation {
     postmaster_started: i64,
@@ -75,7 +75,7 @@ impl HistoryWatch {
                 let logged =
                     progress.failure.take().filter(|(before, _)| *before == why).map(|(_, logged)| logged);
                 if logged == Some(false) {
-                    warn!(self.logger, "the history of this standby could not be checked"; "why" => &why);
+                    warn!(self.logger, "could not check the timeline history of this standby"; "why" => &why);
                 }
                 progress.failure = Some((why, logged.is_some()));
             }
@@ -108,7 +108,7 @@ impl HistoryWatch {
                 progress.archive.done(situation, if streams { ROUND } else { SOON });
             }
         }
-        // During a pause the primary's data is the operator's, and may not be the cluster's history.
+        // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
         let paused = view.pause_known().is_some();
         if view.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
             progress.comparison.done(situation, SOON);
@@ -119,7 +119,7 @@ impl HistoryWatch {
         Ok(())
     }
 
-    /// Brings the roles' view in line with the mark in the data directory.
+    /// Synchronizes the roles' view with the divergence mark in the data directory.
     async fn report_mark(
         &self,
         view: &MemberView,
@@ -128,7 +128,7 @@ impl HistoryWatch {
     ) -> Result<(), String> {
         let dir = self.data_dir.clone();
         if !answer.in_recovery {
-            // Only the operator's order makes marked data the primary. Its base backups must not inherit the mark.
+            // Marked data becomes the primary only on the operator's request. Its base backups must not inherit the mark.
             let leads = view.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
             return if leads { in_thread(move || DivergenceMark::remove(&dir)).await } else { Ok(()) };
         }
@@ -192,7 +192,7 @@ pub(super) fn leading(view: &MemberView) -> Option<Announcement> {
     (view.verdict == Verdict::Reachable && (leased || view.pause_known().is_some())).then_some(*winner)
 }
 
-/// Runs blocking work on a thread of its own: the daemon's shutdown would wait for a thread of the runtime's pool.
+/// Runs blocking work on a dedicated thread. The daemon's shutdown would have to wait for a thread of the runtime's pool.
 pub(super) async fn in_thread<T: Send + 'static, E: ToString>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {

@@ -1,5 +1,6 @@
-//! Whether the programs that the configured commands begin with are there: one that was moved, or lost its mode, would be found
-//! out in the night of the failover. It runs none of them, and says nothing of a line that only a shell understands.
+//! Checks that the programs of the configured commands exist and are executable. A moved or non-executable program would
+//! otherwise be discovered only during a failover. This module runs none of the commands, and skips command lines that only a
+//! shell can interpret.
 
 use crate::config::Config;
 use crate::postgres::shell_quote;
@@ -8,7 +9,7 @@ use rustix::io::Errno;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Returns what is wrong with each command that can't be run, by its key.
+/// Returns the configuration key and the problem of each command that cannot be run.
 pub(super) fn missing(config: &Config) -> Vec<(&'static str, String)> {
     let wrong = |(key, line): (&'static str, &crate::config::CommandLine)| {
         Some((key, trouble(program(line.expose())?)?))
@@ -16,7 +17,7 @@ pub(super) fn missing(config: &Config) -> Vec<(&'static str, String)> {
     config.commands().filter_map(wrong).collect()
 }
 
-/// Returns the program that a line begins with, if it is named plainly.
+/// Returns the program at the start of a command line, unless its name needs shell expansion.
 fn program(line: &str) -> Option<&str> {
     let line = line.trim_start();
     let (word, plain): (&str, fn(char) -> bool) = match line.chars().next()? {
@@ -30,26 +31,26 @@ fn program(line: &str) -> Option<&str> {
 
 fn trouble(program: &str) -> Option<String> {
     if program.contains('/') {
-        // They run in the root directory.
+        // The commands run in the root directory.
         return no_program(&Path::new("/").join(program)).map(|why| format!("{program} {why}"));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|dir| no_program(&dir.join(program)).is_none()) {
         return None;
     }
-    // The shell has some of its own.
+    // The program may be a shell builtin.
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(format!("command -v {}", shell_quote(program)));
     let known = shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    known.is_ok_and(|status| !status.success()).then(|| format!("{program} is in no directory of PATH"))
+    known.is_ok_and(|status| !status.success()).then(|| format!("{program} was not found in PATH"))
 }
 
-/// Returns why the file can't be run; nothing where that can't be known.
+/// Returns why the file cannot be executed. Returns `None` if it can, or if that cannot be determined.
 fn no_program(path: &Path) -> Option<String> {
     match accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) {
         Ok(()) => path.is_dir().then(|| "is a directory".to_owned()),
-        Err(Errno::NOENT | Errno::NOTDIR) => Some("is not there".to_owned()),
-        Err(Errno::ACCESS) => Some(format!("may not be run by user {}", rustix::process::geteuid())),
+        Err(Errno::NOENT | Errno::NOTDIR) => Some("does not exist".to_owned()),
+        Err(Errno::ACCESS) => Some(format!("is not executable by user {}", rustix::process::geteuid())),
         Err(_) => None,
     }
 }
@@ -81,16 +82,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let hook = dir.path().join("hook");
         let said = || trouble(hook.to_str().unwrap()).unwrap_or_default();
-        assert!(said().ends_with("is not there"), "{}", said());
+        assert!(said().ends_with("does not exist"), "{}", said());
         std::fs::write(&hook, "#!/bin/sh\n").unwrap();
         let mode = |mode| std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(mode)).unwrap();
         mode(0o600);
-        // Root may do so only where somebody may.
-        assert!(said().contains("may not be run by user"), "{}", said());
+        // Even root can execute a file only if some execute bit is set.
+        assert!(said().contains("is not executable by user"), "{}", said());
         mode(0o700);
         assert_eq!(said(), "");
         assert!(trouble(dir.path().to_str().unwrap()).unwrap().ends_with("is a directory"));
         assert_eq!((trouble("sh"), trouble("exec")), (None, None));
-        assert_eq!(trouble("pgfo-no-such-hook").unwrap(), "pgfo-no-such-hook is in no directory of PATH");
+        assert_eq!(trouble("pgfo-no-such-hook").unwrap(), "pgfo-no-such-hook was not found in PATH");
     }
 }

@@ -1,4 +1,5 @@
-//! Where this daemon listens for its peers. It must never listen where they can't reach it without saying so.
+//! Chooses the address on which the daemon listens for its peers. The daemon must never listen on an address that they cannot
+//! reach without reporting that.
 
 use crate::config::{Config, PeerAddress};
 use std::io::ErrorKind;
@@ -6,24 +7,25 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddr
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// A name server that is silent must not keep a primary's daemon from its lease.
+/// DNS timeout. An unresponsive name server must not keep a primary's daemon from renewing its lease.
 const RESOLVE_MAX: Duration = Duration::from_secs(2);
 
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listening {
     pub(super) address: SocketAddr,
-    /// Why it is another one than the configuration seems to say, for people.
+    /// Why the address differs from the one that the configuration suggests, as text for the operator.
     pub(super) because: Option<String>,
 }
 
-/// Returns where to listen: `node.listen`, else the member's own address. A name that leads to loopback here, as Debian's
-/// installer has it, leads the others elsewhere: then it is every address of this host.
+/// Returns the listen address: `node.listen`, or else the member's own address. Debian's installer maps the host name to a
+/// loopback address, while other hosts resolve the name to a real address. In that case the daemon listens on all addresses of
+/// this host.
 pub(super) fn listening(config: &Config) -> Listening {
     let own = &config.this_member().address;
     if let Some(address) = config.node.listen {
         let because = (address.to_string() != own.to_string())
-            .then(|| format!("node.listen says so, and peers use {own}"));
+            .then(|| format!("node.listen is set, and the other members connect to {own}"));
         return Listening { address, because };
     }
     if let Ok(ip) = own.host().parse::<IpAddr>() {
@@ -32,8 +34,9 @@ pub(super) fn listening(config: &Config) -> Listening {
         if !is_elsewhere || config.tls.is_none() {
             return Listening { address, because: None };
         }
-        // It is not there yet, or mistyped: whom this member reaches can tell it the right one.
-        let because = Some(format!("this member's address {ip} is none of this host's"));
+        // The address is not assigned yet, or is mistyped. The members that this member reaches can then send it the correct
+        // address.
+        let because = Some(format!("this member's address {ip} is not assigned to this host"));
         return Listening { address: SocketAddr::new(everywhere(), own.port()), because };
     }
     let others = config.membership.iter().filter(|(id, _)| *id != config.me()).map(|(_, m)| &m.address);
@@ -55,28 +58,35 @@ fn choose<'a>(
             let is_here =
                 |other: &PeerAddress| resolve(other).is_ok_and(|found| found.iter().all(is_loopback));
             match found.first() {
-                // All members are on this host: a test, most likely. A hosts file that misleads them all looks the same.
+                // All members are on this host, most likely for a test. A hosts file that maps them all to loopback looks the
+                // same.
                 Some(address) if !is_protected || others.into_iter().all(is_here) => {
                     let because = (!own.is_loopback()).then(|| {
-                        format!("this member's address {} is loopback here, for this host only", own.host())
+                        format!(
+                            "this member's address {} resolves to loopback, which only this host can reach",
+                            own.host()
+                        )
                     });
                     return Listening { address: *address, because };
                 }
                 Some(address) => {
-                    format!("leads to {} here (see /etc/hosts), where no other host gets in", address.ip())
+                    format!(
+                        "resolves to {} on this host (see /etc/hosts), which other hosts cannot reach",
+                        address.ip()
+                    )
                 }
-                None => "has no address here".to_owned(),
+                None => "resolves to no IP address on this host".to_owned(),
             }
         }
-        Err(why) => format!("can't be resolved ({why})"),
+        Err(why) => format!("cannot be resolved ({why})"),
     };
-    // Without certificates nobody else may get in.
+    // Without TLS, other hosts must not be able to connect.
     let ip = if is_protected { everywhere() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
     let because = Some(format!("this member's address {} {why}", own.host()));
     Listening { address: SocketAddr::new(ip, own.port()), because }
 }
 
-/// The IPv6 form takes IPv4, too, unless the kernel was told otherwise or has none.
+/// Returns the wildcard address. The IPv6 wildcard also accepts IPv4, unless the kernel has `bindv6only` set or lacks IPv6.
 fn everywhere() -> IpAddr {
     let takes_both =
         std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|only| only.trim() == "0");
@@ -89,12 +99,12 @@ fn resolve(address: &PeerAddress) -> Result<Vec<SocketAddr>, String> {
     }
     let (sender, receiver) = mpsc::channel();
     let (host, port) = (address.host().to_owned(), address.port());
-    // The look-up can't be ended; its thread goes with the answer.
+    // The lookup cannot be cancelled. Its thread exits when the answer arrives.
     std::thread::spawn(move || {
         let found = (host.as_str(), port).to_socket_addrs().map(Iterator::collect).map_err(|e| e.to_string());
         let _nobody_waits_any_more = sender.send(found);
     });
-    receiver.recv_timeout(RESOLVE_MAX).unwrap_or_else(|_| Err("the name server is silent".to_owned()))
+    receiver.recv_timeout(RESOLVE_MAX).unwrap_or_else(|_| Err("the name server does not respond".to_owned()))
 }
 
 #[cfg(test)]
@@ -118,6 +128,6 @@ mod tests {
         let unresolved = choose(&own, &Err("no such name".to_owned()), far.iter(), true);
         assert!(unresolved.address.ip().is_unspecified() && unresolved.because.is_some());
         let open = choose(&own, &Err("no such name".to_owned()), near.iter(), false);
-        assert!(open.address.ip().is_loopback(), "without certificates nobody else gets in");
+        assert!(open.address.ip().is_loopback(), "without TLS, other hosts must not be able to connect");
     }
 }

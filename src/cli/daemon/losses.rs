@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 
-/// The verdict waits for a flush of the event log.
+/// Timeout for the verdict, which waits for a flush of the event log.
 const VERDICT_MAX: Duration = Duration::from_secs(8);
 
 /// Records what a rejoin measured. With a limit, it returns the core's verdict once that is durable.

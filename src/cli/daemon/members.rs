@@ -1,5 +1,5 @@
-//! The members that the log has in force (M6): kept in a file for the next process and for other commands, and reached by a daemon that
-//! begins anew.
+//! Persists the member list that is in effect in the event log (M6). The list is stored in a file for the next daemon process
+//! and for other commands. The daemon restarts to connect to new members.
 
 use crate::config::{Config, Membership, copy_members, keep_members, read_members};
 use crate::core::MemberView;
@@ -8,50 +8,52 @@ use crate::peer::KnownMembers;
 use anyhow::Context as _;
 use slog::{Logger, warn};
 
-/// What new members come to for a running daemon.
+/// What a changed member list requires of a running daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Nothing,
-    /// Votes, preferences, places: settings like others.
+    /// Only votes, priorities or locations changed. They are reloaded like other settings.
     OfSettings,
-    /// Whom to reach, and how: links and probes are made anew.
+    /// Members or their addresses changed. Peer links and probes have to be created again.
     OfLinks,
 }
 
-/// Returns what this member tells the others of the members that it knows.
+/// Returns the summary of the member list that this member sends to the others.
 pub(super) fn known(membership: &Membership) -> KnownMembers {
     let (now, first) = (membership.digest_without_locations(), membership.digest_of_first());
     KnownMembers::new(now, first, membership.list().is_some())
 }
 
-/// Returns whether a daemon with this log has to begin anew, because the file named other members than the log has in force. The file
-/// is right by then. Before its first roster a log knows nothing, and takes the file's.
+/// Returns whether the daemon has to restart because the members file differed from the list in the event log. The file is
+/// corrected before this function returns. A log without a roster has no list yet, and uses the list of the file.
 pub(super) fn settle(config: &Config, view: &MemberView) -> anyhow::Result<bool> {
     let in_force = view.listed.as_ref().map(|listed| &listed.list);
-    // M10: an old copy of the log may have been put back. Without the file, it could not reach those that know better.
+    // M10: an old copy of the log may have been restored. Without the file, this member could not reach the members that have
+    // the newer list.
     if config.membership.list().map_or(view.roster.number == 0, |list| view.is_older_than(list)) {
         return Ok(false);
     }
     anyhow::ensure!(
         !config.shadow || config.membership.is_by(in_force),
-        "the members were changed since this shadow ran last: move its log away, {}",
+        "the member list has changed since this shadow daemon last ran: move its log directory {} away",
         config.log.directory.display()
     );
     Ok(adopt(config, in_force)? != Change::Nothing)
 }
 
-/// Keeps the list that has come into force with a roster, and returns what it changes. `None`: those of the configuration count, and a
-/// change that was lost with its proposer is forgotten here, too.
+/// Stores the list that took effect with a roster, and returns what it changes. If `list` is `None`, the members in the
+/// configuration apply, and a change that was lost together with its proposer is also discarded here.
 pub(super) fn adopt(config: &Config, list: Option<&MemberList>) -> anyhow::Result<Change> {
     if config.membership.is_by(list) {
         return Ok(Change::Nothing);
     }
     keep_members(&config.log.directory, list)
-        .with_context(|| format!("keeping the members in {}", config.log.directory.display()))?;
+        .with_context(|| format!("could not store the member list in {}", config.log.directory.display()))?;
     let Some(list) = list else {
-        // Else the next process would take the copy for what is in force.
+        // Otherwise the next process would treat the copy as the list in effect.
         if let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) {
-            copy_members(&postgres.data_directory, None).context("removing the copy of the members")?;
+            copy_members(&postgres.data_directory, None)
+                .context("could not remove the copy of the member list")?;
         }
         return Ok(Change::OfLinks);
     };
@@ -65,8 +67,8 @@ pub(super) fn adopt(config: &Config, list: Option<&MemberList>) -> anyhow::Resul
     Ok(if reached(&members) == reached(&config.membership) { Change::OfSettings } else { Change::OfLinks })
 }
 
-/// Keeps the list in force where commands and the next process look for it, and beside PostgreSQL's data. That is a spare: a disk that
-/// is full must end no daemon.
+/// Stores the list in effect where commands and the next process read it, and stores a spare copy next to PostgreSQL's data.
+/// Failures are only logged, because a full disk must not stop the daemon.
 pub(super) fn keep(config: &Config, logger: &Logger) {
     let Some(list) = config.membership.list() else { return };
     let log = &config.log.directory;
@@ -75,10 +77,10 @@ pub(super) fn keep(config: &Config, logger: &Logger) {
         Some(_) => Ok(()),
     };
     if let Err(e) = beside_log() {
-        warn!(logger, "the list of members can't be kept beside the log: {}", e);
+        warn!(logger, "could not store the member list in the log directory: {}", e);
     }
     let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) else { return };
     if let Err(e) = copy_members(&postgres.data_directory, Some(list)) {
-        warn!(logger, "the list of members can't be copied beside PostgreSQL's data: {}", e);
+        warn!(logger, "could not store a copy of the member list next to PostgreSQL's data: {}", e);
     }
 }

@@ -1,4 +1,4 @@
-//! `pgfo daemon`: runs a member. Puts the actors together, and ends them in order; decides nothing.
+//! `pgfo daemon`: runs a member. It starts the actors and stops them cleanly, but decides nothing.
 
 mod ahead;
 mod answers;
@@ -54,10 +54,10 @@ use slog::{o, warn};
 use std::io::Write as _;
 use std::path::PathBuf;
 
-/// How a daemon's service ended.
+/// How the daemon's main loop ended.
 enum Ended {
     With(Exit),
-    /// Its members are others now.
+    /// The member list changed, so the daemon has to restart.
     ToBeginAnew,
 }
 
@@ -67,19 +67,19 @@ pub struct DaemonArgs {
     /// Configuration file.
     #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
     pub config: PathBuf,
-    /// Reads and checks the configuration, prints it as it takes effect, and ends.
+    /// Validates the configuration, prints the effective settings and exits.
     #[arg(long)]
     pub check: bool,
-    /// Watches and votes with the others' shadows, and changes nothing: for a trial beside another failover manager, or none.
-    /// Its log lies beside the daemon's own.
+    /// Runs in shadow mode: monitors and votes with the other shadow daemons, but changes nothing. Use it to try pgfo, with or
+    /// without another failover manager. A shadow has its own event log, next to the regular one.
     #[arg(long)]
     pub shadow: bool,
 }
 
-/// Runs the daemon until it is told to end.
+/// Runs the daemon until it is asked to stop.
 ///
 /// # Errors
-/// When it can't start; what happens later is in the logs.
+/// Returns an error if the daemon cannot start. Later failures are reported in the logs.
 pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
     let (config, mut warnings) = match Config::load(&args.config) {
         Ok((config, warnings)) if args.shadow => (config.into_shadow(), warnings),
@@ -117,29 +117,32 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
         write!(pipe::stdout(), "{}", config.effective().text)?;
         return Ok(Exit::Ok);
     }
-    let path = std::path::absolute(&args.config).context("the configuration's path")?;
+    let path =
+        std::path::absolute(&args.config).context("could not resolve the path of the configuration file")?;
     let me = format!("{}{}", config.node.name, if config.shadow { SHADOW } else { "" });
     if !crate::allocator::return_large_buffers() {
-        anstream::eprintln!("pgfo: the allocator keeps large buffers that were freed: the daemon may grow");
+        anstream::eprintln!(
+            "pgfo: could not configure the allocator to release large freed buffers; the daemon's memory use may grow"
+        );
     }
     let (logger, guard) = logging::to_stderr(config.log.level, config.log.format, o!("member" => me));
     for warning in &warnings {
         warn!(logger, "{}", warning);
     }
-    go_to_root_directory().context("changing to the root directory")?;
+    go_to_root_directory().context("could not change to the root directory")?;
     let system = actix::System::new();
     let served = system.block_on(assemble::serve(config, path, listen, logger, guard));
     let why = match served {
         Ok(Ended::With(exit)) => return Ok(exit),
-        // M6: the process stays, and with it the lease, which the guard holds meanwhile.
+        // M6: the restart keeps the process, and therefore the lease. The guard enforces the lease meanwhile.
         Ok(Ended::ToBeginAnew) => {
             drop(system);
-            anyhow::Error::from(begin_anew()).context("beginning anew with other members")
+            anyhow::Error::from(begin_anew()).context("could not restart the daemon with the new member list")
         }
         Err(why) => why,
     };
-    // The configuration was checked: what fails now, such as a port that is still taken, may pass. The text log has
-    // ended with what it served.
-    anstream::eprintln!("pgfo: the daemon ends: {why:#}");
+    // The configuration was validated, so a failure here may be temporary, such as a port that is still in use. The text log
+    // was closed when `serve` returned.
+    anstream::eprintln!("pgfo: the daemon is exiting: {why:#}");
     Ok(Exit::Internal)
 }

@@ -1,5 +1,5 @@
-//! `pgfo adopt`: whether the operator's word can be taken now, and if not, what to do. It passes the word on and decides no
-//! election.
+//! The daemon's side of `pgfo adopt`: checks whether the request can be accepted now, and otherwise returns a remedy. It
+//! forwards the request to the core and decides no election.
 
 use super::certificate::Peers;
 use super::forcing::{has_other_data, other_data_refusal};
@@ -16,7 +16,7 @@ use crate::story::grouped;
 use crate::text::closest;
 use serde_json::json;
 
-/// Says that nobody has that name, and who may be meant.
+/// Returns the error for an unknown member name, with the closest existing name as a suggestion.
 pub(super) fn unknown(name: &str, config: &Config) -> ControlError {
     let names = config.membership.members().iter().map(|m| m.name.as_str());
     let remedy = match closest(name, names) {
@@ -26,7 +26,8 @@ pub(super) fn unknown(name: &str, config: &Config) -> ControlError {
     ControlError::new("unknown-member", format!("there is no member {name}"), remedy)
 }
 
-/// Asks the named member to stand for the next term, unless it leads already: `{"primary":true}`. A dry run has no `daemon`.
+/// Asks the named member to run for election in the next term. Answers `{"primary":true}` if it is already the primary. In a
+/// dry run, `daemon` is `None`.
 pub(super) async fn adopt(
     name: &str,
     vouched: bool,
@@ -49,23 +50,27 @@ pub(super) async fn adopt(
             return Err(ControlError::new(
                 "primary-lives",
                 format!(
-                    "{lives} is the primary of term {term}, and answers: nobody votes for another beside it"
+                    "{lives} is the primary of term {term} and is reachable, so the members will not vote for another primary"
                 ),
-                format!("to have it give over on purpose, `pgfo switchover --to {name}`"),
+                format!("for a planned change of primary, run `pgfo switchover --to {name}`"),
             ));
         }
     }
     if let Some(pause) = view.paused.filter(|_| !vouched) {
         let paused = view.settings.name(pause.primary);
         if view.holds_planned_pause() {
-            return Err(ControlError::new("paused", "the cluster is paused", "`pgfo resume` ends it"));
+            return Err(ControlError::new(
+                "paused",
+                "the cluster is paused",
+                "end the pause with `pgfo resume`",
+            ));
         }
         return Err(ControlError::new(
             "paused",
-            format!("the cluster is paused while the daemon of its primary {paused} is away"),
+            format!("the cluster is paused while the daemon of its primary {paused} is stopped"),
             format!(
-                "start the daemon of {paused}; if that is not possible, make sure that no process of its \
-                 PostgreSQL is left and that none will start, and say so with --paused-primary-is-gone"
+                "start the daemon of {paused}; if that is not possible, make sure that no PostgreSQL process remains \
+                 there and that none will start, then add --paused-primary-is-gone"
             ),
         ));
     }
@@ -76,15 +81,15 @@ pub(super) async fn adopt(
         let unseen = view.settings.name(member);
         return Err(ControlError::new(
             "postgres-unknown",
-            format!("it is not known yet whether the PostgreSQL of {unseen} accepts writes"),
-            format!("wait until the daemon of {unseen} can tell (`pgfo status`), or stop that PostgreSQL"),
+            format!("it is not known yet whether PostgreSQL on {unseen} accepts writes"),
+            format!("wait until `pgfo status` shows the state of {unseen}, or stop PostgreSQL there"),
         ));
     }
     if member == view.me() && view.is_unshown() || heard_unshown(member, view) {
         return Err(ControlError::new(
             "postgres-not-shown",
-            format!("the PostgreSQL that answers {name} was not shown to be the one that {name} would fence"),
-            format!("`pgfo status` on {name} says why, and what to change"),
+            format!("{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`"),
+            format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
     let asked =
@@ -99,7 +104,7 @@ pub(super) async fn adopt(
     Ok(json!({ "asked": name, "primary": false, "plan": known.then_some(plan) }))
 }
 
-/// Returns how many bytes of WAL a member lacks of the furthest position known, and a sentence that says so.
+/// Returns how many bytes a member is behind the furthest known WAL position, and a warning that states this.
 pub(super) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, String)> {
     let own = postgres_of(view, member).filter(|p| p.system_id == view.system_id())?;
     let lsn = own.received.max(own.replayed)?;
@@ -123,12 +128,13 @@ pub(super) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
     Some((bytes, text))
 }
 
-/// I2: whether a member says so of itself.
+/// I2: returns whether a member reports in its heartbeat that its PostgreSQL is unidentified.
 fn heard_unshown(member: MemberId, view: &MemberView) -> bool {
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
 }
 
-/// M6: why the first primary can't be named now, if somebody knows other members: the first one's would count from then on.
+/// M6: refuses to adopt the first primary while the members have different member lists, because the first primary's list would
+/// apply from then on.
 fn unlike(view: &MemberView, config: &Config, peers: &Peers) -> Option<ControlError> {
     let own = known(&config.membership).now;
     let differs =
@@ -138,16 +144,17 @@ fn unlike(view: &MemberView, config: &Config, peers: &Peers) -> Option<ControlEr
     let file = members_file(&config.log.directory);
     Some(ControlError::new(
         "members-differ",
-        format!("{me} and {other} know other members, and no log tells who is right"),
+        format!("{me} and {other} have different member lists, and no event log shows which one is correct"),
         format!(
-            "copy {} from the one that knows all to the other, owned by postgres, or remove it there if it has none; \
-             restart pgfo there, and repeat the command",
+            "copy {} from the member with the complete list to the other member, owned by postgres; if the member \
+             with the complete list has no such file, remove it on the other member; then restart pgfo there and \
+             repeat the command",
             file.display()
         ),
     ))
 }
 
-/// E10: why the first primary can't be named now, if it can't: somebody may remember an earlier one.
+/// E10: refuses to adopt the first primary while some member may have a record of an earlier primary.
 fn unremembered(named: MemberId, view: &MemberView) -> Option<ControlError> {
     if !view.before_rosters() {
         return None;
@@ -157,20 +164,23 @@ fn unremembered(named: MemberId, view: &MemberView) -> Option<ControlError> {
             let silent = view.settings.name(member);
             Some(ControlError::new(
                 "not-all-heard",
-                format!("{silent} is not heard, and may remember a primary that the logs here have lost"),
                 format!(
-                    "start the daemon of {silent}, which needs no PostgreSQL for this; if its host is lost for good, \
-                     start one under its name elsewhere, with an empty log. No primary is named before every member \
-                     is heard, and none remembers one"
+                    "{silent} is unreachable, and may have a record of a primary that the other event logs have lost"
+                ),
+                format!(
+                    "start the daemon of {silent}, which does not need PostgreSQL for this; if its host is lost \
+                     permanently, start a daemon under that name on another host, with an empty event log. The first \
+                     primary can be adopted only when all members are reachable and none has a record of an earlier \
+                     primary"
                 ),
             ))
         }
         Refusal::HistoryExists if named == view.me() => Some(ControlError::new(
             "history-exists",
-            "this member's log knows of no primary, but another member remembers one",
+            "this member's event log has no record of a primary, but another member's log has one",
             format!(
-                "wait until the primary has registered this member's new log (`pgfo status`), or name a member that \
-                 remembers; see {}",
+                "wait until the primary has registered this member's new event log (`pgfo status`), or adopt a \
+                 member that has that record; see {}",
                 Heading::LogsLost
             ),
         )),

@@ -1,5 +1,6 @@
-//! Which standbys are not promoted for how their PostgreSQL is set up: they stop replaying at a recovery target, or have paused
-//! over a setting. No role knows of it, so each is asked when somebody wants to know; it must never keep him waiting for long.
+//! Finds standbys whose PostgreSQL configuration prevents a promotion: they stop replay at a recovery target, or have paused
+//! replay because a setting is too low. The roles do not know about this, so each standby is queried on a status request. The
+//! queries must never delay the status for long.
 
 use super::settings;
 use crate::actors::{Notes, postgres_of};
@@ -13,16 +14,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Deadline of one look: a standby that answers does so in milliseconds.
+/// Timeout of one round of queries. A responsive standby answers within milliseconds.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
-/// For how long an answer counts: what is in the way stays there until PostgreSQL is restarted.
+/// How long a result is cached. An obstacle remains until PostgreSQL is restarted.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the standbys last said.
+/// The most recent results from the standbys.
 #[derive(Debug)]
 pub(super) struct Obstacles {
     connectors: BTreeMap<MemberId, Connector>,
-    /// The data directory here, and PostgreSQL's programs; empty on a witness, which can't tell a setting that is too low.
+    /// The local data directory and PostgreSQL's bin directory. Both are empty on a witness, which therefore cannot detect a
+    /// setting that is too low.
     local: (PathBuf, PathBuf),
     seen: RefCell<Seen>,
     notes: Notes,
@@ -35,24 +37,24 @@ struct Seen {
 }
 
 impl Obstacles {
-    /// Asks the members under the addresses of the configuration.
+    /// Prepares the queries with the connection strings in the configuration.
     pub(super) fn new(config: &Config, notes: Notes) -> anyhow::Result<Self> {
         let local = config.postgres.as_ref().map(|p| (p.data_directory.clone(), p.bin_directory.clone()));
         let connectors = settings::targets(config)?.connectors;
         Ok(Self { connectors, local: local.unwrap_or_default(), seen: RefCell::default(), notes })
     }
 
-    /// Returns how each member's PostgreSQL is reached.
+    /// Returns the connector for each member's PostgreSQL.
     pub(super) const fn connectors(&self) -> &BTreeMap<MemberId, Connector> {
         &self.connectors
     }
 
-    /// Returns what this member learned of its own configuration by using it.
+    /// Returns the configuration problems that this member found at run time.
     pub(super) fn notes(&self) -> Vec<String> {
         self.notes.borrow().values().cloned().collect()
     }
 
-    /// Returns what speaks against promoting each standby that has such a reason; of one that can't be asked, none.
+    /// Returns the obstacle of each standby that has one. A standby that does not answer has no entry.
     pub(super) async fn look(&self, view: &MemberView) -> BTreeMap<MemberId, Obstacle> {
         if self.seen.borrow().at.is_some_and(|at| at.elapsed() < LOOK_INTERVAL) {
             return self.seen.borrow().found.clone();
@@ -61,7 +63,7 @@ impl Obstacles {
         let is_standby =
             |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive && p.in_recovery == Some(true));
         let standbys = self.connectors.iter().filter(|(m, _)| is_standby(m));
-        // At once: one that hangs does not use up the time of the others.
+        // The queries run concurrently, so that a hung standby does not use up the time of the others.
         let asked = standbys.map(|(member, connector)| {
             let (connector, (data_dir, bin_dir)) = (connector.clone(), self.local.clone());
             let look = async move { obstacle_of(connector, &data_dir, &bin_dir, deadline).await };

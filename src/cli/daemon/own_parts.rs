@@ -1,5 +1,5 @@
-//! What of pgfo itself does not work here, though PostgreSQL does: its guard, its log's upkeep, its certificate, the commands that
-//! it would run, a role that fails again and again. Told to all members with what else a failover would stumble over.
+//! Checks pgfo's own parts on this member: the guard, event log maintenance, the certificate, the configured commands, and
+//! roles that fail repeatedly. The findings are sent to all members together with the other readiness findings.
 
 use super::{certificate, duplicates, hooks};
 use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
@@ -15,41 +15,41 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked.
+/// The interval between checks.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while something is wrong: whoever mends it waits for it.
+/// The interval between checks while there is a finding. The operator who fixes it is waiting for the result.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// A guard that was lost may be back at once.
+/// Delay before a check after the guard's state changed, because a lost guard may return immediately.
 const GUARD_BACK: Duration = Duration::from_millis(1100);
-/// A guard that does not answer within this hangs: it has the processor before everybody else.
+/// A guard that does not answer within this time counts as hung, because it has the highest scheduling priority.
 const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
-/// A directory of PATH may be on a disk that hangs.
+/// Timeout for checking the configured commands. A directory in PATH may be on a hung disk.
 const HOOKS_MAX: Duration = Duration::from_secs(2);
-/// A role that failed more often than this, and lately, is about to fail again.
+/// A role that has failed more often than this, and recently, is likely to fail again.
 const FAILURES_MAX: u32 = 3;
-/// For so long a failure counts.
+/// How long a role failure counts as recent, in seconds.
 const LATELY_S: u64 = 3600;
 
-/// What is looked at.
+/// The parts that are checked.
 pub(super) struct OwnParts {
     pub(super) config: watch::Receiver<Config>,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) upkeep: watch::Receiver<Option<String>>,
     pub(super) storage: StorageWatch,
-    /// The connection poolers, while this member leads.
+    /// The state of the connection poolers, while this member is the primary.
     pub(super) poolers: watch::Receiver<PoolersSeen>,
     /// The findings about the systemd units that start PostgreSQL (L11).
     pub(super) units: watch::Receiver<Vec<Foreseen>>,
     pub(super) peers: certificate::Peers,
     pub(super) sequencer: Addr<Sequencer>,
-    /// Tells the roles that a guard hangs, which only a primary asks anything by itself.
+    /// Reports a hung guard to the roles. Only a primary sends requests to its guard and would notice that by itself.
     pub(super) observer: Observer,
 }
 
 impl OwnParts {
-    /// Looks for as long as the daemon runs.
+    /// Runs the checks for as long as the daemon runs.
     pub(super) async fn watch(mut self, told: watch::Sender<Vec<Foreseen>>) {
-        // A witness has none.
+        // A witness has no guard.
         let mut has_guard = true;
         loop {
             let found = self.look().await;
@@ -85,7 +85,7 @@ impl OwnParts {
         );
         let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
         found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
-            let what = format!("a file system of the PostgreSQL in {} hangs", data.display());
+            let what = format!("a file system used by PostgreSQL in {} hangs", data.display());
             foreseen(
                 "storage",
                 what,
@@ -98,11 +98,11 @@ impl OwnParts {
         }
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
-            let what = format!("no incident is kept of a failover, and old records stay in the log: {why}");
+            let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");
             foreseen(
                 "upkeep",
                 what,
-                format!("look at {}, then restart the daemon there", config.log.directory.display()),
+                format!("check {}, then restart the daemon there", config.log.directory.display()),
             )
         }));
         let poolers = self.poolers.borrow_and_update().clone();
@@ -114,25 +114,25 @@ impl OwnParts {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
             found.extend(view.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
         }
-        // What can't be looked at is not told.
+        // If the check times out, nothing is reported.
         let looking = tokio::task::spawn_blocking(move || hooks::missing(&config));
         let missing =
             tokio::time::timeout(HOOKS_MAX, looking).await.ok().and_then(Result::ok).unwrap_or_default();
         found.extend(missing.into_iter().map(|(key, why)| {
             foreseen(
                 COMMAND,
-                format!("{key} can't be run: {why}"),
-                "put the program in its place, or correct the key".to_owned(),
+                format!("{key} cannot be run: {why}"),
+                "install the program at that path, or correct the setting".to_owned(),
             )
         }));
         found
     }
 
-    /// Asks the guard for an answer; that it gave none, its connection remembers.
+    /// Sends a status request to the guard. The connection records a missing answer.
     async fn ask(&self, guard: &GuardClient) {
         let mut answer = guard.request(Request::Status, GUARD_ANSWER_MAX).await;
         if matches!(answer, Err(GuardError::Unknown { .. })) {
-            // A host that is very busy lets it wait, and a member without a guard is not elected.
+            // Retry once: a very busy host can delay the guard, and a member without a guard cannot be elected.
             answer = guard.request(Request::Status, GUARD_ANSWER_MAX).await;
         }
         let Ok(view) = self.sequencer.send(GetLedger).await else { return };
@@ -147,7 +147,7 @@ impl OwnParts {
             Err(GuardError::Unknown { .. }) if view.unguarded_since.is_none() => GuardReport::Lost,
             _ => return,
         };
-        // A primary arms it with each heartbeat, and hears by that.
+        // A primary arms its guard with every heartbeat, and learns the guard's state from that.
         if view.tenure.is_none() {
             self.observer.tell(Observation::GuardReported(report)).await;
         }
@@ -168,42 +168,44 @@ fn foreseen(check: &str, what: String, remedy: String) -> Foreseen {
 
 /// The check that a guard is there.
 pub(super) const GUARD: &str = "guard";
-/// The check that each pooler leads to the primary.
+/// The check that each pooler points to the primary.
 pub(super) const POOLER: &str = "pooler";
 /// The check that the configured commands can be run.
 pub(super) const COMMAND: &str = "command";
 
-/// Says that nobody would stop the local PostgreSQL if the daemon were gone, too.
+/// Returns a finding if no guard would stop the local PostgreSQL should the daemon fail.
 pub(super) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Foreseen> {
     if config.shadow {
         return None;
     }
     let what = format!("unguarded: {}", seen.trouble()?);
-    // systemd says so to what it started.
+    // systemd sets this variable for the processes that it starts.
     let managed = std::env::var_os("INVOCATION_ID").is_some();
     let remedy = match (config.fencing.mode, seen) {
-        (FencingMode::Guard, _) if managed => "`systemctl restart pgfo-guard` there".to_owned(),
+        (FencingMode::Guard, _) if managed => "run `systemctl restart pgfo-guard` there".to_owned(),
         (FencingMode::Guard, GuardSeen::Connected(guard)) => {
             let pid = guard.pid().map_or_else(String::new, |pid| format!(" (process {pid})"));
-            format!("end it there{pid}: its daemon starts another")
+            format!("kill the guard there{pid}; the daemon then starts a new one")
         }
-        (FencingMode::Guard, _) => "its daemon's log says why it can't start one".to_owned(),
-        // It runs within the daemon.
+        (FencingMode::Guard, _) => "the daemon's log shows why it cannot start a guard".to_owned(),
+        // The guard runs inside the daemon.
         (FencingMode::Daemon | FencingMode::Off, _) => "restart the daemon there".to_owned(),
     };
     Some(foreseen(GUARD, what, remedy))
 }
 
-/// Says that a role fails, though it was rebuilt each time.
+/// Reports that a role has failed, even though it was rebuilt each time.
 fn failing(failures: &RoleFailures) -> Option<Foreseen> {
     let role = Actor::from_number(failures.role)?.name();
     let hint = failures.count <= FAILURES_MAX;
     let times = if failures.count == 1 { "once".to_owned() } else { format!("{} times", failures.count) };
     let what = format!(
-        "a role of its daemon, last the {role}, failed {times} since that started, and was rebuilt from the log"
+        "an internal role of the daemon (most recently the {role}) failed {times} since the daemon started, and was \
+         rebuilt from the event log"
     );
     let remedy =
-        "please report it as a bug, with the daemon's log; a restart of the daemon begins anew".to_owned();
+        "please report this as a bug and include the daemon's log; restarting the daemon resets the count"
+            .to_owned();
     Some(Foreseen { hint, ..foreseen("role", what, remedy) })
 }
 
@@ -217,7 +219,7 @@ mod tests {
         let of = |count| {
             failing(&RoleFailures { role: Actor::Voter.number(), count, last_at: BootNanos(1) }).unwrap()
         };
-        assert!(of(1).hint && of(1).what.contains("last the voter, failed once"), "{}", of(1));
+        assert!(of(1).hint && of(1).what.contains("(most recently the voter) failed once"), "{}", of(1));
         assert!(of(3).hint && !of(4).hint);
     }
 }

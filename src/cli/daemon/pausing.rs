@@ -1,4 +1,5 @@
-//! `pgfo pause` and `pgfo resume`: looks whether the primary can be told, and passes the operator's word on. It decides nothing.
+//! The daemon's side of `pgfo pause` and `pgfo resume`: checks that the primary is reachable and forwards the request to the
+//! core. It decides nothing.
 
 use super::forcing::{has_other_data, other_data_refusal};
 use super::seen::is_primary;
@@ -29,21 +30,21 @@ pub(super) async fn pause(
     let Some(primary) = view.primary().filter(|p| held || is_primary(view, *p)) else {
         return refused(
             "no-primary",
-            "there is no primary that could be paused".to_owned(),
-            "`pgfo status` says why",
+            "cannot pause the cluster, because it has no primary".to_owned(),
+            "`pgfo status` shows why",
         );
     };
     let name = view.settings.name(primary);
     if !view.reaches(primary) {
         return refused(
             "primary-not-heard",
-            format!("the daemon of {name}, the primary, is not heard"),
-            "start it, or run this there",
+            format!("the daemon of the primary {name} is unreachable"),
+            "start that daemon, or run this command there",
         );
     }
     if let Some(to) = view.successor() {
-        let why = format!("{name} is about to give over to {}", view.settings.name(to));
-        return refused("switchover", why, "try again after that");
+        let why = format!("a switchover from {name} to {} is in progress", view.settings.name(to));
+        return refused("switchover", why, "try again after the switchover");
     }
     daemon.tell(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish)))).await;
     Ok(json!({ "primary": name, "last": last.map(|p| p.until.0) }))
@@ -63,10 +64,10 @@ pub(super) async fn resume(
         let name = view.settings.name(pause.primary);
         return Err(ControlError::new(
             "primary-not-heard",
-            format!("the daemon of {name} is not heard, and its PostgreSQL may still accept writes"),
+            format!("the daemon of {name} is unreachable, and its PostgreSQL may still accept writes"),
             format!(
-                "start the daemon of {name}; if that is not possible, make sure that no process of its PostgreSQL \
-                 is left and that none will start, and say so with --paused-primary-is-gone"
+                "start the daemon of {name}; if that is not possible, make sure that no PostgreSQL process remains \
+                 there and that none will start, then add --paused-primary-is-gone"
             ),
         ));
     }
@@ -78,8 +79,8 @@ pub(super) async fn resume(
     Ok(json!({ "paused": true }))
 }
 
-/// O3: returns the view once it has an answer of the paused primary's PostgreSQL, or once that PostgreSQL is evidently down. The
-/// operator may have started it with other data just before he resumes.
+/// O3: returns the view once it contains an answer from the paused primary's PostgreSQL, or once that instance is evidently
+/// down. The operator may have started it with different data just before resuming.
 async fn with_primarys_answer(
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
 ) -> Result<MemberView, ControlError> {
@@ -96,7 +97,7 @@ async fn with_primarys_answer(
     }
 }
 
-/// Returns the operator's pause, planned or begun.
+/// Returns the operator's pause, whether it is only requested or already active.
 pub(super) fn seen(view: &MemberView) -> Option<PauseSeen> {
     let planned = view.planned_pause.as_ref()?;
     let pause = Some(planned.pause);

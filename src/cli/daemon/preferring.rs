@@ -1,5 +1,5 @@
-//! Prefers a successor in the primary's location, or in the order of `failover.locations`: has this member tell the others a priority
-//! that counts its location first. It decides nothing; positions still come before all.
+//! Prefers a successor in the primary's location, or by the order of `failover.locations`. This member announces a priority in
+//! which its location ranks first. The module decides nothing, and WAL positions still take precedence over priorities.
 
 use super::settings;
 use crate::actors::{GetLedger, Observer, Sequencer};
@@ -11,11 +11,11 @@ use tokio::sync::watch;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks who leads for as long as the daemon runs.
+/// Tracks the current primary for as long as the daemon runs.
 pub(super) async fn watch(config: watch::Receiver<Config>, sequencer: Addr<Sequencer>, observer: Observer) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        // The guardian notices when the sequencer is gone.
+        // The watchdog detects a sequencer that has stopped.
         let Ok(view) = sequencer.send(GetLedger).await else { continue };
         let config = config.borrow().clone();
         let priority = preference(&config, view.primary());
@@ -27,7 +27,8 @@ pub(super) async fn watch(config: watch::Receiver<Config>, sequencer: Addr<Seque
     }
 }
 
-/// Returns how much this member is preferred while `primary` leads. Where all are in one place, only priorities count.
+/// Returns this member's effective priority under the given primary. If all members are in one location, only the configured
+/// priority counts.
 fn preference(config: &Config, primary: Option<MemberId>) -> u32 {
     let members = config.membership.members();
     let mine = &config.this_member().location;

@@ -1,6 +1,6 @@
-//! What the daemon needs of its host before it can work. `--check` and the daemon ask the same function, so that they can't
-//! differ: what lasts until somebody changes it is an error (exit 2); what may pass by itself, such as an address that is not
-//! there yet, is a warning. It must never change anything.
+//! Checks the daemon's requirements on its host. `--check` and the daemon call the same function, so their results cannot
+//! differ. A problem that persists until the operator fixes it is an error (exit code 2). A problem that may clear by itself,
+//! such as an address that is not assigned yet, is a warning. The checks must never change anything.
 
 use super::listen::{Listening, listening};
 use super::{assemble, certificate, hooks, settings};
@@ -21,13 +21,13 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 use std::process::Command;
 
-/// Directories that the unit makes (`RuntimeDirectory=`, `StateDirectory=`).
+/// Directories that the systemd unit creates (`RuntimeDirectory=`, `StateDirectory=`).
 const MADE_BY_UNIT: [&str; 2] = ["/run/pgfo", "/var/lib/pgfo"];
-/// Placeholders of the hooks, and of the commands that operate PostgreSQL.
+/// The placeholders that are allowed in hook commands, and in the commands that operate PostgreSQL.
 const HOOK: &str = "nacdvut";
 const OPERATE: &str = "bdmto";
 
-/// Looks at everything between the configuration, which was read from `file`, and a daemon that works.
+/// Checks everything that the daemon needs to run with this configuration, which was read from `file`.
 pub(super) fn look(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listening), ConfigErrors> {
     let mut warnings = config.check_files(file)?;
     let mut look = Look::new(file);
@@ -44,7 +44,7 @@ pub(super) fn look(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listen
     Ok((warnings, listen))
 }
 
-/// Returns the major version of the data, or of the programs where there is none yet.
+/// Returns the major version of the data directory, or of the binaries if there is no data yet.
 fn versions(postgres: &Postgres, look: &mut Look) -> Option<u32> {
     let data = &postgres.data_directory;
     let written = std::fs::read_to_string(data.join("PG_VERSION")).ok();
@@ -53,13 +53,14 @@ fn versions(postgres: &Postgres, look: &mut Look) -> Option<u32> {
     let places = [("postgres.data_directory", of_data), ("postgres.bin_directory", of_programs)];
     if let Some((key, Some(old))) = places.into_iter().find(|(_, major)| major.is_some_and(|m| m < MAJOR_MIN))
     {
-        let problem = format!("this is PostgreSQL {old}, and pgfo works with {MAJOR_MIN} and later");
-        look.error(key, problem, "upgrade PostgreSQL first, such as with pg_upgrade");
+        let problem = format!("this is PostgreSQL {old}, but pgfo requires version {MAJOR_MIN} or later");
+        look.error(key, problem, "upgrade PostgreSQL first, for example with pg_upgrade");
     }
     of_data.or(of_programs)
 }
 
-/// PostgreSQL's programs refuse root, and nobody but root and the owner can fence.
+/// Checks the current user. PostgreSQL's programs refuse to run as root, and only root and the owner of the data directory can
+/// fence.
 fn user(config: &Config, look: &mut Look) {
     let Some(postgres) = &config.postgres else { return };
     let Ok(data) = std::fs::metadata(&postgres.data_directory) else { return };
@@ -67,24 +68,28 @@ fn user(config: &Config, look: &mut Look) {
     if me.as_raw() == data.uid() {
         return;
     }
-    let problem =
-        format!("{:?} belongs to user {}, and this is user {}", postgres.data_directory, data.uid(), me);
+    let problem = format!(
+        "{:?} belongs to user {}, but this process runs as user {}",
+        postgres.data_directory,
+        data.uid(),
+        me
+    );
     if me.is_root() {
         look.warn(
             "postgres.data_directory",
             problem,
-            "run the daemon as the owner: pg_ctl and the like refuse root",
+            "run the daemon as the owner: pg_ctl and other PostgreSQL programs refuse to run as root",
         );
     } else if config.fencing.mode != FencingMode::Off {
         look.error(
             "postgres.data_directory",
             problem,
-            "run this as the owner, such as with `sudo -u postgres`",
+            "run pgfo as the owner, for example with `sudo -u postgres`",
         );
     }
 }
 
-/// The daemon makes what is missing, if it may.
+/// Checks that a directory is writable, or that the daemon can create it.
 fn directory(key: &str, path: &Path, look: &mut Look) {
     let exists = |path: &&Path| path.symlink_metadata().is_ok();
     let Some(nearest) = path.ancestors().find(exists) else { return };
@@ -94,12 +99,12 @@ fn directory(key: &str, path: &Path, look: &mut Look) {
     if made_by_unit {
         return;
     }
-    let what = if nearest == path { "" } else { ", so that it can't be made" };
+    let what = if nearest == path { "" } else { ", so the directory cannot be created" };
     if !nearest.is_dir() {
         return look.error(
             key,
-            format!("{nearest:?} is no directory{what}"),
-            "choose another path, or move it away",
+            format!("{nearest:?} is not a directory{what}"),
+            "choose another path, or move that file away",
         );
     }
     let access =
@@ -107,38 +112,37 @@ fn directory(key: &str, path: &Path, look: &mut Look) {
     match access {
         Ok(()) => {}
         Err(Errno::ACCESS | Errno::PERM) => {
-            let remedy = format!("make {path:?}, and give it to the user that runs the daemon");
+            let remedy = format!("create {path:?} and make the daemon's user its owner");
             look.error(
                 key,
                 format!("user {} may not write to {nearest:?}{what}", rustix::process::geteuid()),
                 remedy,
             );
         }
-        Err(error) => look.warn(
-            key,
-            format!("{nearest:?} can't be written to: {error}{what}"),
-            "look at its file system",
-        ),
+        Err(error) => {
+            look.warn(key, format!("cannot write to {nearest:?}: {error}{what}"), "check its file system")
+        }
     }
 }
 
-/// What an earlier daemon left: one that root ran by hand leaves files that only root may write.
+/// Checks the files that an earlier daemon left. A daemon that was run manually as root leaves files that only root can write.
 fn left_behind(config: &Config, look: &mut Look) {
     for name in [STORE_NAME, HEAD_NAME, INCIDENTS_DIR] {
         let path = config.log.directory.join(name);
         if let Err(Errno::ACCESS | Errno::PERM) = accessat(CWD, &path, Access::WRITE_OK, AtFlags::EACCESS) {
             let problem = format!("user {} may not write to {path:?}", rustix::process::geteuid());
-            let remedy = format!("give it back: chown -R --reference={:?} {:?}", config.log.directory, path);
+            let remedy =
+                format!("restore the ownership: chown -R --reference={:?} {:?}", config.log.directory, path);
             look.error("log.directory", problem, remedy);
         }
     }
     let socket = config.node.run_directory.join(CONTROL_SOCKET);
     if socket.symlink_metadata().is_ok_and(|found| !found.file_type().is_socket()) {
-        look.error("node.run_directory", format!("{socket:?} is there, and is no socket"), "move it away");
+        look.error("node.run_directory", format!("{socket:?} exists and is not a socket"), "move it away");
     }
 }
 
-/// Each string makes a connector, as the daemon makes it.
+/// Checks that each connection string yields a connector, in the same way as in the daemon.
 fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
     let own = config.postgres.iter().map(|p| ("postgres.conninfo".to_owned(), p.conninfo.expose()));
     let members = config.membership.members().iter();
@@ -154,9 +158,9 @@ fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
             }
         };
         if let Some(file) = connector.conninfo().get("passfile").filter(|file| !Path::new(file).exists()) {
-            // As in libpq, which then goes on without a password.
-            let remedy = "write its whole path (\"~\" is not replaced), or leave passfile out for ~/.pgpass";
-            look.warn(&key, format!("passfile {file} is not there"), remedy);
+            // Only a warning, because libpq also continues without a password in this case.
+            let remedy = "use an absolute path (\"~\" is not expanded), or omit passfile to use ~/.pgpass";
+            look.warn(&key, format!("passfile {file} does not exist"), remedy);
         }
         if key == "postgres.conninfo" {
             continue;
@@ -165,15 +169,19 @@ fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
         for host in connector.conninfo().hosts().iter().filter(|host| !host.is_socket()) {
             let server = server(host);
             if let Some(other) = servers.get(&server).filter(|other| **other != key) {
-                let problem = format!("{server} is in {other}, too");
-                look.warn(&key, problem, "name each member's own server, as the other hosts reach it");
+                let problem = format!("{server} also appears in {other}");
+                look.warn(
+                    &key,
+                    problem,
+                    "specify each member's own server, by the address that the other hosts use",
+                );
             }
             servers.insert(server, key.clone());
         }
     }
 }
 
-/// Likewise for the consoles of poolers.
+/// Checks the connection strings for the poolers' admin consoles.
 fn poolers(config: &Config, look: &mut Look) {
     for pooler in &config.poolers {
         if let Err(error) = pooler.console(CONSOLE).and_then(|text| settings::connector(&text)) {
@@ -187,25 +195,26 @@ fn server(host: &Host) -> String {
         .map_or_else(|| format!("{} port {}", host.name, host.port), |ip| format!("{ip} port {}", host.port))
 }
 
-/// A standby's WAL receiver gets the same string, and ends at a parameter that its version does not know.
+/// A standby's WAL receiver uses the same connection string, and fails on a parameter that its version does not know.
 fn receiver(key: &str, connector: &Connector, major: Option<u32>, look: &mut Look) {
     let Some(major) = major else { return };
     for (parameter, since) in connector.conninfo().newer_than(major) {
         let problem = format!(
-            "{parameter} is of PostgreSQL {since}, and a standby of version {major} could not follow by it"
+            "{parameter} requires PostgreSQL {since}, so a standby of version {major} could not replicate with this \
+             connection string"
         );
-        look.error(key, problem, format!("leave {parameter} out"));
+        look.error(key, problem, format!("remove {parameter}"));
     }
 }
 
-/// Returns where the daemon listens.
+/// Checks the peer link configuration, and returns the daemon's listen address.
 fn peers(config: &Config, look: &mut Look) -> Listening {
     let listening = listening(config);
     match assemble::link_config(config, &ProcessIdentity::default(), listening.address).check() {
         Ok(material) => {
-            // It starts all the same, so that who waits for it learns why nobody comes.
+            // The daemon starts anyway, so that its status can show why no member connects.
             if let Some(problem) = material.and_then(|m| certificate::problem(m.expires_unix_s())) {
-                look.warn("tls.certificate", problem, "make a new one with `pgfo cert member`");
+                look.warn("tls.certificate", problem, "create a new one with `pgfo cert member`");
             }
         }
         Err(StartError::Tls(error)) => {
@@ -221,12 +230,12 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
                     })
                 }
             };
-            look.error(key, error.to_string(), "make certificates with `pgfo cert`");
+            look.error(key, error.to_string(), "create certificates with `pgfo cert`");
         }
         Err(StartError::Config(error @ LinkError::NotLoopback { .. })) => {
             look.error("node.listen", error.to_string(), "add [tls]");
         }
-        Err(error) => look.error("member", error.to_string(), "correct the members"),
+        Err(error) => look.error("member", error.to_string(), "correct the [[member]] sections"),
     }
     let key = if config.node.listen.is_some() {
         "node.listen".to_owned()
@@ -236,8 +245,8 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
     if let Some(because) = &listening.because {
         let problem = format!("{because}: the daemon listens on {}", listening.address);
         let remedy = match config.node.listen {
-            Some(_) => "leave it out to listen where peers are told to",
-            None => "write node.listen to choose an address yourself",
+            Some(_) => "remove node.listen to listen on the address that the other members use",
+            None => "set node.listen to choose the address yourself",
         };
         look.warn(&key, problem, remedy);
     }
@@ -245,31 +254,31 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
     match TcpListener::bind(listening.address) {
         Ok(_closed) => {}
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-            let problem = format!("{} can't be listened on: {error}", listening.address);
-            look.error(&key, problem, "choose a port from 1024 on");
+            let problem = format!("cannot listen on {}: {error}", listening.address);
+            look.error(&key, problem, "choose port 1024 or higher");
         }
-        // The daemon itself, which runs.
+        // The running daemon itself holds the port.
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Client::connect(&socket).is_ok() => {}
         Err(error) => {
-            let problem = format!("{} can't be listened on: {error}", listening.address);
-            let remedy = "if the others reach this host by an address that it does not have itself (NAT, Docker), write \
-                          node.listen, such as \"0.0.0.0:7654\"";
+            let problem = format!("cannot listen on {}: {error}", listening.address);
+            let remedy = "if the other members reach this host through an address that is not assigned to it (NAT, Docker), set \
+                 node.listen, for example to \"0.0.0.0:7654\"";
             look.warn(&key, problem, remedy);
         }
     }
     listening
 }
 
-/// A placeholder that nobody knows would be found out in the night of the failover.
+/// Checks the configured commands. An unknown placeholder would otherwise be discovered only during a failover.
 fn commands(config: &Config, look: &mut Look) {
     let known = |names: &'static str| names.chars().map(|c| (c, "x")).collect::<Vec<_>>();
     for (key, command) in config.commands() {
         let names = if key.starts_with("postgres.") { OPERATE } else { HOOK };
         if let Err(error) = expand(command.expose(), &known(names)) {
-            look.warn(key, format!("the command can't be run: {error}"), "correct it");
+            look.warn(key, format!("the command cannot be run: {error}"), "correct the command");
         }
     }
     for (key, why) in hooks::missing(config) {
-        look.warn(key, why, "put the program in its place, or correct the key");
+        look.warn(key, why, "install the program at that path, or correct the setting");
     }
 }

@@ -1,5 +1,6 @@
-//! Runs `pgfo rejoin` where `[rejoin]` allows it or an operator at another member asks. The command survives the daemon, and reports
-//! by itself. An automatic run asks the core before it discards anything (R4). Where none runs, the lost commits are still counted.
+//! Runs `pgfo rejoin` if `[rejoin]` allows it, or if an operator requests it from another member. The command outlives the
+//! daemon and reports its own progress. An automatic run asks the core before it discards anything (R4). If no rejoin runs, the
+//! lost commits are still counted.
 
 use super::faults::cannot_follow;
 use super::rejoins::Rejoins;
@@ -25,10 +26,10 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// What is found twice in a row does not pass by itself.
+/// The poll interval. A state must be seen in two consecutive polls, so that transient states are ignored.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const ASK_MAX: Duration = Duration::from_secs(3);
-/// After one that failed; each further one doubles it, up to the longest.
+/// The delay after a failed rejoin. Each further failure doubles it, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
@@ -40,10 +41,10 @@ pub(super) struct Rejoining {
     pub(super) rejoins: Rejoins,
 }
 
-/// The last one that failed.
+/// The last failed rejoin.
 struct Failed {
     term: Term,
-    /// The operator may change the settings to let it pass.
+    /// The settings of that attempt. The operator may change them so that the next attempt succeeds.
     settings: Rejoin,
     again_at: Instant,
     pause: Duration,
@@ -52,12 +53,13 @@ struct Failed {
 /// The last count of lost commits.
 struct Counted {
     term: Term,
-    /// Set if it failed.
+    /// When to retry. Set only if the count failed.
     again_at: Option<Instant>,
 }
 
 impl Rejoining {
-    /// Runs what operators order, for as long as the daemon runs. The command refuses to work beside another.
+    /// Runs the rejoins that operators request, for as long as the daemon runs. The command itself refuses to run while another
+    /// rejoin is running.
     pub(super) async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<Wish>) {
         while let Some(wish) = orders.recv().await {
             let mut options = vec![format!("--timeout={}ms", wish.timeout.as_millis())];
@@ -68,13 +70,13 @@ impl Rejoining {
         }
     }
 
-    /// Looks whether one is needed, for as long as the daemon runs.
+    /// Checks whether a rejoin is needed, for as long as the daemon runs.
     pub(super) async fn watch(self: Rc<Self>) {
         let (mut seen, mut failed, mut counted) = (None::<(Term, usize)>, None::<Failed>, None::<Counted>);
         loop {
             sleep(LOOK_INTERVAL).await;
             let before = seen.take();
-            // The watchdog notices when the sequencer is gone.
+            // The watchdog detects a sequencer that has stopped.
             let Ok(view) = self.sequencer.send(GetLedger).await else { continue };
             let Some((term, ahead)) = self.needed(&view).await else {
                 self.count_loss(&view, &mut counted).await;
@@ -83,7 +85,7 @@ impl Rejoining {
             let looks = before.filter(|(of, _)| *of == term).map_or(0, |(_, looks)| looks) + 1;
             seen = Some((term, looks));
             let settings = self.config.borrow().rejoin.clone();
-            // Another primary may have what the last one lacked.
+            // A new primary may have the WAL that the previous one lacked, so a new term resets the backoff.
             failed = failed.filter(|f| f.term == term && f.settings == settings);
             if failed.as_ref().is_some_and(|f| Instant::now() < f.again_at) {
                 self.count_loss(&view, &mut counted).await;
@@ -101,7 +103,7 @@ impl Rejoining {
         }
     }
 
-    /// R5: counts the commits past the fork once a term, so that a loss is on record however the member is repaired.
+    /// R5: counts the commits past the fork once per term, so that a loss is recorded regardless of how the member is repaired.
     async fn count_loss(&self, view: &MemberView, counted: &mut Option<Counted>) {
         if cannot_follow(view, view.me()).is_none() {
             *counted = None;
@@ -118,17 +120,17 @@ impl Rejoining {
         *counted = Some(Counted { term, again_at });
     }
 
-    /// Returns the primary's term if this member has to rejoin it, and may, and how many members are let go first.
+    /// If this member needs a rejoin and may start one, returns the primary's term and the number of members that rejoin first.
     async fn needed(&self, view: &MemberView) -> Option<(Term, usize)> {
         if self.config.borrow().rejoin.mode == RejoinMode::Manual {
             return None;
         }
         let primary = view.primary().filter(|p| *p != view.me())?;
-        // O1, O2: the operator decides when data of a former history is given up.
+        // O1, O2: the operator decides when data of a former history is discarded.
         if view.keeps_its_data() {
             return None;
         }
-        // In manual mode the operator does everything himself.
+        // In manual mode, only the operator starts a rejoin.
         let rests = !view.settings.automatic || view.paused.is_some() || view.tenure.is_some();
         let is_busy = self.rejoins.is_busy(Instant::now());
         if rests || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
@@ -139,7 +141,7 @@ impl Rejoining {
     }
 
     async fn is_apart(&self, view: &MemberView) -> bool {
-        // R3: it may have been made whole by other means, or while this daemon was away.
+        // R3: the data may have been rewound or rebuilt by other means, or while this daemon was down.
         let unconfirmed = view.needs_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
         if unconfirmed || cannot_follow(view, view.me()).is_some() {
             return !self.replays_late().await;
@@ -149,19 +151,20 @@ impl Rejoining {
         }
         let state_dir = self.config.borrow().log.directory.clone();
         let looked = tokio::task::spawn_blocking(move || standing(&state_dir)).await;
-        // PostgreSQL does not start where that can't be told, and says why.
+        // If the state cannot be read, PostgreSQL does not start, and the failed start reports the reason.
         matches!(looked, Ok(Ok(Standing::Interrupted { .. })))
     }
 
-    /// A standby that is to show the past is the operator's.
+    /// Returns whether this is a delayed standby. Only the operator rejoins a delayed standby.
     async fn replays_late(&self) -> bool {
         let local = settings::local(&self.config.borrow());
         let Ok(Some(connector)) = local else { return true };
-        // One that does not answer is asked again soon.
+        // A standby that does not answer counts as delayed, and is queried again at the next poll.
         !matches!(replay_delay(connector, Instant::now() + ASK_MAX).await, Ok(0))
     }
 
-    /// Runs the command, and returns whether it ended well. Where it could not tell its end, that is done for it.
+    /// Runs the command and returns whether it succeeded. If the command could not report its result, this function reports one
+    /// for it.
     async fn run(&self, run: RunId, options: &[String]) -> bool {
         let mut reports = self.rejoins.listen();
         let told_its_end = async {
@@ -177,7 +180,7 @@ impl Rejoining {
         if timeout(ASK_MAX, told_its_end).await.is_err() {
             let is_well = ended.as_ref().is_ok_and(ExitStatus::success);
             let how = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);
-            let why = (!is_well).then(|| format!("`pgfo rejoin` ended without a word: {how}"));
+            let why = (!is_well).then(|| format!("`pgfo rejoin` exited without reporting a result: {how}"));
             let code =
                 ended.as_ref().ok().and_then(ExitStatus::code).and_then(|code| u8::try_from(code).ok());
             let (member, exit) =
@@ -194,7 +197,7 @@ impl Rejoining {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["rejoin", "--json"]).args(options);
         command.arg("--config").arg(&self.path);
-        // Who works in the data directory would count as PostgreSQL.
+        // A process whose working directory is the data directory would count as a PostgreSQL process.
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).status().await
     }
 }

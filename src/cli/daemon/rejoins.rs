@@ -1,5 +1,5 @@
-//! What the rejoins of all members tell, as the records have it: for `pgfo status`, and for `pgfo rejoin NAME`, which is passed on from
-//! here. It starts none.
+//! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`, whose request
+//! this module forwards. It starts no rejoin itself.
 
 use super::naming::unknown;
 use super::seen::is_primary;
@@ -20,38 +20,38 @@ use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, timeout_at};
 
-/// Reports that wait for a slow command line; a whole run tells some twenty, and its progress.
+/// How many reports are queued for a slow client. A complete run sends about twenty reports, plus its progress.
 const WAITING_MAX: usize = 64;
 
-/// One that got no further for so long hangs: the others wait for it no longer.
+/// A rejoin that makes no progress for this long counts as stuck, and other rejoins stop waiting for it.
 const STUCK_AFTER: Duration = Duration::from_secs(600);
 
-/// A rejoin that works on a member's data.
+/// A rejoin that is changing a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UnderWay {
     pub(super) step: Step,
     pub(super) progress: Option<Progress>,
 }
 
-/// What status tells of the members' rejoins.
+/// The members' rejoins, as the status reports them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RejoinsSeen {
     pub(super) under_way: BTreeMap<MemberId, UnderWay>,
-    /// Those of them that hang.
+    /// The members whose rejoin is stuck.
     pub(super) stuck: BTreeSet<MemberId>,
-    /// Those that failed or fell silent at this step, with PostgreSQL stopped.
+    /// The members whose rejoin failed or stopped reporting at the given step, with PostgreSQL stopped.
     pub(super) broken_off: BTreeMap<MemberId, Step>,
     /// Why the last rejoin of a member ended without success.
     pub(super) stopped: BTreeMap<MemberId, String>,
 }
 
-/// What was heard last of a member's run.
+/// The most recent report of a member's rejoin.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     run: RunId,
     at: Instant,
     advanced_at: Instant,
-    /// `None`: it only looks so far.
+    /// `None` while the rejoin is still inspecting the data.
     work: Option<UnderWay>,
     has_failed: bool,
 }
@@ -93,12 +93,12 @@ impl Rejoins {
         self.verdicts.clone()
     }
 
-    /// Returns every verdict from now on.
+    /// Subscribes to all future verdicts.
     pub(super) fn verdicts(&self) -> broadcast::Receiver<(RunId, DiscardVerdict)> {
         self.verdicts.subscribe()
     }
 
-    /// Takes in a record of the member `me`.
+    /// Processes a record from the event log of the member `me`.
     pub(super) fn see(&self, record: &Record, me: MemberId) {
         let (member, report) = match &record.event {
             Event::Observed(Observation::RejoinReported(report)) => (me, report),
@@ -110,12 +110,13 @@ impl Rejoins {
             Event::Decided(Decision::HeartbeatSent(heartbeat)) => return self.hear(me, heartbeat),
             _ => return,
         };
-        // Mostly nobody listens.
+        // Usually there is no subscriber.
         let _unheard = self.reports.send(Arc::clone(report));
         self.note(member, report, Instant::now());
     }
 
-    /// Status goes by heartbeats: until one says that the member streams, its rejoin is the reason why not.
+    /// The status is based on heartbeats. Until a heartbeat shows that the member streams, its rejoin is reported as the reason
+    /// why it does not.
     fn hear(&self, member: MemberId, heartbeat: &Heartbeat) {
         if heartbeat.electable.is_ok() && heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
             self.stopped.borrow_mut().remove(&member);
@@ -148,7 +149,7 @@ impl Rejoins {
             News::Result(_) if worked.is_some() => worked,
             News::Result(_) => return last.retain(|_, heard| heard.run != report.run),
         };
-        // A dry run does not hide one that worked.
+        // A dry run must not hide a run that changed data.
         if work.is_none() && other.is_some_and(|other| other.work.is_some()) {
             return;
         }
@@ -173,19 +174,20 @@ impl Rejoins {
         seen
     }
 
-    /// R2: whether one is to be waited for. A stopped PostgreSQL has no position, and each copy takes of the primary's disk and network.
+    /// R2: returns whether another rejoin has to wait. A stopped PostgreSQL has no WAL position, and each copy loads the
+    /// primary's disk and network.
     pub(super) fn is_busy(&self, now: Instant) -> bool {
         let gets_on = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
         self.last.borrow().values().any(|heard| gets_on(heard) && !heard.only_starts())
     }
 
-    /// Returns every report from now on.
+    /// Subscribes to all future reports.
     pub(super) fn listen(&self) -> broadcast::Receiver<Arc<Report>> {
         self.reports.subscribe()
     }
 }
 
-/// What the operator asked for.
+/// The operator's request.
 pub(super) struct Asked {
     pub(super) name: String,
     pub(super) dry_run: bool,
@@ -193,7 +195,7 @@ pub(super) struct Asked {
     pub(super) timeout: Nanos,
 }
 
-/// Passes the operator's word on to another member, and whatever that one tells back to him.
+/// Forwards the operator's request to another member, and relays that member's reports to the operator.
 pub(super) async fn rejoin_there(
     asked: Asked,
     view: &MemberView,
@@ -215,17 +217,22 @@ pub(super) async fn rejoin_there(
             Ok(Ok(_) | Err(RecvError::Lagged(_))) => continue,
             Ok(Err(RecvError::Closed)) | Err(_) => {
                 let what = match heard_at {
-                    Some(_) => format!("the rejoin of {name} is not heard any more, and may go on"),
+                    Some(_) => {
+                        format!("the rejoin of {name} has stopped reporting, but may still be running")
+                    }
                     None => {
-                        format!("{name} was not heard to begin; it may lead by now, or run an older pgfo")
+                        format!(
+                            "{name} did not confirm that the rejoin started; it may have become the primary, or may run \
+                             an older pgfo release"
+                        )
                     }
                 };
-                return Err(ControlError::new("unknown-outcome", what, "look at `pgfo status`"));
+                return Err(ControlError::new("unknown-outcome", what, "check `pgfo status`"));
             }
         };
         heard_at = Some(Instant::now());
         let is_last = matches!(report.news, News::Result(_));
-        // It goes on without a command line that was interrupted.
+        // The rejoin continues even if the client was interrupted.
         if reply.item(json!(report.news)).await.is_err() || is_last {
             return Ok(Value::Null);
         }
@@ -235,13 +242,17 @@ pub(super) async fn rejoin_there(
 fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId, ControlError> {
     let member = config.membership.id_of(name).ok_or_else(|| unknown(name, config))?;
     let (why, remedy) = match view.primary().filter(|primary| is_primary(view, *primary)) {
-        _ if view.has_left(member) => (format!("{name} was removed"), "`pgfo member add` brings it back"),
-        _ if view.settings.is_witness(member) => {
-            (format!("{name} is a witness: it has no PostgreSQL"), "name another member")
+        _ if view.has_left(member) => {
+            (format!("{name} was removed from the cluster"), "add it again with `pgfo member add`")
         }
-        None => ("there is no primary that it could follow".to_owned(), "`pgfo status` says why"),
-        Some(primary) if primary == member => (format!("{name} is the primary"), "name another member"),
-        Some(_) if !view.reaches(member) => (format!("the daemon of {name} is not heard"), "start it"),
+        _ if view.settings.is_witness(member) => {
+            (format!("{name} is a witness: it has no PostgreSQL"), "specify another member")
+        }
+        None => ("there is no primary to follow".to_owned(), "`pgfo status` shows why"),
+        Some(primary) if primary == member => (format!("{name} is the primary"), "specify another member"),
+        Some(_) if !view.reaches(member) => {
+            (format!("the daemon of {name} is unreachable"), "start that daemon")
+        }
         Some(_) => return Ok(member),
     };
     Err(ControlError::new("no-rejoin", why, remedy))
@@ -251,7 +262,7 @@ fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId
 mod tests {
     use super::*;
 
-    /// Returns whether others wait after these reports, each so many seconds after the first.
+    /// Returns whether other rejoins wait after these reports. Each report has its offset in seconds from the start.
     fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
         let (rejoins, begun) = (Rejoins::new(), Instant::now());
         let mut now = begun;

@@ -1,5 +1,5 @@
-//! Members are numbered in the order of their names, and a log knows them by number: a log whose numbers mean others now
-//! must not be used. It looks, and says what to do; it changes nothing.
+//! Members are numbered in the order of their names, and the event log refers to them by number. A log must not be used if its
+//! numbers now refer to different members. This module detects that case and returns a remedy, but changes nothing.
 
 use crate::cli::status::report::Fault;
 use crate::control::{Client, Request};
@@ -10,9 +10,9 @@ use crate::retention::open_state;
 use crate::runbook::Heading;
 use std::path::Path;
 
-/// Returns why the log can't go on under these settings, in words with the remedy; `None`: it can.
+/// Returns why the log cannot be used with these settings, including the remedy. Returns `None` if it can be used.
 pub(super) fn renumbered(recovered: &States, new: &Settings) -> Option<String> {
-    // What is in force counts, whatever the last process began with.
+    // The member list in effect takes precedence over the list that the last process started with.
     let listed = recovered.view.listed.as_ref().map(|listed| listed.list.settings());
     let old = match listed {
         Some(members) => members.into_iter().map(|member| member.name).collect(),
@@ -21,7 +21,7 @@ pub(super) fn renumbered(recovered: &States, new: &Settings) -> Option<String> {
     differing(&old, new)
 }
 
-/// As [`renumbered`], of the log in `dir`, which is read as it lies there; a daemon that has it open is asked at `control`.
+/// Like [`renumbered`], but reads the log in `dir`. If a daemon has that log open, queries the daemon at `control` instead.
 pub(super) fn renumbered_since(dir: &Path, control: &Path, new: &Settings) -> Option<String> {
     let old = if is_open(dir) { names_told(control)? } else { names_of(&last_settings(dir)?) };
     differing(&old, new)
@@ -33,12 +33,14 @@ fn names_of(settings: &Settings) -> Vec<String> {
 
 fn names_told(control: &Path) -> Option<Vec<String>> {
     let told = |request| Client::connect(control).ok()?.call(request).ok();
-    // Who left has a number still; a daemon of the release before knows of none that did.
+    // Removed members keep their numbers. A daemon of the previous release has no removed members, so its status is
+    // sufficient.
     let told = told(&Request::Members).or_else(|| told(&Request::Status))?;
     told["members"].as_array()?.iter().map(|member| Some(member["name"].as_str()?.to_owned())).collect()
 }
 
-/// Returns the settings of the daemon that wrote the log last. Of a log that can't be read, the daemon will say so.
+/// Returns the settings of the last daemon that wrote the log. If the log is unreadable, the daemon reports that when it
+/// starts.
 fn last_settings(dir: &Path) -> Option<Settings> {
     let log = LogReader::<Event>::open(dir).ok()?;
     let before = log.checkpoint().and_then(|checkpoint| open_state(checkpoint).ok()?.start);
@@ -53,8 +55,9 @@ fn differing(old: &[String], new: &Settings) -> Option<String> {
     let changed = old.iter().zip(&new.members).position(|(old, new)| *old != *new.name);
     changed.map(|at| {
         format!(
-            "the members were changed so that their numbers, which follow the order of their names, mean others: \
-             number {} was {}, and would be {}; take the change back, or begin with new logs on every member: see {}",
+            "the member list was changed, and the member numbers in the event log, which follow the order of the \
+             names, now refer to different members: number {} was {}, and would be {}; revert the change, or start \
+             with new event logs on every member: see {}",
             at + 1,
             old[at],
             new.members[at].name,
@@ -63,13 +66,13 @@ fn differing(old: &[String], new: &Settings) -> Option<String> {
     })
 }
 
-/// Returns what is to be done where the newest primary that is known was removed. A member that was down when another took over
-/// does not know that one yet, and hears of it from the others: that is no reason not to start.
+/// Returns a fault if the most recent known primary was removed from the cluster. This does not prevent a start: a member that
+/// was down during a failover does not know the new primary yet, and learns of it from the others.
 pub(super) fn removed_primary(view: &MemberView, new: &Settings) -> Option<Fault> {
     let newest = view.announced().filter(|a| usize::from(a.primary.0) >= new.members.len())?;
     let what = format!(
-        "the primary of term {} is no member any more; if none of the others took over before it was removed, take that \
-         change back on every member",
+        "the primary of term {} is no longer a member; if no other member took over before it was removed, revert \
+         that change on every member",
         newest.term
     );
     Some(Fault::new(Heading::MembersChanged, what))
@@ -82,7 +85,7 @@ mod tests {
     use crate::events::{MemberId, SystemId, Term};
     use pgfo_simulator::simulator::Scenario;
 
-    /// It may have been down when another took over, after which the old one was removed by the book.
+    /// The member may have been down during a failover, after which the former primary was removed as documented.
     #[test]
     fn a_primary_that_was_removed_keeps_nobody_from_starting() {
         let old = Scenario::default().settings(MemberId(0));
@@ -107,7 +110,7 @@ mod tests {
         new.members.pop();
         assert_eq!(renumbered(&recovered, &new), None);
         let said = removed_primary(&recovered.view, &new).unwrap();
-        assert!(said.what.contains("the primary of term 2 is no member any more"), "{said}");
+        assert!(said.what.contains("the primary of term 2 is no longer a member"), "{said}");
         new.members.remove(0);
         assert!(renumbered(&recovered, &new).unwrap().contains("number 1 was node1, and would be node2"));
     }

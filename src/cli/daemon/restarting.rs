@@ -1,4 +1,5 @@
-//! `pgfo restart`: tells which run of a member's PostgreSQL is the current one, and passes on that the operator wants another.
+//! The daemon's side of `pgfo restart`: identifies the current run of a member's PostgreSQL, and forwards the operator's
+//! restart request to the core.
 
 use super::certificate::Peers;
 use super::naming::unknown;
@@ -28,7 +29,7 @@ pub(super) async fn restart(
     let refused = |why: String, remedy: &str| Err(ControlError::new("no-restart", why, remedy));
     let connectors = settings::targets(config).map(|targets| targets.connectors);
     let Some(connector) = connectors.ok().and_then(|all| all.get(&member).cloned()) else {
-        return refused(format!("{name} is a witness: it has no PostgreSQL"), "name another member");
+        return refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member");
     };
     let run = match current_run(connector, Instant::now() + LOOK_TIMEOUT).await {
         Ok(run) => run,
@@ -38,25 +39,22 @@ pub(super) async fn restart(
                 return Err(ControlError::new(
                     "start-failed",
                     what,
-                    "correct that there; its start is retried",
+                    "fix the problem there; pgfo retries the start",
                 ));
             }
-            return refused(
-                format!("the PostgreSQL of {name} does not answer: {why}"),
-                "`pgfo status` says more",
-            );
+            return refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`");
         }
     };
     if !dry_run {
         if !view.reaches(member) {
             return refused(
-                format!("the daemon of {name} is not heard"),
-                "start it, or restart PostgreSQL there",
+                format!("the daemon of {name} is unreachable"),
+                "start that daemon, or restart PostgreSQL there manually",
             );
         }
         if !run.in_recovery && !view.holds_planned_pause() {
-            let remedy = "pause the cluster first, or hand over";
-            return refused(format!("{name} accepts writes: another would take over"), remedy);
+            let remedy = "pause the cluster first, or run `pgfo switchover`";
+            return refused(format!("{name} accepts writes, so a restart would cause a failover"), remedy);
         }
         daemon
             .tell(Observation::OperatorRequested(OperatorRequest::Restart {
@@ -78,7 +76,8 @@ pub(super) async fn restart(
     }))
 }
 
-/// M8: has a member check whether its PostgreSQL would start. The answer says whether that member's release can check at all.
+/// M8: asks a member to check whether its PostgreSQL would start. The answer also states whether that member's release supports
+/// the check.
 pub(super) async fn check_start(
     name: &str,
     view: &MemberView,
@@ -89,8 +88,12 @@ pub(super) async fn check_start(
 ) -> Result<Value, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
     if !view.reaches(member) {
-        let why = format!("the daemon of {name} is not heard");
-        return Err(ControlError::new("no-restart", why, "start it, or restart PostgreSQL there"));
+        let why = format!("the daemon of {name} is unreachable");
+        return Err(ControlError::new(
+            "no-restart",
+            why,
+            "start that daemon, or restart PostgreSQL there manually",
+        ));
     }
     if member != view.me() && peers.release(member) < Release::Current {
         return Ok(json!({ "checked": false }));

@@ -1,4 +1,4 @@
-//! What this member can tell of each PostgreSQL, by its own looks and by what the others say of theirs.
+//! The state of each PostgreSQL instance as this member knows it, from its own probes and from the other members' heartbeats.
 
 use crate::actors::postgres_of;
 use crate::core::MemberView;
@@ -9,12 +9,13 @@ pub(super) fn takes_writes(view: &MemberView, member: MemberId) -> bool {
     postgres_of(view, member).is_some_and(|p| p.alive && p.in_recovery == Some(false))
 }
 
-/// Returns whether a member that was announced is a primary that answers, as far as this one can tell.
+/// Returns whether the announced member is a responsive primary, as far as this member knows.
 pub(super) fn is_primary(view: &MemberView, member: MemberId) -> bool {
     view.verdict == Verdict::Reachable || takes_writes(view, member) || !seers(view).is_empty()
 }
 
-/// Returns who is heard to see the announced primary: that one itself, if it says that it takes writes, and others.
+/// Returns the other members whose heartbeats report the announced primary as up. The primary itself is included if it reports
+/// that it accepts writes.
 pub(super) fn seers(view: &MemberView) -> Vec<MemberId> {
     let Some(announced) = view.announced() else { return Vec::new() };
     let sees = |m: &MemberId| {
@@ -25,7 +26,7 @@ pub(super) fn seers(view: &MemberView) -> Vec<MemberId> {
     view.settings.others().filter(sees).collect()
 }
 
-/// Returns whether a member was not shown that the PostgreSQL which answers it is the one that it would fence (I1).
+/// Returns whether a member cannot verify that the PostgreSQL it connects to is the instance that it would fence (I1).
 pub(super) fn is_unshown(view: &MemberView, member: MemberId) -> bool {
     if member == view.me() {
         return view.is_unshown();
@@ -33,7 +34,7 @@ pub(super) fn is_unshown(view: &MemberView, member: MemberId) -> bool {
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
 }
 
-/// Returns whether a member says that its data has left the cluster's history (E3, R3).
+/// Returns whether a member reports that its data has diverged from the cluster's history (E3, R3).
 pub(super) fn has_diverged(view: &MemberView, member: MemberId) -> bool {
     if member == view.me() {
         return view.electable() == Err(Unelectable::Diverged);
@@ -41,10 +42,10 @@ pub(super) fn has_diverged(view: &MemberView, member: MemberId) -> bool {
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::Diverged))
 }
 
-/// Returns how far a member's data went past the point where the primary's history left its timeline, by what that member
-/// says of itself; `None`: it is on the primary's timeline, or on one that is not among that one's.
+/// Returns how many bytes of WAL a member reports past the point where the primary's history forked from the member's timeline.
+/// Returns `None` if the member is on the primary's timeline, or on a timeline that is not in the primary's history.
 pub(super) fn past_fork_of(view: &MemberView, member: MemberId) -> Option<u64> {
-    // What was received and never replayed, only a member itself can tell.
+    // Only the member itself knows about WAL that it received but never replayed.
     if let Some(bytes) = view.past_fork_bytes().filter(|_| member == view.me()) {
         return Some(bytes);
     }

@@ -1,4 +1,4 @@
-//! From the configuration to what the roles and actors need. Plain mapping.
+//! Maps the configuration to the settings that the roles and actors need.
 
 use crate::actors::{ForesightConfig, OperatorConfig, ProbeTargets, ServiceLimits, Starter};
 use crate::cli::{guard, postgres::control};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What decisions depend on.
+/// Returns the settings that decisions depend on.
 pub(super) fn settings(config: &Config) -> Settings {
     let members = config.membership.members().iter();
     Settings {
@@ -50,7 +50,7 @@ pub(super) fn settings(config: &Config) -> Settings {
     }
 }
 
-/// How long records and incidents are kept.
+/// Returns the retention limits for records and incidents.
 pub(super) fn limits(config: &Config) -> Limits {
     Limits {
         age_max: config.log.age_max,
@@ -62,7 +62,7 @@ pub(super) fn limits(config: &Config) -> Limits {
     }
 }
 
-/// The digest of the effective configuration, hexadecimal.
+/// Returns the digest of the effective configuration in hexadecimal.
 pub(super) fn digest(config: &Config) -> String {
     config.effective().digest.iter().map(|b| format!("{b:02x}")).collect()
 }
@@ -75,18 +75,18 @@ fn conninfo(text: &str, whose: &str) -> anyhow::Result<ConnInfo> {
     ConnInfo::parse(text, &Environment::of_process()).with_context(|| format!("conninfo of {whose}"))
 }
 
-/// How a PostgreSQL is reached by a connection string of the configuration.
+/// Returns the connector for a connection string from the configuration.
 pub(super) fn connector(text: &str) -> Result<Connector, ConnInfoError> {
     Connector::new(ConnInfo::parse(text, &Environment::of_process())?)
 }
 
-/// How the PostgreSQL of this member is reached; `None` on a witness.
+/// Returns the connector for this member's PostgreSQL, or `None` on a witness.
 pub(super) fn local(config: &Config) -> anyhow::Result<Option<Connector>> {
     let Some(postgres) = &config.postgres else { return Ok(None) };
     Ok(Some(connector(postgres.conninfo.expose()).context("conninfo of [postgres]")?))
 }
 
-/// Whom to probe, and how patiently.
+/// Returns the probe targets and their timeouts.
 pub(super) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
     let mut connectors = BTreeMap::new();
     for (id, member) in config.membership.iter() {
@@ -107,7 +107,7 @@ pub(super) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
         timeout: length(config.heartbeat.timeout),
         massage_timeout: length(config.escalation.timeout),
         renew_after: length(config.heartbeat.reconnect_interval),
-        // Its proof is a commit.
+        // The service check commits a transaction, which a shadow must not do.
         service: config.postgres.as_ref().filter(|_| !config.shadow).map(|postgres| ServiceLimits {
             data_dir: postgres.data_directory.clone(),
             proof_interval: length(config.escalation.proof_interval),
@@ -118,7 +118,7 @@ pub(super) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
     })
 }
 
-/// Whom to look at beforehand, and how.
+/// Returns the configuration of the readiness checks.
 pub(super) fn foresight(config: &Config) -> anyhow::Result<ForesightConfig> {
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     Ok(ForesightConfig { names, targets: targets(config)?, operator: operator(config)? })
@@ -128,7 +128,7 @@ fn command(line: Option<&CommandLine>) -> Option<String> {
     line.map(|l| l.expose().to_owned())
 }
 
-/// How the local PostgreSQL is operated; `None` on a witness.
+/// Returns the configuration of the local PostgreSQL controller, or `None` on a witness.
 pub(super) fn operator(config: &Config) -> anyhow::Result<Option<OperatorConfig>> {
     let (Some(postgres), Some(local)) = (&config.postgres, local(config)?) else { return Ok(None) };
     let mut upstreams: BTreeMap<MemberId, (String, ConnInfo)> = BTreeMap::new();
@@ -174,7 +174,7 @@ pub(super) fn operator(config: &Config) -> anyhow::Result<Option<OperatorConfig>
     }))
 }
 
-/// The poolers that this member drives while it leads; none on a witness, which never does.
+/// Returns the poolers that this member controls while it is the primary. The list is empty on a witness.
 pub(super) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
     let Some(here) = &config.this_member().conninfo else { return Ok(Vec::new()) };
     let here = conninfo(here.expose(), &config.node.name)?;

@@ -1,5 +1,5 @@
-//! A shadow's sight of what others do: a PostgreSQL that somebody made primary, or left it, is one by the word of whoever looks after the
-//! cluster, as if an operator had named it (E10).
+//! Lets a shadow daemon follow the actions of the cluster's actual manager. A PostgreSQL instance that the manager promoted, or
+//! left as the primary, is treated as if an operator had adopted it (E10).
 
 use crate::actors::{GetLedger, Observer, Sequencer, not_promoted};
 use crate::core::MemberView;
@@ -10,7 +10,8 @@ use tokio::sync::watch;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tells that a guard is there, without which nobody stands, and that a promotion which was waited for did not happen.
+/// Reports that a guard is present, because no member runs for election without one. Also reports that a pending promotion did
+/// not happen.
 pub(super) async fn suppose_a_guard(seen: &Observer, promotion_ordered: Option<Term>) {
     seen.tell(Observation::GuardReported(GuardReport::Present { armed: None })).await;
     if let Some(term) = promotion_ordered {
@@ -18,16 +19,16 @@ pub(super) async fn suppose_a_guard(seen: &Observer, promotion_ordered: Option<T
     }
 }
 
-/// Looks for as long as the daemon runs; `taken` says whether another member's PostgreSQL accepts writes.
+/// Polls for as long as the daemon runs. `taken` publishes whether another member's PostgreSQL accepts writes.
 pub(super) async fn watch_others(sequencer: Addr<Sequencer>, operator: Observer, taken: watch::Sender<bool>) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        // The guardian notices when the sequencer is gone.
+        // The watchdog detects a sequencer that has stopped.
         let Ok(view) = sequencer.send(GetLedger).await else { continue };
         let other_writes = view.settings.others().any(|member| writes(&view, member));
         taken.send_replace(other_writes);
         let led = view.tenure.is_some() || view.before_rosters();
-        // Of two, nobody says which is meant.
+        // If two instances accept writes, it is unknown which one is the intended primary.
         if view.is_writable() && !led && !other_writes {
             let asked = OperatorRequest::Adopt { member: view.me() };
             operator.tell(Observation::OperatorRequested(asked)).await;
@@ -38,7 +39,8 @@ pub(super) async fn watch_others(sequencer: Addr<Sequencer>, operator: Observer,
     }
 }
 
-/// What is to be told where somebody had this PostgreSQL follow the primary, for instance by rewinding it (E3).
+/// Returns the observation to report if the local PostgreSQL was made to follow the primary externally, for example by a rewind
+/// (E3).
 fn made_to_follow(view: &MemberView) -> Option<Observation> {
     let winner = view.announced().filter(|winner| winner.primary != view.me())?;
     let answer = view.answer().filter(|answer| answer.in_recovery && answer.streaming)?;

@@ -1,10 +1,10 @@
-//! Which locations the cluster can lose as a whole: whether enough votes, and somebody to lead, are left elsewhere.
+//! Determines which locations the cluster can lose entirely: a quorum and a possible primary must remain elsewhere.
 
 use crate::cli::status::report::{Member, Role, Site};
 use crate::config::Config;
 use std::collections::BTreeSet;
 
-/// Judges each location; none where all members are in one.
+/// Evaluates each location. Returns an empty list if all members are in one location.
 pub(super) fn sites(config: &Config, members: &[Member], quorum: usize) -> Vec<Site> {
     let listed = config.membership.members();
     let place = |member: &Member| listed.iter().find(|m| m.name == member.name).map(|m| m.location.as_str());
@@ -21,7 +21,7 @@ pub(super) fn sites(config: &Config, members: &[Member], quorum: usize) -> Vec<S
     places.into_iter().map(judge).collect()
 }
 
-/// Says it in one sentence; `None`: there is one location only.
+/// Summarizes the result in one sentence. Returns `None` if there is only one location.
 pub(super) fn words(sites: &[Site]) -> Option<String> {
     let names = |can: bool| {
         let names = sites.iter().filter(|site| site.can_be_lost == can).map(|site| site.name.as_str());
@@ -30,7 +30,7 @@ pub(super) fn words(sites: &[Site]) -> Option<String> {
     match (names(true), names(false)) {
         (can, cannot) if can.is_empty() && cannot.is_empty() => None,
         (can, cannot) if can.is_empty() => {
-            Some(format!("whichever location is lost ({cannot}), nobody takes over"))
+            Some(format!("the cluster does not survive the loss of any of its locations ({cannot})"))
         }
         (can, cannot) if cannot.is_empty() => {
             Some(format!("the cluster survives the loss of any one location: {can}"))

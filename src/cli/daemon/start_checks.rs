@@ -1,5 +1,5 @@
-//! Follows the restart notices of all members (M8): runs the configuration checks that are requested from this member, passes the
-//! results to the waiting command, and remembers whose PostgreSQL failed to start.
+//! Tracks the restart notices of all members (M8). It runs the configuration checks that are requested from this member, passes
+//! the results to the waiting command, and records which members' PostgreSQL failed to start.
 
 use crate::actors::{GetLedger, Observer, Sequencer};
 use crate::config::Config;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const WAITING_MAX: usize = 16;
-/// How much longer than the check itself its result is waited for.
+/// The time allowed for delivering the result, in addition to the check's own timeout.
 const TRANSPORT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl StartChecks {
         Self { notices: broadcast::Sender::new(WAITING_MAX), failures: Rc::default() }
     }
 
-    /// Takes in a record of the member `me`.
+    /// Processes a record from the event log of the member `me`.
     pub(super) fn see(&self, record: &Record, me: MemberId) {
         let (member, heartbeat) = match &record.event {
             Event::Observed(Observation::RestartNoticed(notice)) => return self.note(me, notice),
@@ -55,7 +55,7 @@ impl StartChecks {
         let _unheard = self.notices.send(Arc::clone(notice));
     }
 
-    /// Returns why each member's PostgreSQL last failed to start, until it answers again.
+    /// Returns why each member's PostgreSQL last failed to start. An entry is removed when that instance answers again.
     pub(super) fn failures(&self) -> BTreeMap<MemberId, String> {
         self.failures.borrow().clone()
     }

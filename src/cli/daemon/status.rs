@@ -1,4 +1,4 @@
-//! What a member knows of the cluster, as `pgfo status` is told it.
+//! Builds the report for `pgfo status` from this member's view of the cluster.
 
 use super::apart::is_apart;
 use super::beside::Beside;
@@ -76,17 +76,19 @@ pub(super) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
     }
 }
 
-/// Says who is still to come, and what of the configuration does not count any more.
+/// Returns hints about members that have not joined yet, outdated member sections in the configuration, and a missing standby.
 fn members_hints(view: &MemberView, config: &Config) -> Vec<String> {
     let awaited = view.settings.ids().filter(|m| view.is_awaited(*m) && !view.reaches(*m));
-    let awaited = awaited.map(|m| format!("{} was added, and has not joined yet", view.settings.name(m)));
+    let awaited = awaited.map(|m| format!("{} was added, but has not joined yet", view.settings.name(m)));
     let contradicted = config.membership.contradictions().join(", ");
     let contradicted = (!contradicted.is_empty()).then(|| {
-        format!("the [[member]] sections here are out of date, and don't count: {contradicted}; `pgfo member list` has all")
+        format!("the [[member]] sections of the local configuration are out of date and are ignored: {contradicted}; `pgfo \
+             member list` shows the current members")
     });
     let data =
         config.membership.members().iter().filter(|m| m.role == MemberRole::Data && !m.removed).count();
-    let alone = (data == 1).then(|| "nobody can take over yet: `pgfo invite` adds a member".to_owned());
+    let alone = (data == 1)
+        .then(|| "there is no standby that could take over yet: add a member with `pgfo invite`".to_owned());
     awaited.chain(contradicted).chain(alone).collect()
 }
 
@@ -107,7 +109,7 @@ fn fencing(fencing: Fencing) -> &'static str {
 
 fn verdict_of(view: &MemberView, member: MemberId) -> Option<Verdict> {
     let said = if member == view.me() { view.verdict } else { view.heartbeat(member)?.verdict };
-    // The primary is not watched by itself before it has led for a while.
+    // A new primary has no verdict about itself until it has been the primary for some time.
     let is_primary = said == Verdict::Unknown && view.primary() == Some(member) && takes_writes(view, member);
     Some(if is_primary { Verdict::Reachable } else { said })
 }
@@ -133,7 +135,7 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
     if member != view.me() && view.heartbeat(member).is_none() {
         return State::NotHeard;
     }
-    // I2: what answers may be of any kind.
+    // I2: the instance that answers could be any PostgreSQL, so its state is not reported.
     if is_unshown(view, member) {
         return State::Unidentified;
     }
@@ -147,7 +149,7 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
             (None, _) => State::NoAnswerYet,
         },
         None if view.settings.is_witness(member) => State::Running,
-        // The daemon has not looked at its PostgreSQL yet.
+        // The daemon has not probed its PostgreSQL yet.
         None => State::NoAnswerYet,
     }
 }
@@ -160,7 +162,8 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let received = postgres.and_then(|p| p.received);
     let replayed = postgres.and_then(|p| p.replayed);
     let lsn = received.max(replayed);
-    // Past the fork it is on another line: it has more than the primary, and still lacks what that one wrote.
+    // A member past the fork is on a different timeline history. It has WAL that the primary lacks, and also lacks WAL that
+    // the primary wrote.
     let ahead_bytes = beside.ahead.get(&member).copied();
     let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0) || has_diverged(view, member);
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };

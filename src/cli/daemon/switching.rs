@@ -1,4 +1,5 @@
-//! `pgfo switchover`: looks whether the primary could give over now, and passes the operator's word on. It decides nothing.
+//! The daemon's side of `pgfo switchover`: checks whether a switchover is possible now, and forwards the request to the core.
+//! It decides nothing.
 
 use super::naming::unknown;
 use super::own_parts::POOLER;
@@ -17,16 +18,16 @@ use crate::story::{no_switchover, went_on};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Deadline of the look at the PostgreSQLs.
+/// Timeout for the queries to the PostgreSQL instances.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
-/// A standby that streams again is heard to within two heartbeats: one brings the probe, the next its answer.
+/// A standby that streams again is reported within two heartbeats: one triggers the probe, and the next carries the result.
 const HEARD_HEARTBEATS: u64 = 3;
 const HEARD_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// So long `pgfo status` tells of one that was refused.
+/// How long `pgfo status` reports a refused switchover.
 const TOLD_FOR: Nanos = Nanos::from_millis(60_000);
 
-/// What the operator asked for.
+/// The operator's request.
 pub(super) struct Wish {
     pub(super) to: Option<String>,
     pub(super) drain: Nanos,
@@ -53,8 +54,8 @@ pub(super) async fn switch_over(
     let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) else {
         return Err(ControlError::new(
             "no-primary",
-            "there is no primary that could give over",
-            "`pgfo status` says why; an election needs no switchover",
+            "cannot switch over, because there is no primary",
+            "`pgfo status` shows why; electing a new primary does not require a switchover",
         ));
     };
     let mut checks = Vec::new();
@@ -68,7 +69,7 @@ pub(super) async fn switch_over(
     if let Some(to) = to {
         checks.push(Check::fine(
             "successor",
-            format!("{} streams, and can be promoted", view.settings.name(to)),
+            format!("{} is streaming and can be promoted", view.settings.name(to)),
         ));
         foreseen(view, primary, to, &mut checks);
         checks.extend(asked(view, config, primary, to, wish.drain).await.unwrap_or_else(|check| vec![check]));
@@ -85,7 +86,7 @@ pub(super) async fn switch_over(
         .map_err(|why| ControlError::new("internal", why.to_string(), "report it as a bug"))
 }
 
-/// Whether it may be said of a standby that was restarted a moment ago.
+/// Returns whether the refusal may be temporary, because the standby was restarted a moment ago.
 const fn may_pass(why: NoSwitchover) -> bool {
     matches!(
         why,
@@ -95,7 +96,7 @@ const fn may_pass(why: NoSwitchover) -> bool {
     )
 }
 
-/// Returns the last switchover, as long as somebody may ask for it.
+/// Returns the last switchover, for as long as a client may still ask for its outcome.
 pub(super) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
     let refused = view.not_given_over.as_ref().map(|refused| SwitchoverSeen {
         id: refused.at.0,
@@ -111,21 +112,23 @@ pub(super) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
     [refused.filter(is_told), given].into_iter().flatten().max_by_key(|seen| seen.id)
 }
 
-/// What was found beforehand: at the successor, and at the old primary, which is to follow it.
+/// Adds the readiness findings of the successor, and of the current primary, which has to follow the successor afterwards.
 fn foreseen(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec<Check>) {
     for member in [to, primary] {
         let all = view.foreseen_by(member).into_iter().flat_map(|f| &f.found);
-        // Settings are compared anew, with those that the old primary will start with.
+        // Settings are compared separately, against the values that the former primary will restart with.
         for found in all.filter(|found| !found.hint && found.check != LOWER_SETTING) {
             let text = format!("{}: {found}", view.settings.name(member));
-            // Its clients are cut off either way, and those of the others need not be.
+            // The clients of a failing pooler are cut off with or without a switchover, and the clients of the other poolers
+            // need not be affected.
             let forbids = found.check != POOLER;
             checks.push(if forbids { Check::forbids("foreseen", text) } else { Check::note("pooler", text) });
         }
     }
 }
 
-/// What only the PostgreSQLs can tell; all are asked at once. The error: who has to answer, and does not.
+/// Runs the checks that need a query to PostgreSQL. All instances are queried concurrently. The error is the check for a
+/// required instance that does not answer.
 async fn asked(
     view: &MemberView,
     config: &Config,
@@ -135,16 +138,19 @@ async fn asked(
 ) -> Result<Vec<Check>, Check> {
     let name = |member: MemberId| view.settings.name(member);
     let mute = |check, member, why: &dyn std::fmt::Display| {
-        Check::forbids(check, format!("the PostgreSQL of {} can't be asked: {why}", name(member)))
+        Check::forbids(check, format!("could not query PostgreSQL on {}: {why}", name(member)))
     };
     let connectors = settings::targets(config).map_err(|why| mute("primary", primary, &why))?.connectors;
     let connector = |check, member| {
-        connectors.get(&member).cloned().ok_or_else(|| mute(check, member, &"it has no address here"))
+        connectors
+            .get(&member)
+            .cloned()
+            .ok_or_else(|| mute(check, member, &"no conninfo is configured for it"))
     };
     let streams_as = view.foreseen_by(to).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
     let streams_as = streams_as.unwrap_or(name(to));
     let deadline = Instant::now() + LOOK_TIMEOUT;
-    // Who does not run now reads its settings when it starts, and `pgfo status` tells of it.
+    // A stopped instance reads its settings when it starts, and `pgfo status` reports any problem then.
     let runs = |m: &MemberId| ![primary, to].contains(m) && postgres_of(view, *m).is_some_and(|p| p.alive);
     let others = connectors.iter().filter(|(m, _)| runs(m));
     let others: Vec<_> = others.map(|(m, c)| (*m, actix::spawn(prospects(c.clone(), deadline)))).collect();

@@ -1,22 +1,24 @@
-//! The table of `pgfo switchover`: what the members' PostgreSQLs said, judged. It asks nobody.
+//! The checks that `pgfo switchover` prints. This module evaluates the answers of the members' PostgreSQL instances, and runs
+//! no queries itself.
 
 use crate::cli::switchover::report::Check;
 use crate::core::Nanos;
 use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects};
 use crate::story::grouped;
 
-/// A promotion replays first what is left: writes wait meanwhile.
+/// The largest acceptable replay lag in seconds. A promotion first replays the remaining WAL, and writes wait meanwhile.
 const REPLAY_LAG_S_MAX: f64 = 5.0;
-/// The stop leaves an archiver half a second, and a standby archives nothing: more would be missing in the archive.
+/// The largest acceptable number of unarchived WAL files. The shutdown gives the archiver half a second and a standby archives
+/// nothing, so a larger backlog would be missing from the archive.
 const UNARCHIVED_MAX: u64 = 16;
 
-/// What was found.
+/// The answers that the checks evaluate.
 pub(super) struct Seen<'a> {
     pub(super) primary: Primary,
-    /// Who takes over, and the name under which it streams.
+    /// The successor's name, and the `application_name` under which it streams.
     pub(super) to: (&'a str, &'a str),
     pub(super) successor: Prospects,
-    /// The old primary, by its name.
+    /// The current primary, with its name.
     pub(super) old: (&'a str, Prospects),
     /// The other standbys that answered.
     pub(super) others: Vec<(&'a str, Prospects)>,
@@ -35,9 +37,9 @@ impl Seen<'_> {
     fn lag(&self) -> Check {
         let to = self.to.0;
         match &self.primary.successor {
-            None => Check::note("lag", format!("the primary does not tell how far {to} is behind")),
+            None => Check::note("lag", format!("the primary does not report the replication lag of {to}")),
             Some(s) => {
-                let text = format!("{to} lacks {} bytes", grouped(s.behind_bytes));
+                let text = format!("{to} is {} bytes behind", grouped(s.behind_bytes));
                 Check::of("lag", text, s.behind_bytes > BEHIND_BYTES_MAX)
             }
         }
@@ -46,13 +48,16 @@ impl Seen<'_> {
     fn replay(&self) -> Check {
         let to = self.to.0;
         if self.successor.replay_paused {
-            let text = format!("{to} has paused its replay: run `SELECT pg_wal_replay_resume()` there");
+            let text = format!("WAL replay is paused on {to}: run `SELECT pg_wal_replay_resume()` there");
             return Check::forbids("replay", text);
         }
-        let Some(s) = &self.primary.successor else { return Check::fine("replay", format!("{to} replays")) };
+        let Some(s) = &self.primary.successor else {
+            return Check::fine("replay", format!("{to} is replaying WAL"));
+        };
         // PostgreSQL keeps the last lag for a while after the standby has caught up.
         let since = s.replay_lag_s.filter(|_| s.to_replay_bytes > 0).unwrap_or(0.0);
-        let text = format!("{to} has {} bytes to replay, {since:.1} s of writes", grouped(s.to_replay_bytes));
+        let text =
+            format!("{to} has {} bytes to replay, a replay lag of {since:.1} s", grouped(s.to_replay_bytes));
         Check::of("replay", text, since > REPLAY_LAG_S_MAX)
     }
 
@@ -62,7 +67,7 @@ impl Seen<'_> {
         let (name, bytes) = (&last.name, grouped(last.behind_bytes));
         Some(Check::forbids(
             "receivers",
-            format!("{name} lacks {bytes} bytes, and the stop would wait for it"),
+            format!("{name} is {bytes} bytes behind, and the primary's shutdown would wait for it"),
         ))
     }
 
@@ -72,7 +77,9 @@ impl Seen<'_> {
             0 => Check::fine("transactions", "no transaction is open".to_owned()),
             n => Check::note(
                 "transactions",
-                format!("{n} transactions are open, the oldest for {oldest:.1} s; they have {drain} to end"),
+                format!(
+                    "{n} transactions are open, the oldest for {oldest:.1} s; they get {drain} to finish"
+                ),
             ),
         }
     }
@@ -80,7 +87,10 @@ impl Seen<'_> {
     fn prepared(&self) -> Check {
         match self.primary.prepared {
             0 => Check::fine("prepared", "no transaction is prepared".to_owned()),
-            n => Check::note("prepared", format!("{n} prepared transactions go on at the new primary")),
+            n => Check::note(
+                "prepared",
+                format!("{n} prepared transactions will carry over to the new primary"),
+            ),
         }
     }
 
@@ -88,14 +98,16 @@ impl Seen<'_> {
         let waits = self.primary.unarchived;
         let text = format!("{waits} WAL files are not archived yet");
         match waits {
-            // One is on its way at any time.
+            // One file is normally being archived at any time.
             0 | 1 => Check::fine("archive", "there is no backlog of WAL to archive".to_owned()),
-            2..=UNARCHIVED_MAX => {
-                Check::note("archive", format!("{text}; `pgfo status` tells afterwards if some are left"))
-            }
-            _ => {
-                Check::forbids("archive", format!("{text}, and the archive would lack them: let it catch up"))
-            }
+            2..=UNARCHIVED_MAX => Check::note(
+                "archive",
+                format!("{text}; `pgfo status` reports any that remain after the switchover"),
+            ),
+            _ => Check::forbids(
+                "archive",
+                format!("{text}, and would be missing from the archive: wait for the archiver to catch up"),
+            ),
         }
     }
 
@@ -112,8 +124,10 @@ impl Seen<'_> {
         }
         if !other_logical_slots.is_empty() {
             let slots = other_logical_slots.join(", ");
-            let text =
-                format!("logical slots stay behind, for they are no failover slots (PostgreSQL 17): {slots}");
+            let text = format!(
+                "these logical slots will not move to the new primary, because they are not failover slots \
+                     (PostgreSQL 17): {slots}"
+            );
             return Check::note("slots", text);
         }
         Check::fine(
@@ -125,7 +139,7 @@ impl Seen<'_> {
         )
     }
 
-    /// The old primary takes the successor's place among the receivers.
+    /// After the switchover, the former primary replaces the successor among the WAL receivers.
     fn senders(&self) -> Check {
         let needed = self.old.1.receivers + self.successor.receivers;
         let has = self.successor.limits.get("max_wal_senders").copied().unwrap_or(0);
@@ -136,7 +150,7 @@ impl Seen<'_> {
         }
     }
 
-    /// The old primary is restarted on the way, the other standbys are not.
+    /// The switchover restarts the former primary, but not the other standbys.
     fn settings(&self) -> Check {
         let to = self.to.0;
         let others = self.others.iter().map(|(name, other)| (*name, &other.limits));
@@ -145,13 +159,14 @@ impl Seen<'_> {
                 if let Some(theirs) = self.successor.limits.get(name).filter(|theirs| *theirs > own) {
                     let then = if member == self.old.0 { "" } else { ", and restart it" };
                     let text = format!(
-                        "{member} could not follow: {name} is {own} there, and {theirs} on {to}; raise it on {member}{then}"
+                        "{member} could not follow the new primary: {name} is {own} there, but {theirs} on {to}; \
+                         raise it on {member}{then}"
                     );
                     return Check::forbids("settings", text);
                 }
             }
         }
-        Check::fine("settings", format!("none is lower than on {to} that must not be"))
+        Check::fine("settings", format!("no standby-critical setting is lower than on {to}"))
     }
 }
 
@@ -160,7 +175,7 @@ mod tests {
     use super::*;
     use crate::postgres::Successor;
 
-    /// Returns the checks that forbid it, after a change of what is well.
+    /// Applies `change` to a healthy state, and returns the checks that block the switchover.
     fn forbidden(change: impl FnOnce(&mut Seen<'_>)) -> Vec<String> {
         let limits = [("max_connections".to_owned(), 100), ("max_wal_senders".to_owned(), 3)];
         let member = |receivers| Prospects {

@@ -1,4 +1,4 @@
-//! Owns what `pgfo explain` prints for people: one page an incident.
+//! The text output of `pgfo explain`: one report for each incident.
 
 use crate::analysis::incidents::{Both, Gathered, Kind, Line, Page, loss_words, no_incident};
 use crate::analysis::{Audit, Verdict, missing as missing_senders, span, time};
@@ -7,12 +7,15 @@ use comfy_table::{ContentArrangement, Table, presets};
 use pgfo_replay::WallNanos;
 use std::io::{self, Write};
 
-/// Prints what is wrong with the logs, before anything is said about what they tell.
+/// Prints the problems with the logs. They precede the report.
 pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     let files = logs.iter().flat_map(Gathered::files);
     for log in files.filter(|log| log.audit.verdict() != Verdict::Identical) {
         let (path, style) = (log.path.display(), BAD);
-        writeln!(out, "{style}Do not rely on {path}: what follows uses what could be read of it.{style:#}")?;
+        writeln!(
+            out,
+            "{style}Do not rely on {path}: this report uses only the part of it that could be read.{style:#}"
+        )?;
         verdict(log, out)?;
         writeln!(out)?;
     }
@@ -20,7 +23,7 @@ pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     missing(missing_senders(&audits), out)
 }
 
-/// Prints who took writes at the same time: nothing that follows is graver.
+/// Prints the members that accepted writes at the same time. This comes first because it is the most serious finding.
 pub(super) fn both_wrote(found: &[Both], out: &mut impl Write) -> io::Result<()> {
     for both in found {
         writeln!(out, "{BAD}Two primaries:{BAD:#} {}\n", printable(&both.words))?;
@@ -28,10 +31,10 @@ pub(super) fn both_wrote(found: &[Both], out: &mut impl Write) -> io::Result<()>
     Ok(())
 }
 
-/// Prints one line an incident.
+/// Prints one line for each incident.
 pub(super) fn list(logs: &[Gathered], pages: &[Page], out: &mut impl Write) -> io::Result<()> {
     if pages.is_empty() && logs.iter().any(|log| log.audit().verdict() == Verdict::Unreadable) {
-        return writeln!(out, "not known: no incident in what could be read of these logs");
+        return writeln!(out, "not known: the readable part of these logs contains no incident");
     }
     if pages.is_empty() {
         return writeln!(out, "{}", printable(&no_incident(logs)));
@@ -48,7 +51,7 @@ pub(super) fn list(logs: &[Gathered], pages: &[Page], out: &mut impl Write) -> i
     Ok(())
 }
 
-/// Prints a page, and that there are so many more.
+/// Prints a report, and mentions the number of `more` incidents in the logs.
 pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result<()> {
     let style = match page.kind {
         Kind::FailedOver | Kind::PrimaryStayed => GOOD,
@@ -62,7 +65,7 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
         writeln!(out, "{WARNING}{}{WARNING:#}", printable(supposed))?;
     }
     if let Some(cause) = &page.cause {
-        let how = if cause.certain { "Cause" } else { "Cause, probably" };
+        let how = if cause.certain { "Cause" } else { "Probable cause" };
         writeln!(out, "{how}: {}", printable(&cause.words))?;
     }
     if let Some(pause) = &page.pause {
@@ -70,26 +73,29 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
     }
     match more {
         0 => {}
-        1 => writeln!(out, "{DIM}1 more incident in these logs: --list{DIM:#}")?,
-        _ => writeln!(out, "{DIM}{more} more incidents in these logs: --list{DIM:#}")?,
+        1 => writeln!(out, "{DIM}these logs contain 1 more incident; use --list to see it{DIM:#}")?,
+        _ => writeln!(out, "{DIM}these logs contain {more} more incidents; use --list to see them{DIM:#}")?,
     }
     if !page.missing_logs.is_empty() {
         let missing = printable(&page.missing_logs.join(", "));
-        writeln!(out, "{DIM}without the log of {missing}: only what others heard is known of it{DIM:#}")?;
+        writeln!(
+            out,
+            "{DIM}no event log of {missing} was given: the report uses only the messages that the other members received{DIM:#}"
+        )?;
     }
     for clock in &page.clocks {
         writeln!(out, "{WARNING}{}{WARNING:#}", printable(clock))?;
     }
-    words("Known before", &page.known_before, out)?;
-    lines("What was seen", &page.seen, out)?;
-    lines("Who stood, who did not", &page.stood, out)?;
-    words("Why nobody took over", &page.why_not, out)?;
+    words("Problems known before the incident", &page.known_before, out)?;
+    lines("Detection", &page.seen, out)?;
+    lines("Candidates", &page.stood, out)?;
+    words("Why no member took over", &page.why_not, out)?;
     candidates(page, out)?;
-    lines("Who voted how", &page.votes, out)?;
-    lines("Taking over", &page.taken_over, out)?;
+    lines("Votes", &page.votes, out)?;
+    lines("Takeover", &page.taken_over, out)?;
     phases(page, out)?;
     if let (Some(loss), Some(primary)) = (&page.loss, &page.primary) {
-        words("Lost", &loss_words(loss, primary), out)?;
+        words("Data loss", &loss_words(loss, primary), out)?;
     }
     lines("Afterwards", &page.afterwards, out)?;
     match &page.old_primary {
@@ -121,8 +127,8 @@ fn lines(title: &str, lines: &[Line], out: &mut impl Write) -> io::Result<()> {
     for line in lines {
         let again = match line.again {
             0 => String::new(),
-            1 => " (said twice)".to_owned(),
-            n => format!(" (said {} times)", n + 1),
+            1 => " (recorded twice)".to_owned(),
+            n => format!(" (recorded {} times)", n + 1),
         };
         let at = line.after_ns.map_or("?".to_owned(), since);
         let place = place(line);
@@ -131,7 +137,7 @@ fn lines(title: &str, lines: &[Line], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// A time since the first sign, or before it.
+/// Formats a time relative to the first sign of failure.
 fn since(nanos: i64) -> String {
     if nanos < 0 { span(nanos) } else { format!("+{}", span(nanos)) }
 }
@@ -151,11 +157,11 @@ fn candidates(page: &Page, out: &mut impl Write) -> io::Result<()> {
     if page.candidates.is_empty() {
         return Ok(());
     }
-    heading("Why this member, and not another", out)?;
-    let mut table = table(&["member", "position", "priority", "rank", "why"]);
+    heading("Comparison of the members", out)?;
+    let mut table = table(&["member", "position", "priority", "rank", "result"]);
     for c in &page.candidates {
         let position = match &c.position {
-            Some(at) if c.frozen => format!("{at}, frozen"),
+            Some(at) if c.frozen => format!("{at}, WAL receiver stopped"),
             Some(at) => at.clone(),
             None => "none".to_owned(),
         };
@@ -169,8 +175,8 @@ fn phases(page: &Page, out: &mut impl Write) -> io::Result<()> {
     if page.phases.is_empty() {
         return Ok(());
     }
-    heading("How long it took", out)?;
-    let mut table = table(&["phase", "from", "took", ""]);
+    heading("Duration of each phase", out)?;
+    let mut table = table(&["phase", "start", "duration", ""]);
     for phase in &page.phases {
         let begins = since(phase.begins_ns);
         table.add_row([phase.name.to_owned(), begins, span(phase.took_ns), phase.what.clone()]);

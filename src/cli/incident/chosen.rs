@@ -1,5 +1,4 @@
-//! Owns which incident of a log is meant, and which of its records belong to it: the very incidents that `pgfo explain`
-//! tells of. It must never choose another than that would.
+//! Selects an incident in a log and determines its records. It must always select the same incident as `pgfo explain`.
 
 use crate::analysis::incidents::{Choice, Gathered, Incident, Page, gather, incidents, no_primary};
 use crate::analysis::time;
@@ -10,16 +9,16 @@ use crate::retention::{IncidentName, LEAD_NANOS, SETTLE_NANOS, Span, Window};
 use pgfo_replay::{Seq, WallNanos};
 use std::path::Path;
 
-/// An incident that is to be cut out.
+/// An incident to export.
 pub(super) struct Chosen {
     pub(super) span: Span,
-    /// How its file is called.
+    /// The name of its file.
     pub(super) name: IncidentName,
-    /// The others that may have been meant, one a line.
+    /// Other incidents that also match the selection, one line each.
     pub(super) others: Vec<String>,
 }
 
-/// Chooses as `pgfo explain` does; `named` is how the log was named.
+/// Selects an incident in the same way as `pgfo explain`. `named` is the path of the log as the operator gave it.
 pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result<Chosen> {
     let logs = gather(&[log.to_owned()]).map_err(anyhow::Error::msg)?;
     let found = incidents(&logs);
@@ -35,13 +34,13 @@ pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result
         let damage = logs.iter().find_map(|log| log.audit().damage.as_ref());
         let readable = damage.map_or(String::new(), |damage| format!(" as far as it can be read ({damage})"));
         let (such, remedy) = match there.as_slice() {
-            [] => ("", "; cut out a stretch with --from and --to".to_owned()),
-            there => ("such ", format!("; there are\n{}", there.join("\n"))),
+            [] => ("", "; export a range of records with --from and --to".to_owned()),
+            there => ("such ", format!("; available incidents:\n{}", there.join("\n"))),
         };
         anyhow::bail!("no {such}incident in {}{readable}{remedy}", named.display());
     };
     let incident = &found[at];
-    // A term is won once, but may have been stood for in several.
+    // A term is won only once, but several incidents may contain an election for it.
     let is_won = incident.winner.map(|(_, term)| term.0) == choice.term;
     let is_meant = |other: &usize| choice.pick(std::slice::from_ref(&found[*other])).is_some();
     let others = match choice.term {
@@ -52,7 +51,7 @@ pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result
     Ok(Chosen { span, name: name(incident, span), others })
 }
 
-/// All since somebody was last seen to take writes: nobody has a term.
+/// Selects all records since a member was last seen to accept writes. Such an incident has no term.
 fn without_primary(logs: &[Gathered], page: &Page) -> Option<Chosen> {
     let span = near(logs, page.began_ns, i64::MAX)?;
     let Span { first, last } = span;
@@ -67,7 +66,7 @@ fn name(incident: &Incident, span: Span) -> IncidentName {
     IncidentName::of(&Window { first, last, began: first, at: WallNanos(incident.began), term, outcome })
 }
 
-/// From a while before its first record to a while behind its last one.
+/// Returns the incident's records, with a margin before the first and after the last.
 fn records(logs: &[Gathered], incident: &Incident) -> Span {
     let seqs = || incident.records(logs).map(|(_, kept)| kept.record.seq);
     let first = seqs().min().unwrap_or(Seq(1));
@@ -77,7 +76,8 @@ fn records(logs: &[Gathered], incident: &Incident) -> Span {
     Span { first: near.first.min(first), last: near.last.max(last) }
 }
 
-/// Returns the records from a while before a common instant up to another, if there are any.
+/// Returns the records from shortly before `begins` up to `ends`, if there are any. Both are instants on the logs' common time
+/// axis.
 fn near(logs: &[Gathered], begins: i64, ends: i64) -> Option<Span> {
     let mut near = logs
         .iter()

@@ -1,5 +1,5 @@
-//! `pgfo init`: makes the host of a running PostgreSQL the first member of a new cluster. It says beforehand all that it changes, and
-//! can take it back.
+//! `pgfo init`: makes the host of a running PostgreSQL the first member of a new cluster. It lists all changes before it makes
+//! them, and can undo them.
 
 mod undo;
 
@@ -32,31 +32,33 @@ pub(super) const CERTIFICATE_DAYS: u32 = 1825;
 /// Arguments of `pgfo init`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 done, 5 refused, and why, 6 not seen to lead in time, 70 it could not go on: run it again."
+    after_help = "Exit codes: 0 done; 5 refused; 6 timed out waiting for this member to become the primary; 70 failed, run the \
+         command again."
 )]
 pub struct InitArgs {
     /// Name of the new cluster.
     #[arg(long, value_name = "NAME", default_value = "main")]
     cluster: String,
-    /// Where other hosts reach this one.
+    /// Address at which other hosts reach this host.
     #[arg(long, value_name = "HOST[:PORT]", required_unless_present = "undo")]
     address: Option<String>,
-    /// Name of this member; otherwise the host's.
+    /// Name of this member. The default is the host name.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Which PostgreSQL, where several run.
+    /// Data directory of the PostgreSQL instance to use, if several are running.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
-    /// From where members may log in to PostgreSQL, as pg_hba.conf has it. May be repeated.
+    /// Network from which members may connect to PostgreSQL, in pg_hba.conf notation. May be repeated.
     #[arg(long = "network", value_name = "ADDRESS", default_value = "all")]
     networks: Vec<String>,
-    /// Doesn't ask.
+    /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Only says what it would change.
+    /// Lists the changes without making them.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Takes back what it changed, once no other member is left.
+    /// Reverts the changes and removes pgfo's setup from this host. The member must be the last one, or must have been removed
+    /// from the cluster.
     #[arg(long)]
     undo: bool,
     /// Prints JSON.
@@ -64,7 +66,7 @@ pub struct InitArgs {
     json: bool,
 }
 
-/// What would be changed, for people and machines.
+/// The planned changes, for text and JSON output.
 #[derive(Debug, Default, Serialize)]
 struct Plan {
     changes: Vec<Change>,
@@ -98,14 +100,14 @@ impl Plan {
     }
 }
 
-/// What was found, and what it leads to.
+/// The state found on this host, from which the plan is derived.
 struct Found {
     cluster: String,
     member: ListedMember,
     instance: Instance,
     server: Server,
     changes: Changes,
-    /// Whether the database role is there.
+    /// Whether the database role exists.
     role: bool,
     password: Option<String>,
     has_authority: bool,
@@ -127,10 +129,10 @@ fn init(args: &InitArgs) -> Result<Exit, Refusal> {
     let found = look(args)?;
     let plan = found.plan();
     if plan.changes.is_empty() {
-        say(&format!("{} is set up: nothing is lacking", found.member.name));
+        say(&format!("{} is already set up: nothing to do", found.member.name));
         return Ok(Exit::Ok);
     }
-    plan.tell(args.json).context("standard output")?;
+    plan.tell(args.json).context("could not write to standard output")?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -140,25 +142,29 @@ fn init(args: &InitArgs) -> Result<Exit, Refusal> {
     let me = &found.member.name;
     host::await_report(&config, LEADS_WITHIN, |report| match report.primary.as_ref() == Some(me) {
         true => Ok(()),
-        false => Err(report.complaints.first().cloned().unwrap_or_else(|| format!("{me} does not lead yet"))),
+        false => {
+            Err(report.complaints.first().cloned().unwrap_or_else(|| format!("{me} is not the primary yet")))
+        }
     })?;
     say(&format!("{me} is the primary of {}. Next, for each other host:", found.cluster));
     say("    pgfo invite node2 --address 10.0.0.2 > node2.invite");
-    say(&format!("Keep a copy of {AUTHORITY} in a safe place: it makes members."));
+    say(&format!("Keep a copy of {AUTHORITY} in a safe place: it is needed to add members."));
     Ok(Exit::Ok)
 }
 
-/// Asks whether to go on, unless that was said.
+/// Asks for confirmation, unless `yes` is set.
 fn agreed(yes: bool) -> Result<(), Refusal> {
     if yes {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        return Err("nobody can be asked here: run it with --yes to have this done".to_owned().into());
+        return Err("cannot ask for confirmation without a terminal: run the command with --yes"
+            .to_owned()
+            .into());
     }
-    anstream::eprint!("Go on? [y/N] ");
+    anstream::eprint!("Continue? [y/N] ");
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("reading the answer")?;
+    io::stdin().read_line(&mut answer).context("could not read the answer")?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Refusal::refused("nothing was changed")),
@@ -174,7 +180,7 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
         if !is_name(name) {
             let allowed = "letters, digits, \"-\", \"_\" and \".\"";
             return Err(format!(
-                "{name:?} can't be the name of a {what}: choose one of {allowed} by {option}"
+                "{name:?} is not a valid {what} name: specify one with {option}, using only {allowed}"
             )
             .into());
         }
@@ -194,45 +200,48 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
     {
         let (member, cluster) = (&before.node.name, &before.cluster.name);
         return Err(Refusal::refused(format!(
-            "this host is {member} of {cluster} already: `pgfo init --undo` ends that"
+            "this host is already member {member} of cluster {cluster}: run `pgfo init --undo` first"
         )));
     }
     if let Some(before) = before.as_ref().filter(|before| before.this_member().address != address) {
         let now = &before.this_member().address;
-        let remedy = format!("`pgfo member set {name} address={address}` changes it");
+        let remedy = format!("change it with `pgfo member set {name} address={address}`");
         return Err(Refusal::refused(format!("{name} is set up with the address {now}: {remedy}")));
     }
     let instance = instance::chosen(&instance::running()?, args.data_directory.as_deref())?;
     let instance = instance.ok_or_else(|| match &args.data_directory {
-        Some(dir) => format!("no PostgreSQL runs in {}: start it first", dir.display()),
-        None => "no PostgreSQL runs here: start it first".to_owned(),
+        Some(dir) => format!("PostgreSQL is not running in {}: start it first", dir.display()),
+        None => "PostgreSQL is not running on this host: start it first".to_owned(),
     })?;
     let is_taken = before.is_none() && TcpListener::bind((address.host(), address.port())).is_err();
     if is_taken || address.port() == instance.port {
-        let why = format!("port {} is in use here", address.port());
-        return Err(Refusal::refused(format!("{why}: pgfo needs one of its own, not PostgreSQL's")));
+        let why = format!("port {} is already in use on this host", address.port());
+        return Err(Refusal::refused(format!("{why}: pgfo needs its own port, separate from PostgreSQL's")));
     }
     if instance.owner != Owner::named(USER)? {
-        let why =
-            format!("{} does not belong to {USER}, whom pgfo's units run as", instance.data_dir.display());
-        return Err(Refusal::refused(format!("{why}: set it up by hand, with units of your own")));
+        let why = format!(
+            "{} is not owned by {USER}, the user that pgfo's units run as",
+            instance.data_dir.display()
+        );
+        return Err(Refusal::refused(format!("{why}: set up pgfo manually, with your own units")));
     }
     let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
     units.require_owner()?;
     let server = settings::look(&instance)?;
     if server.in_recovery {
-        let why = format!("the PostgreSQL in {} is a standby", instance.data_dir.display());
+        let why = format!("the PostgreSQL instance in {} is a standby", instance.data_dir.display());
         return Err(Refusal::refused(format!(
-            "{why}: run `pgfo init` on its primary, and invite this host there"
+            "{why}: run `pgfo init` on its primary, and invite this host from there"
         )));
     }
     if server.major < MAJOR_MIN {
-        let why = format!("this is PostgreSQL {}, and pgfo works with {MAJOR_MIN} and later", server.major);
+        let why =
+            format!("this is PostgreSQL {}, but pgfo requires version {MAJOR_MIN} or later", server.major);
         return Err(Refusal::refused(why));
     }
     let wishes = Wishes {
         host: address.host().to_owned(),
-        free_bytes: free_bytes(&instance.data_dir).context("looking for room")?,
+        free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
         held_bytes: settings::held_bytes(&instance)?,
         ..Wishes::default()
     };
@@ -267,7 +276,7 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
     })
 }
 
-/// Returns whether the cluster's authority is there, whole.
+/// Returns whether the certificate and the key of the cluster's authority both exist.
 fn has_authority(cluster: &str) -> Result<bool, Refusal> {
     let dir = Path::new(AUTHORITY);
     if !dir.join("ca.crt").exists() {
@@ -277,7 +286,8 @@ fn has_authority(cluster: &str) -> Result<bool, Refusal> {
     match of == cluster {
         true => Ok(dir.join("ca.key").exists()),
         false => Err(Refusal::refused(format!(
-            "{AUTHORITY} is that of cluster {of}: move it away, for its members may need it"
+            "{AUTHORITY} is the certificate authority of cluster {of}: move it away, but keep it, because the \
+             members of that cluster may need it"
         ))),
     }
 }
@@ -291,43 +301,46 @@ impl Found {
         let mut plan = Plan { restart: self.changes.needs_restart(), ..Plan::default() };
         let Self { changes, member, instance, .. } = self;
         if !changes.settings.is_empty() {
-            plan.add(format!("Settings, at the end of {}:", changes.config_file.display()), changes.lines());
+            plan.add(format!("Append these settings to {}:", changes.config_file.display()), changes.lines());
         }
         if !changes.clients.is_empty() {
             plan.add(
-                format!("Who may log in, at the top of {}:", changes.hba_file.display()),
+                format!("Add these access rules at the top of {}:", changes.hba_file.display()),
                 changes.clients.clone(),
             );
         }
         if !self.has_role() {
-            let password = if self.role { "with a new password" } else { "with a password of its own" };
+            let password = if self.role { "with a new password" } else { "with a generated password" };
             plan.add(
-                format!("A database role for the members, {password} in {PASSWORDS}:"),
+                format!("Set up a database role for the members, {password} in {PASSWORDS}:"),
                 role::statements(self.server.major, self.role),
             );
         }
         if !self.has_authority {
-            let files = vec![format!("{AUTHORITY}  makes them"), format!("{TLS_DIR}  those of this member")];
-            plan.add("Certificates, by which the members know each other:", files);
+            let files = vec![
+                format!("{AUTHORITY}  the certificate authority"),
+                format!("{TLS_DIR}  this member's certificate and key"),
+            ];
+            plan.add("Create the certificates with which members authenticate each other:", files);
         }
         if !self.has_config {
             plan.add(
-                format!("The configuration of {} in cluster {}:", member.name, self.cluster),
+                format!("Write the configuration of {} in cluster {}:", member.name, self.cluster),
                 vec![CONFIG.to_owned()],
             );
         }
         let unit = instance.unit.as_deref().unwrap_or("it is not run by systemd");
         if plan.restart {
-            plan.add(format!("PostgreSQL is restarted, for the settings ({unit})."), Vec::new());
+            plan.add(format!("Restart PostgreSQL to apply the settings ({unit})."), Vec::new());
         }
         if !self.unguarded.is_empty() {
             plan.add(
-                "A drop-in, which runs `pgfo guard` before each start of PostgreSQL, for:",
+                "Install a drop-in that runs `pgfo guard` before each start of PostgreSQL, for:",
                 self.unguarded.clone(),
             );
         }
         if !self.runs {
-            plan.add("pgfo is started, now and with the host (pgfo.service).", Vec::new());
+            plan.add("Start pgfo and enable it at boot (pgfo.service).", Vec::new());
         }
         plan
     }
@@ -353,10 +366,11 @@ impl Found {
             })?;
         }
         if !self.has_config {
-            // A cluster of its own begins here, whatever this data was part of.
-            copy_members(&instance.data_dir, None).context("removing a former list of members")?;
+            // This is a new cluster, regardless of any cluster that the data belonged to before.
+            copy_members(&instance.data_dir, None).context("could not remove a former member list")?;
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
-            let ca = std::fs::read_to_string(Path::new(AUTHORITY).join("ca.crt")).context("the authority")?;
+            let ca = std::fs::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
+                .context("could not read the CA certificate")?;
             host::write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
             let beside = Beside {
                 conninfo: instance.conninfo(&self.server.superuser),
@@ -368,7 +382,7 @@ impl Found {
             files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;
         }
         renew(instance, changes, self.runs)?;
-        // After the restart: `pgfo guard` would make PostgreSQL start read-only while no daemon runs.
+        // This comes after the restart, because `pgfo guard` would make PostgreSQL start read-only while no daemon runs.
         self.units.install_or_refuse()?;
         if !self.runs {
             host::start_pgfo()?;
@@ -381,13 +395,13 @@ impl Found {
 fn require_valid_files(instance: &Instance) -> Result<(), Refusal> {
     match settings::wrong(instance)? {
         Some(wrong) => Err(Refusal::refused(format!(
-            "PostgreSQL would not start with its files; correct them, and run this again:\n{wrong}"
+            "PostgreSQL would not start with its configuration files; correct them, and run this command again:\n{wrong}"
         ))),
         None => Ok(()),
     }
 }
 
-/// Has PostgreSQL take its changed files. Beside a daemon that runs, only that may restart it.
+/// Makes PostgreSQL apply its changed configuration files. While a daemon runs, only the daemon may restart PostgreSQL.
 pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Result<(), Refusal> {
     require_valid_files(instance)?;
     let server = settings::look(instance)?;
@@ -395,16 +409,16 @@ pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Resul
         (_, false) => instance.ask("SELECT pg_reload_conf()").map(drop)?,
         (_, true) if runs => {
             instance.ask("SELECT pg_reload_conf()")?;
-            say("some settings wait for a restart of PostgreSQL: `pgfo restart`");
+            say("some settings require a restart of PostgreSQL: run `pgfo restart`");
         }
         (Some(unit), true) => {
             if let Err(why) = systemd::run(&["restart", unit]) {
                 settings::take_back(&server)?;
                 let back = systemd::run(&["restart", unit]);
                 let back = if back.is_ok() {
-                    "it runs again as before"
+                    "it is running again with the previous settings"
                 } else {
-                    "it does not start as before either"
+                    "it does not start with the previous settings either"
                 };
                 return Err(Refusal::refused(format!(
                     "PostgreSQL did not start with the new settings; {back}: {why:#}"
@@ -412,9 +426,10 @@ pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Resul
             }
         }
         (None, true) => {
-            let why = format!("systemd does not run the PostgreSQL in {}", instance.data_dir.display());
+            let why =
+                format!("the PostgreSQL instance in {} is not run by systemd", instance.data_dir.display());
             return Err(Refusal::refused(format!(
-                "{why}: restart it yourself, for the new settings, and run this again"
+                "{why}: restart it yourself to apply the new settings, and run this command again"
             )));
         }
     }

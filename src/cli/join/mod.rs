@@ -1,5 +1,5 @@
-//! `pgfo join`: makes this host the member that an invitation names: its files, the data, PostgreSQL, pgfo, and at last its vote.
-//! Whatever interrupts it, the next run goes on.
+//! `pgfo join`: makes this host the member that an invitation names. It writes the member's files, copies the data, starts
+//! PostgreSQL and pgfo, and finally gives the member its vote. After any interruption, the next run continues.
 
 mod place;
 
@@ -29,28 +29,28 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
-/// A standby whose data fits streams within seconds, unless it has much to replay.
+/// A standby with compatible data streams within seconds, unless it has much WAL to replay.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `pgfo join`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 it is a member, 2 the file is no invitation, 5 refused, and why, 6 not seen to stream in time, 7 no \
-    primary can be asked, 70 it could not go on. Run it again to go on."
+    after_help = "Exit codes: 0 the member has joined; 2 the file is not an invitation; 5 refused; 6 timed out waiting for \
+         replication; 7 no primary is reachable; 70 failed. Run the command again to continue."
 )]
 pub struct JoinArgs {
-    /// The invitation, which `pgfo invite` wrote.
+    /// The invitation file that `pgfo invite` wrote.
     file: PathBuf,
     #[command(flatten)]
     copy: CopyArgs,
-    /// Where the data goes, where that is not clear.
+    /// Data directory to use, if pgfo cannot determine it.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
-    /// Only says what it would do.
+    /// Shows what would be done without joining.
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait, at the end, until it streams.
+    /// How long to wait for replication to start after the copy.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
 }
@@ -70,17 +70,18 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
     if let Some(config) = &configured {
         if config.cluster.name != *cluster || config.node.name != *member {
             let (is, of) = (&config.node.name, &config.cluster.name);
-            let why = format!("this invitation is for the host of {member}, and this is {is} of {of}");
+            let why =
+                format!("this invitation is for {member}, but this host is member {is} of cluster {of}");
             return Err(Refusal::refused(why));
         }
         if member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes)) {
-            let why = format!("{member} has joined {cluster} already: this invitation is used");
+            let why = format!("{member} has already joined {cluster}: this invitation has been used");
             return Err(Refusal::refused(why));
         }
     }
     own_address(&listed.address)?;
     host::only_with_systemd()?;
-    // The other PostgreSQLs are asked with it.
+    // The password is needed to query the other members' PostgreSQL.
     files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
     host::write_password(&invitation.password)?;
     let place = match &listed.conninfo {
@@ -97,7 +98,7 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
     }
     let config = load(Path::new(CONFIG))?;
     if let Some(place) = &place {
-        // Before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
+        // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;
         bring_data(args, place)?;
     }
@@ -109,7 +110,8 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
     become_member(args, &config, listed, was_here)
 }
 
-/// Writes the member's own files; the configuration comes last, since it tells the next run that they are there.
+/// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other
+/// files exist.
 fn write_config(args: &JoinArgs, invitation: &Invitation, place: Option<&Place>) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     host::write_certificates(member, ca, certificate, key)?;
@@ -117,8 +119,9 @@ fn write_config(args: &JoinArgs, invitation: &Invitation, place: Option<&Place>)
     let log = Path::new(STATE_DIR).join(cluster);
     files::make_dir(Path::new(STATE_DIR), 0o700, owner)?;
     files::make_dir(&log, 0o700, owner)?;
-    if let Some(file) = keep_members(&log, Some(members)).context("writing the members")? {
-        std::os::unix::fs::chown(file, Some(owner.uid), Some(owner.gid)).context("the members' file")?;
+    if let Some(file) = keep_members(&log, Some(members)).context("could not write the member list")? {
+        std::os::unix::fs::chown(file, Some(owner.uid), Some(owner.gid))
+            .context("could not change the owner of the members file")?;
     }
     let beside = place.map(|place| Beside {
         conninfo: place.conninfo.clone(),
@@ -126,14 +129,14 @@ fn write_config(args: &JoinArgs, invitation: &Invitation, place: Option<&Place>)
         bin_dir: place.bin_dir.clone(),
         delayed: args.copy.delay.is_some(),
     });
-    // Its own vote counts once it has joined.
+    // The member's own vote counts once it has joined.
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
     let text = config_text(cluster, member, beside.as_ref(), &soon.collect::<Vec<_>>());
     Ok(files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?)
 }
 
-/// Finds where the data is or goes, and has PostgreSQL's configuration fit that of the primary.
+/// Finds the existing or future data directory, and adjusts PostgreSQL's configuration to match the primary's.
 fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) -> Result<Place, Refusal> {
     let sources = sources(invitation)?;
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
@@ -144,7 +147,8 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
         && !matches!(place.data, Data::Streams(_))
     {
         let (member, primary) = (&invitation.member, &primary.name);
-        let why = format!("{member} streams from {primary} already, at {other}: this invitation is used");
+        let why =
+            format!("{member} already streams from {primary}, at {other}: this invitation has been used");
         return Err(Refusal::refused(why));
     }
     if !args.dry_run {
@@ -156,7 +160,7 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
                 .map(|address| address.host().to_owned())
                 .unwrap_or_default(),
             held_bytes: 0,
-            free_bytes: free_bytes(&instance.data_dir).context("looking for room")?,
+            free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
             primary: primary.alike.clone(),
         };
         let server = settings::look(instance)?;
@@ -178,38 +182,41 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
     Ok(place)
 }
 
-/// A PostgreSQL that nobody has used lets in whom the inviting one does: clients come here after a failover.
+/// Gives an unused PostgreSQL instance the pg_hba.conf of the inviting host, because clients connect to this host after a
+/// failover.
 fn let_the_same_in(invitation: &Invitation, instance: &Instance, hba_file: &Path) -> Result<(), Refusal> {
-    let before = std::fs::read_to_string(hba_file).context("reading pg_hba.conf")?;
+    let before = std::fs::read_to_string(hba_file).context("could not read pg_hba.conf")?;
     if invitation.clients.is_empty() || before.ends_with(&invitation.clients) {
         return Ok(());
     }
-    let owner = Owner::of(hba_file).context("looking at pg_hba.conf")?;
+    let owner = Owner::of(hba_file).context("could not determine the owner of pg_hba.conf")?;
     files::write(&PathBuf::from(format!("{}.before-join", hba_file.display())), &before, 0o640, owner)?;
     files::write(hba_file, &invitation.clients, 0o640, owner)?;
     if let Some(wrong) = settings::wrong(instance)? {
         files::write(hba_file, &before, 0o640, owner)?;
         say(&format!(
-            "pg_hba.conf stays as it is, for that of the inviting host does not fit here:\n{wrong}"
+            "pg_hba.conf was not changed, because the inviting host's file is not valid on this host:\n{wrong}"
         ));
     }
     Ok(())
 }
 
-/// How much memory a host has is its own; but a library that is missing here would be missed after a failover.
+/// Lists the settings that differ from the inviting host, without copying them. Memory settings depend on the host, but a
+/// library that is missing here would cause problems after a failover.
 fn tell_settings(invitation: &Invitation, instance: &Instance) -> Result<(), Refusal> {
     let here = settings::set_in_files(instance)?;
     let other = invitation.settings.iter().filter(|(name, value)| here.get(*name) != Some(value));
     let other: Vec<String> = other
         .map(|(name, value)| match name.ends_with("_command") {
-            // It may hold a password.
+            // A command may contain a password.
             true => format!("    {name}"),
             false => format!("    {name} = {value}"),
         })
         .collect();
     if !other.is_empty() {
         say(
-            "the inviting host sets this, and this one does not; set here what clients need after a failover:",
+            "these settings of the inviting host are missing or different on this host; set those that clients need \
+             after a failover:",
         );
         other.iter().for_each(|line| say(line));
     }
@@ -222,7 +229,7 @@ fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
     sources::look(&with_postgres.collect::<Vec<_>>(), &invitation.member)
 }
 
-/// Copies the data, unless it is there.
+/// Copies the data, unless it is already present.
 fn bring_data(args: &JoinArgs, place: &Place) -> Result<(), Refusal> {
     let fresh = match &place.data {
         Data::Streams(_) | Data::Copied => return Ok(()),
@@ -233,44 +240,46 @@ fn bring_data(args: &JoinArgs, place: &Place) -> Result<(), Refusal> {
         let still = instance::running()?.iter().any(|other| other.data_dir == instance.data_dir);
         if still {
             let why = format!(
-                "the PostgreSQL in {} goes on, though its unit was stopped",
+                "the PostgreSQL instance in {} is still running although its unit was stopped",
                 place.data_dir.display()
             );
-            return Err(Refusal::refused(format!("{why}: stop it, and run this again")));
+            return Err(Refusal::refused(format!("{why}: stop it, and run this command again")));
         }
         let free = |number: u32| {
             let name = format!("{}.before-join", place.data_dir.display());
             let aside = PathBuf::from(if number == 0 { name } else { format!("{name}-{number}") });
             (!aside.exists()).then_some(aside)
         };
-        let aside = (0..).find_map(free).context("a free name")?;
+        let aside = (0..).find_map(free).context("could not find an unused directory name")?;
         std::fs::rename(&place.data_dir, &aside).with_context(|| {
             format!(
-                "moving the empty PostgreSQL in {} away; do so, and run this again",
+                "could not move the empty data directory {} away; move it yourself, and run this command again",
                 place.data_dir.display()
             )
         })?;
-        say(&format!("the empty PostgreSQL that was here lies in {} now", aside.display()));
+        say(&format!("the existing empty data directory was moved to {}", aside.display()));
     }
     let owner = Owner::named(USER)?;
     files::make_dir(&place.data_dir, 0o700, owner)?;
     for tablespace in &place.tablespaces {
         files::make_dirs(tablespace, owner)?;
     }
-    let mut command = Command::new(std::env::current_exe().context("this program's own path")?);
+    let mut command =
+        Command::new(std::env::current_exe().context("could not determine the path of this program")?);
     command.arg("clone").args(args.copy.words());
-    let status = command.status().context("copying the data")?;
+    let status = command.status().context("could not run `pgfo clone`")?;
     let exits = [Exit::Refused, Exit::Unreachable];
     match status.code() {
         Some(0) => Ok(()),
         code => Err(Refusal {
             exit: exits.into_iter().find(|exit| code == Some(exit.code().into())).unwrap_or(Exit::Internal),
-            why: "the data was not copied; run this again once that is mended".to_owned(),
+            why: "the data was not copied; fix the problem, and run this command again".to_owned(),
         }),
     }
 }
 
-/// The others register its log after the longest lease: before that, a vote would count for nothing, and be needed.
+/// Waits until the other members have registered this member's event log, which takes the longest lease duration. Before that,
+/// a vote would raise the quorum but could not be cast.
 fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
     let until = Instant::now() + AGREED_WITHIN;
     loop {
@@ -282,19 +291,20 @@ fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
             return Ok(now.clone());
         }
         if Instant::now() >= until {
-            let why = now
-                .err()
-                .map_or_else(|| "the others have not registered it yet".to_owned(), |why| why.to_string());
+            let why = now.err().map_or_else(
+                || "the other members have not registered its event log yet".to_owned(),
+                |why| why.to_string(),
+            );
             return Err(Refusal {
                 exit: Exit::Unknown,
-                why: format!("{me} has no vote yet: {why}; run this again"),
+                why: format!("{me} has no vote yet: {why}; run this command again"),
             });
         }
         std::thread::sleep(LOOK_INTERVAL);
     }
 }
 
-/// Waits until the member works, and gives it its vote. `was_here`: it has data of before.
+/// Waits until the member is operational, and then gives it its vote. `was_here` means that the data existed before this run.
 fn become_member(
     args: &JoinArgs,
     config: &Config,
@@ -303,24 +313,28 @@ fn become_member(
 ) -> Result<(), Refusal> {
     let me = &listed.name;
     let within = Duration::from_nanos(args.timeout.0);
-    say("waiting until it takes part …");
+    say("waiting for the member to come online …");
     let mut takes_part = |report: &Report| {
-        let own = report.members.iter().find(|member| member.name == *me).ok_or("it is no member yet")?;
+        let own =
+            report.members.iter().find(|member| member.name == *me).ok_or("this host is not a member yet")?;
         if report.primary.is_none() {
-            return Err("no primary is heard".to_owned());
+            return Err("no primary is reachable".to_owned());
         }
         match listed.conninfo.is_none() || own.state == State::Streaming {
             true => Ok(()),
-            false => Err(format!("PostgreSQL here is {}", own.state.word())),
+            false => Err(format!("the state of the local PostgreSQL is \"{}\"", own.state.word())),
         }
     };
     if was_here && host::await_report(config, FOLLOWS_WITHIN.min(within), &mut takes_part).is_err() {
-        // Data of a standby that was away may need more than a start. A new copy may replay WAL from the archive for long.
-        let program = std::env::current_exe().context("this program's own path")?;
-        let rejoined =
-            Command::new(program).args(["rejoin", "--implicit"]).status().context("running `pgfo rejoin`")?;
+        // The data of a standby that was offline may need a rejoin. A new copy needs none, but may replay WAL from the archive
+        // for a long time.
+        let program = std::env::current_exe().context("could not determine the path of this program")?;
+        let rejoined = Command::new(program)
+            .args(["rejoin", "--implicit"])
+            .status()
+            .context("could not run `pgfo rejoin`")?;
         if !rejoined.success() {
-            say("`pgfo rejoin` could not help yet");
+            say("`pgfo rejoin` did not succeed; still waiting for replication");
         }
     }
     host::await_report(config, within, takes_part)?;
@@ -329,17 +343,20 @@ fn become_member(
         Units::of(postgres, Path::new(CONFIG)).install_or_refuse()?;
     }
     let now = registered(config, me)?;
-    let own = now.find(me).ok_or_else(|| Refusal::refused(format!("{me} was removed meanwhile")))?;
+    let own = now
+        .find(me)
+        .ok_or_else(|| Refusal::refused(format!("{me} was removed from the cluster in the meantime")))?;
     let wanted = ListedMember { votes: true, ..own.member.clone() };
     let now = member::change(config, &now, wanted, AGREED_WITHIN)?;
-    // It may have promised something to somebody before it started: what it says now is what `pgfo status` will.
+    // The member may still be bound by a promise from before its start. Wait for that, so that the result matches `pgfo
+    // status`.
     let able = host::await_report(config, AGREED_WITHIN, |report| {
         let own = report.members.iter().find(|member| member.name == *me);
         let why = own.and_then(|own| own.unable_because.clone()).unwrap_or_default();
         if own.is_some_and(|own| own.able == Some(true)) { Ok(()) } else { Err(why) }
     });
     if let Err(why) = able {
-        say(&format!("its vote does not count yet: {}", why.why));
+        say(&format!("this member cannot vote yet: {}", why.why));
     }
     let voters = now.members.iter().filter(|m| m.member.votes && !m.member.removed).count();
     say(&format!(
@@ -347,7 +364,9 @@ fn become_member(
         config.cluster.name
     ));
     if voters == 2 {
-        say("With two, nobody can replace a lost host: invite a third member, or a witness.");
+        say(
+            "With two voters, no standby can take over when a host fails: invite a third member or a witness.",
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Where on this host the data of a new standby is, or goes. It never takes a directory whose PostgreSQL holds anything.
+//! Finds the existing or future data directory of a new standby. It never takes over a directory whose PostgreSQL instance
+//! contains user data.
 
 use crate::cli::exit::Refusal;
 use crate::cli::unit::Units;
@@ -12,13 +13,13 @@ use anyhow::Context as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What lies there.
+/// The contents of the data directory.
 pub(super) enum Data {
-    /// A standby of the cluster, which runs.
+    /// A running standby of this cluster.
     Streams(Instance),
     /// A copy of the cluster's data that has not started yet.
     Copied,
-    /// Nothing, or a new PostgreSQL that nobody has used, and which runs.
+    /// No data, or a running PostgreSQL instance that has never been used.
     Empty(Option<Instance>),
 }
 
@@ -26,10 +27,10 @@ pub(super) struct Place {
     pub(super) data: Data,
     pub(super) data_dir: PathBuf,
     pub(super) bin_dir: PathBuf,
-    /// What leads to it on this host.
+    /// The connection string for the instance on this host.
     pub(super) conninfo: String,
     pub(super) unit: String,
-    /// Where the primary has tablespaces: they go to the same places here.
+    /// The primary's tablespace directories. The standby uses the same paths.
     pub(super) tablespaces: Vec<PathBuf>,
 }
 
@@ -41,21 +42,23 @@ impl Place {
     pub(super) fn says(&self) -> String {
         let dir = self.data_dir.display();
         match &self.data {
-            Data::Streams(_) => format!("the standby in {dir} stays as it is"),
-            Data::Copied => format!("the data in {dir} was copied already"),
+            Data::Streams(_) => format!("the standby in {dir} would be kept unchanged"),
+            Data::Copied => format!("the data in {dir} was already copied"),
             Data::Empty(None) => format!("the data would be copied to {dir}"),
             Data::Empty(Some(_)) => {
-                format!("the empty PostgreSQL in {dir} would be moved aside, and the data copied there")
+                format!(
+                    "the empty PostgreSQL instance in {dir} would be moved aside, and the data copied there"
+                )
             }
         }
     }
 }
 
-/// Finds the place for a standby of `primary`.
+/// Finds the data directory for a standby of `primary`.
 pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, Refusal> {
     let major = primary.major;
     let mut running = instance::running()?;
-    // As their owner: whose program that is, is not known yet.
+    // Run the program as the instance's owner, because it is not yet known who controls that program.
     let postgres = |instance: &Instance| instance.owner.command(&instance.bin_dir.join("postgres"));
     running.retain(|instance| data_dir.is_some() || program_major(&mut postgres(instance)) == Some(major));
     if let Some(instance) = instance::chosen(&running, data_dir)? {
@@ -65,12 +68,12 @@ pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, R
     let bin_dir = [format!("/usr/lib/postgresql/{version}/bin"), format!("/usr/pgsql-{version}/bin")];
     let bin_dir = bin_dir.into_iter().map(PathBuf::from).find(|dir| dir.join("pg_ctl").exists());
     let bin_dir = bin_dir.ok_or_else(|| {
-        let why = format!("{} runs PostgreSQL {major}, which is not installed here", primary.name);
-        Refusal::refused(format!("{why}: `apt install postgresql-{major}`"))
+        let why = format!("{} runs PostgreSQL {major}, which is not installed on this host", primary.name);
+        Refusal::refused(format!("{why}: run `apt install postgresql-{major}`"))
     })?;
     if !debian.exists() && data_dir.is_none() && Path::new("/usr/bin/pg_createcluster").exists() {
         let made = Command::new("pg_createcluster").args(["--start", &version, "main"]).output();
-        let made = made.context("running pg_createcluster")?;
+        let made = made.context("could not run pg_createcluster")?;
         if !made.status.success() {
             let said = String::from_utf8_lossy(&made.stderr).trim().to_owned();
             return Err(Refusal::refused(format!("pg_createcluster {version} main: {said}")));
@@ -80,16 +83,16 @@ pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, R
     let usual = [format!("/var/lib/postgresql/{version}/main"), format!("/var/lib/pgsql/{version}/data")];
     let usual = usual.into_iter().map(PathBuf::from).find(|dir| dir.parent().is_some_and(Path::exists));
     let data_dir = data_dir.map(Path::to_path_buf).or(usual);
-    let data_dir = data_dir.ok_or("name the place for the data by --data-directory".to_owned())?;
+    let data_dir = data_dir.ok_or("specify the data directory with --data-directory".to_owned())?;
     let units = Units::packaged(&data_dir, &bin_dir);
-    let found = units.discover().context("looking for PostgreSQL's unit")?;
+    let found = units.discover().context("could not find PostgreSQL's systemd unit")?;
     let unit = found.into_iter().next().ok_or_else(|| units.no_unit())?.name;
     let data = match ControlFile::read(&data_dir).map(|control| control.system_id().0.to_string()) {
         Ok(id) if id == primary.system_id => Data::Copied,
         _ if data_dir.join("PG_VERSION").exists() => {
-            let why = format!("{} holds a PostgreSQL that does not run", data_dir.display());
+            let why = format!("{} contains a PostgreSQL instance that is not running", data_dir.display());
             let remedy =
-                format!("start it (`systemctl start {unit}`), so that it can be looked at, or move it away");
+                format!("start it (`systemctl start {unit}`) so that pgfo can inspect it, or move it away");
             return Err(Refusal::refused(format!("{why}: {remedy}")));
         }
         _ => Data::Empty(None),
@@ -103,26 +106,32 @@ fn of_running(primary: &Source, instance: Instance) -> Result<Place, Refusal> {
     let server = settings::look(&instance)?;
     let dir = instance.data_dir.display();
     if instance.owner != Owner::named(USER)? {
-        return Err(Refusal::refused(format!("{dir} does not belong to {USER}, whom pgfo's units run as")));
+        return Err(Refusal::refused(format!(
+            "{dir} is not owned by {USER}, the user that pgfo's units run as"
+        )));
     }
     let unit = Units::packaged(&instance.data_dir, &instance.bin_dir).require_owner()?;
     let ours = server.system_id == primary.system_id;
     if ours && !server.in_recovery {
         let why = format!(
-            "the PostgreSQL in {dir} has the cluster's data, and accepts writes, as {} does",
+            "the PostgreSQL instance in {dir} has the cluster's data and accepts writes, although {} is the primary",
             primary.name
         );
         return Err(Refusal::refused(format!("{why}: stop it, and move that directory away")));
     }
     if !ours && (server.in_recovery || server.made > 0) {
-        let why = format!("{dir} is in use: somebody made databases or tables there");
+        let why = format!(
+            "{dir} is in use: it contains user databases or tables, or is a standby of another cluster"
+        );
         return Err(Refusal::refused(format!(
-            "{why}; choose another place by --data-directory, or remove that PostgreSQL"
+            "{why}; choose another directory with --data-directory, or remove that instance"
         )));
     }
     if server.major != primary.major {
-        let why =
-            format!("{dir} is of PostgreSQL {}, and {} runs {}", server.major, primary.name, primary.major);
+        let why = format!(
+            "{dir} belongs to PostgreSQL {}, but {} runs version {}",
+            server.major, primary.name, primary.major
+        );
         return Err(Refusal::refused(why));
     }
     Ok(Place {

@@ -1,4 +1,4 @@
-//! `pgfo member`: shows the members, and changes them while the cluster runs.
+//! `pgfo member`: lists the members and changes them while the cluster runs.
 
 pub(crate) mod report;
 
@@ -13,64 +13,64 @@ use report::{Listed, Members};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-/// How often to look whether it is done.
+/// How often to check whether the change is complete.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to ask again: the primary may have been busy with another change, or changed itself.
+/// How often to repeat the request. The primary may have been busy with another change, or may have been replaced.
 const ASK_INTERVAL: Duration = Duration::from_millis(1_000);
-/// The port that members listen on where none is named.
+/// The default port on which members listen.
 pub(crate) const PORT: u16 = 7654;
 
 /// Arguments of `pgfo member`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 done, 2 no such member, 5 refused, and why, 6 not done in time: see `pgfo member list`, \
-    7 the daemon can't be asked."
+    after_help = "Exit codes: 0 done; 2 no such member; 5 refused; 6 timed out, check `pgfo member list`; 7 the daemon is unreachable."
 )]
 pub struct MemberArgs {
     #[command(subcommand)]
     command: MemberCommand,
-    /// How long to wait until a quorum knows it.
+    /// How long to wait until a quorum has the change.
     #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = read_duration)]
     timeout: Nanos,
     /// Prints JSON.
     #[arg(long, global = true)]
     json: bool,
-    /// Configuration file of the member whose daemon is asked.
+    /// Configuration file of the member whose daemon to contact.
     #[arg(long, short, global = true, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
     config: std::path::PathBuf,
 }
 
 #[derive(clap::Subcommand, Debug)]
 enum MemberCommand {
-    /// Shows who the members are.
+    /// Lists the members.
     List,
-    /// Adds a member, whose daemon you start then. It gets its vote by `pgfo member set NAME votes=true`. `pgfo invite` does it with all
-    /// that a new host needs.
+    /// Adds a member without a vote. Start its daemon afterwards, then give it a vote with `pgfo member set NAME votes=true`.
+    /// To set up a new host, `pgfo invite` prepares everything that it needs.
     Add(AddArgs),
-    /// Removes a member. Its daemon rests from then on, and its PostgreSQL does not come back as a primary.
+    /// Removes a member. Its daemon becomes inactive, and its PostgreSQL will not start as a primary again.
     Remove { name: String },
-    /// Changes a member.
+    /// Changes the settings of a member.
     Set {
         name: String,
-        /// What changes: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`, `conninfo=…`.
-        /// `priority=` leaves that to its own configuration again, `upstream=` has it stream from the primary.
+        /// Settings to change: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`,
+        /// `conninfo=…`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
+        /// makes the member stream from the primary.
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
     },
-    /// Cancels a change that too few voters have accepted. The members stay as they are.
+    /// Cancels a pending change that too few voters have accepted. The members stay unchanged.
     Withdraw,
 }
 
 #[derive(clap::Args, Debug)]
 struct AddArgs {
     name: String,
-    /// Where the others reach its daemon.
+    /// Address at which the other members reach the new member's daemon.
     #[arg(long, value_name = "HOST[:PORT]")]
     address: String,
-    /// What leads to its PostgreSQL from every host; a password belongs into ~/.pgpass.
+    /// Connection string with which every host reaches the new member's PostgreSQL. Put the password in ~/.pgpass.
     #[arg(long, required_unless_present = "witness", conflicts_with = "witness")]
     conninfo: Option<String>,
-    /// It has no PostgreSQL, and only votes.
+    /// Adds a witness, which has no PostgreSQL and only votes.
     #[arg(long)]
     witness: bool,
     #[arg(long, default_value = "default")]
@@ -113,13 +113,13 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     change(config, &members, wanted, Duration::from_nanos(args.timeout.0))
 }
 
-/// Asks the daemon of a configuration who the members are.
+/// Queries the configured daemon for the member list.
 pub(crate) fn members(config: &Config) -> Result<Members, ClientError> {
     let answer = ask(config, &Request::Members)?;
     serde_json::from_value(answer).map_err(|e| ClientError::Reply(e.to_string()))
 }
 
-/// Has the cluster agree to this entry, and waits until a quorum knows it.
+/// Asks the cluster to commit this entry, and waits until a quorum has it.
 pub(crate) fn change(
     config: &Config,
     seen: &Members,
@@ -137,9 +137,9 @@ pub(crate) fn change(
         if asked_at.is_none_or(|at| at.elapsed() >= ASK_INTERVAL) {
             match ask(config, &request) {
                 Ok(_) => {}
-                // It was, by this very wish.
+                // This command's own earlier request changed the list.
                 Err(ClientError::Refused(why)) if why.code == "changed-meanwhile" && asked_at.is_some() => {}
-                // A daemon that reaches new members is away for a moment.
+                // A daemon is briefly unavailable while it restarts to connect to new members.
                 Err(why) if asked_at.is_none() => return Err((&why).into()),
                 Err(why) => last = Some(why.to_string()),
             }
@@ -150,7 +150,8 @@ pub(crate) fn change(
                 return match now.members.iter().any(|m| m.member == wanted) {
                     true => Ok(now),
                     false => Err(Refusal::refused(format!(
-                        "somebody else changed the members meanwhile, and {} is as before: repeat the command if you still want it",
+                        "another change to the member list was committed first, and {} is unchanged: repeat the \
+                         command if you still want the change",
                         wanted.name
                     ))),
                 };
@@ -164,7 +165,10 @@ pub(crate) fn change(
     let state = pending.unwrap_or_else(|| {
         "see `pgfo member list`; `pgfo member withdraw` cancels a pending change".to_owned()
     });
-    Err(Refusal { exit: Exit::Unknown, why: format!("not agreed yet, and it may still be: {state}{why}") })
+    Err(Refusal {
+        exit: Exit::Unknown,
+        why: format!("the change is not committed yet, but may still be: {state}{why}"),
+    })
 }
 
 /// Withdraws the pending change, and waits until the primary has replaced its proposal.
@@ -209,11 +213,11 @@ fn known<'a>(name: &str, members: &'a Members) -> Result<&'a Listed, Refusal> {
     })
 }
 
-/// Returns the address with the usual port, unless it names one.
+/// Appends the default port to an address that has none.
 pub(crate) fn with_port(address: &str) -> String {
     let has_port = match address.rfind(']') {
         Some(end) => address[end..].contains(':'),
-        // An IPv6 address without brackets has more than one.
+        // An IPv6 address without brackets contains more than one colon.
         None => address.matches(':').count() == 1,
     };
     match has_port {
@@ -225,7 +229,7 @@ pub(crate) fn with_port(address: &str) -> String {
 
 fn added(add: &AddArgs, members: &Members) -> Result<ListedMember, Refusal> {
     if members.find(&add.name).is_some() {
-        let why = format!("{} is a member already: `pgfo member set` changes it", add.name);
+        let why = format!("{} is already a member: use `pgfo member set` to change it", add.name);
         return Err(Refusal { exit: Exit::Refused, why });
     }
     Ok(ListedMember {
@@ -241,26 +245,27 @@ fn added(add: &AddArgs, members: &Members) -> Result<ListedMember, Refusal> {
 }
 
 fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
-    let (key, value) = change.split_once('=').ok_or_else(|| format!("{change:?}: write KEY=VALUE"))?;
+    let (key, value) = change.split_once('=').ok_or_else(|| format!("{change:?}: expected KEY=VALUE"))?;
     let (key, value) = (key.trim(), value.trim());
     match key {
         "votes" => {
             member.votes = match value {
                 "true" | "yes" | "on" => true,
                 "false" | "no" | "off" => false,
-                _ => return Err(format!("votes is \"true\" or \"false\", not {value:?}")),
+                _ => return Err(format!("votes must be \"true\" or \"false\", not {value:?}")),
             }
         }
         "priority" if value.is_empty() => member.priority = None,
         "priority" => {
             let read = value.parse().ok().filter(|priority| *priority <= PRIORITY_MAX);
-            member.priority =
-                Some(read.ok_or_else(|| format!("priority is 0 to {PRIORITY_MAX}, not {value:?}"))?);
+            member.priority = Some(read.ok_or_else(|| {
+                format!("priority must be in the range 0 to {PRIORITY_MAX}, not {value:?}")
+            })?);
         }
         "location" if crate::config::is_name(value) => member.location = value.to_owned(),
         "location" => {
             return Err(format!(
-                "{value:?} can't be a location: use letters, digits, \"-\", \"_\" and \".\""
+                "{value:?} is not a valid location: use letters, digits, \"-\", \"_\" and \".\""
             ));
         }
         "upstream" => member.upstream = Some(value.to_owned()).filter(|value| !value.is_empty()),
@@ -272,7 +277,7 @@ fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
         _ => {
             let keys = ["priority", "votes", "location", "upstream", "address", "conninfo"];
             let near = closest(key, keys).map_or_else(|| keys.join(", "), str::to_owned);
-            return Err(format!("{key:?} can't be set; did you mean {near}?"));
+            return Err(format!("unknown setting {key:?}; did you mean {near}?"));
         }
     }
     Ok(())
@@ -289,7 +294,7 @@ fn table(members: &Members) -> String {
         };
         let state = match (heard, registered) {
             (true, _) => "",
-            (false, true) => "not heard",
+            (false, true) => "unreachable",
             (false, false) => "has not joined yet",
         };
         rows.push([
@@ -298,7 +303,7 @@ fn table(members: &Members) -> String {
             member.address.clone(),
             member.location.clone(),
             if member.votes { "yes" } else { "no" }.to_owned(),
-            member.priority.map_or_else(|| "own".to_owned(), |p| p.to_string()),
+            member.priority.map_or_else(|| "local".to_owned(), |p| p.to_string()),
             state.to_owned(),
         ]);
     }
@@ -313,7 +318,7 @@ fn table(members: &Members) -> String {
     if let Some(pending) = members.pending_with_remedy() {
         out.push_str(&format!("\n{pending}\n"));
     } else if !members.settled {
-        out.push_str("\na change is under way: not enough members know it yet\n");
+        out.push_str("\na change is in progress: it has not reached a quorum yet\n");
     }
     out
 }
@@ -369,7 +374,7 @@ mod tests {
             ("votes=maybe", "\"true\" or \"false\""),
             ("priority=-1", "0 to 1000000"),
             ("prioritty=1", "did you mean priority?"),
-            ("location=a b", "can't be a location"),
+            ("location=a b", "is not a valid location"),
         ] {
             let why = set(&mut m, wrong).unwrap_err();
             assert!(why.contains(says), "{wrong}: {why}");

@@ -1,13 +1,13 @@
-//! What a daemon answers of its members. `--json` prints it: keys go on meaning the same.
+//! The daemon's answer to a request for the member list. `--json` prints it, so the keys must keep their meaning.
 
 use crate::events::ListedMember;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Members {
-    /// How many changes led to them.
+    /// The number of changes that led to this list.
     pub(crate) edition: u32,
-    /// Whether a quorum knows them, and no change is under way.
+    /// Whether a quorum has this list and no change is in progress.
     pub(crate) settled: bool,
     pub(crate) primary: Option<String>,
     pub(crate) members: Vec<Listed>,
@@ -22,12 +22,12 @@ pub(crate) struct Listed {
     pub(crate) member: ListedMember,
     /// Whether its daemon is connected.
     pub(crate) heard: bool,
-    /// Whether its log was ever registered: else it has not joined yet.
+    /// Whether the member's event log was ever registered. If not, the member has not joined yet.
     pub(crate) registered: bool,
 }
 
 impl Members {
-    /// Describes the pending change, and how to end it.
+    /// Describes the pending change, and how to complete or cancel it.
     pub(crate) fn pending_with_remedy(&self) -> Option<String> {
         let pending = self.pending.as_ref()?;
         Some(format!(
@@ -36,7 +36,7 @@ impl Members {
         ))
     }
 
-    /// Returns the member of that name, if it has not left.
+    /// Returns the member with that name, unless it was removed.
     pub(crate) fn find(&self, name: &str) -> Option<&Listed> {
         self.members.iter().find(|m| m.member.name == name && !m.member.removed)
     }

@@ -1,5 +1,5 @@
-//! Tells the daemon beside a rejoin how far that is: for the log, for `pgfo status`, and for an operator at another member. It must
-//! never hold the rejoin up: a daemon that is away misses some news, and gets the next.
+//! Reports a rejoin's progress to the local daemon, for the event log, for `pgfo status`, and for an operator on another
+//! member. It must never delay the rejoin: a daemon that is down misses some reports and receives the later ones.
 
 use crate::cli::CONTROL_SOCKET;
 use crate::config::Config;
@@ -9,18 +9,18 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// A run that lives says so at least this often.
+/// A running rejoin sends a report at least this often.
 const BUSY_INTERVAL: Duration = Duration::from_secs(4);
-/// One that was silent for so long is gone, or not heard any more.
+/// A rejoin that sends no report for this long has exited or is unreachable.
 pub(in crate::cli) const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// Every member records each report.
+/// Limits the rate of progress reports, because every member records each one.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// For the daemon to take one report, and at the end all that are left.
+/// Timeout for delivering one report, and for delivering all remaining reports at the end.
 const TAKEN_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Reporter {
     news: Sender<News>,
-    /// Closed once everything was told.
+    /// Closed once all reports are sent.
     done: Receiver<()>,
 }
 
@@ -40,7 +40,7 @@ impl Reporter {
         let _queued = self.news.send(news.clone());
     }
 
-    /// Waits a moment until the daemon has everything.
+    /// Waits briefly until the daemon has received all reports.
     pub(super) fn finish(self) {
         drop(self.news);
         let _closed_or_late = self.done.recv_timeout(TAKEN_WITHIN);

@@ -1,4 +1,4 @@
-//! What `pgfo rejoin` prints: sentences and a bar on a terminal, or one JSON object a line.
+//! The output of `pgfo rejoin`: text and a progress bar on a terminal, or one JSON object per line.
 
 use super::reporter::Reporter;
 use crate::cli::exit::{Exit, Refusal};
@@ -11,7 +11,7 @@ use serde_json::json;
 use std::io::{self, IsTerminal as _};
 use std::time::Instant;
 
-/// So many tables are named; the report has all.
+/// The maximum number of tables listed. The report contains all of them.
 const TABLES_MAX: usize = 10;
 
 pub(in crate::cli) struct Teller {
@@ -19,18 +19,18 @@ pub(in crate::cli) struct Teller {
     member: String,
     begun: Instant,
     bar: Option<ProgressBar>,
-    /// What was told of the loss.
+    /// The loss that was already printed.
     loss: Option<Loss>,
     reporter: Option<Reporter>,
 }
 
 impl Teller {
-    /// Tells of the rejoin of `member`.
+    /// Creates the printer for the rejoin of `member`.
     pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
         Self { json, member: member.to_owned(), begun: Instant::now(), bar: None, loss: None, reporter: None }
     }
 
-    /// Tells the daemon everything, too.
+    /// Also sends every report to the daemon.
     pub(super) fn reporting(self, reporter: Option<Reporter>) -> Self {
         Self { reporter, ..self }
     }
@@ -56,7 +56,7 @@ impl Teller {
         }
     }
 
-    /// Tells how it ended, and returns the exit code.
+    /// Reports the result and returns the exit code.
     pub(in crate::cli) fn end(mut self, outcome: Outcome, ended: Result<(), Refusal>) -> Exit {
         let (exit, why) =
             ended.map_or_else(|refusal| (refusal.exit, Some(refusal.why)), |()| (Exit::Ok, None));
@@ -86,15 +86,15 @@ impl Teller {
     }
 
     fn result(&self, outcome: &Outcome) {
-        // By then, every table has its name.
+        // Print the loss again if it changed: by now, all table names are resolved.
         if let Some(loss) = outcome.loss.as_ref().filter(|loss| self.loss.as_ref() != Some(loss)) {
             say(&lost(loss));
         }
         if let Some(kept) = &outcome.kept {
-            say(&format!("kept of the old data: {kept}"));
+            say(&format!("the old data was saved in: {kept}"));
         }
         if let Some(open_by) = &outcome.open_by {
-            say(&format!("to look something up in it:\n  {open_by}"));
+            say(&format!("to inspect the old data, run:\n  {open_by}"));
         }
         match &outcome.why {
             Some(why) => anstream::eprintln!("pgfo: {why}"),
@@ -134,10 +134,12 @@ fn lost(loss: &Loss) -> String {
         1 => "1 committed transaction".to_owned(),
         number => format!("{number} committed transactions"),
     };
-    let mut text = format!("only it has: {transactions}, from {from} to {to}");
+    let mut text = format!("missing on the primary: {transactions}, from {from} to {to}");
     match (&loss.first_commit, &loss.last_commit) {
-        (Some(first), Some(last)) if first != last => text += &format!(", of {first} to {last}"),
-        (Some(only), _) => text += &format!(", of {only}"),
+        (Some(first), Some(last)) if first != last => {
+            text += &format!(", committed between {first} and {last}")
+        }
+        (Some(only), _) => text += &format!(", committed at {only}"),
         _ => {}
     }
     for table in loss.tables.iter().take(TABLES_MAX) {
@@ -157,7 +159,7 @@ fn lost(loss: &Loss) -> String {
     }
     if let Some(missing) = &loss.missing {
         text += &format!(
-            "\n  and whatever its WAL holds from {missing} on: that file is gone, so nobody can count it"
+            "\n  and any transactions in the WAL from {missing} on: that file is missing, so they cannot be counted"
         );
     }
     text

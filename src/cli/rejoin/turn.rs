@@ -1,4 +1,5 @@
-//! R2: a rejoin waits for another member's, since a stopped PostgreSQL has no position. It must never wait for one that hangs.
+//! R2: a rejoin waits for another member's rejoin, because a stopped PostgreSQL has no WAL position. It must never wait for a
+//! rejoin that is stuck.
 
 use super::told::Teller;
 use crate::cli::exit::Refusal;
@@ -8,10 +9,10 @@ use crate::rejoin::{self, Job, Looked};
 use std::time::Duration;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Of those that waited together, each leaves the member before it so long to be seen at work.
+/// When several rejoins waited together, each gives every member before it this much time to report that it has started.
 const HEAD_START: Duration = Duration::from_secs(2);
 
-/// Returns what is to be done, once no other member's data is worked on.
+/// Waits until no other member's rejoin is changing data, and then returns the plan.
 pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> Result<Looked, Refusal> {
     loop {
         let looked = rejoin::look(job)?;
@@ -19,7 +20,7 @@ pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> R
             return Ok(looked);
         }
         let Some(other) = under_way(config)? else { return Ok(looked) };
-        teller.tell(&News::Note(format!("waiting for the rejoin of {other}: members take turns")));
+        teller.tell(&News::Note(format!("waiting for the rejoin of {other}: members rejoin one at a time")));
         while under_way(config)?.as_ref() == Some(&other) {
             std::thread::sleep(LOOK_INTERVAL);
         }
@@ -30,7 +31,7 @@ pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> R
     }
 }
 
-/// Returns another member whose PostgreSQL is stopped for a rejoin that gets on.
+/// Returns another member whose PostgreSQL is stopped for a rejoin that makes progress.
 fn under_way(config: &Config) -> Result<Option<String>, Refusal> {
     let mut others =
         super::status(config)?.members.into_iter().filter(|member| member.name != config.node.name);

@@ -1,4 +1,4 @@
-//! Owns the command line of `pgfo replay`.
+//! The command line of `pgfo replay`.
 
 use crate::analysis::{Bound, Moment, time};
 use clap::Args;
@@ -7,69 +7,69 @@ use std::path::PathBuf;
 
 /// Arguments of `pgfo replay`.
 ///
-/// Exit codes: 0 identical, 1 diverged, 2 wrong usage, 3 unreadable from some record on, 4 diverged,
-/// but recorded by another core revision.
+/// Exit codes: 0 if all decisions are identical, 1 if a decision differs, 2 for a usage error, 3 if a log is unreadable from
+/// some record on, 4 if a decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayArgs {
-    /// A log's directory, its events.db, an exported file or an incident, or a folder of them; several of one cluster make
-    /// one timeline.
+    /// Event logs to read. Each is a log directory, its events.db, an exported file, an incident file, or a directory that
+    /// contains such logs. Several logs of one cluster are merged into one sequence.
     #[arg(required = true, value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// Print JSON, for machines.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
-    /// Tell the story from this record number, or this time in UTC, on; all is audited anyway.
+    /// Print events starting at this record number or time (UTC). The whole log is still verified.
     #[arg(long, value_name = "N|TIME")]
     pub from: Option<Bound>,
-    /// Tell the story up to this record number, or this time in UTC.
+    /// Print events up to this record number or time (UTC).
     #[arg(long, value_name = "N|TIME")]
     pub to: Option<Bound>,
-    /// Tell also what says nothing new: heartbeats, renewals, repetitions.
+    /// Also print routine events: heartbeats, lease renewals and repetitions.
     #[arg(long, conflicts_with = "quiet")]
     pub all: bool,
-    /// Print the verdict only.
+    /// Print only the verdict.
     #[arg(long)]
     pub quiet: bool,
-    /// What if it had been configured otherwise.
+    /// The options that simulate a different configuration.
     #[command(flatten)]
     pub what_if: WhatIfArgs,
 }
 
-/// What is to be different, and which incident it is about.
+/// The changes to simulate, and the incident to apply them to.
 #[derive(Clone, Debug, Default, Args)]
 pub struct WhatIfArgs {
-    /// Tell what would have happened: a configuration key with another value, `node2.failover.priority=0` for one
-    /// member's, `drop=NAME` (nobody gets its messages), `delay=NAME:300ms` (they take longer), `remove=NAME`. Several may
-    /// follow each other.
+    /// Show what would have happened with this change. Give a configuration key with another value (`node2.failover.priority=0`
+    /// changes it for one member), `drop=NAME` (all messages from that member are lost), `delay=NAME:300ms` (its messages are
+    /// delayed) or `remove=NAME`. The option can be repeated.
     ///
-    /// Exit code 1 also if an outcome would have been worse, or is not known: nothing could be modelled, or the model does not come
-    /// out as the record.
+    /// The exit code is also 1 if an outcome would have been worse or is not known. An outcome is not known if the incident
+    /// could not be modelled, or if the model does not reproduce the recorded outcome.
     #[arg(long = "what-if", value_name = "KEY=VALUE")]
     pub changes: Vec<String>,
-    /// Tell what would have happened under this configuration file.
+    /// Show what would have happened with this configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// What if in the incident at this time in UTC, or the last one before it.
+    /// Apply --what-if or --config to the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with = "term")]
     pub at: Option<Moment>,
-    /// What if in the incident that this term was won, or stood for, in.
+    /// Apply --what-if or --config to the incident that had an election in this term.
     #[arg(long, value_name = "N")]
     pub term: Option<u64>,
-    /// What if in every incident; asked of exported files, it is so anyway.
+    /// Apply --what-if or --config to every incident. This is the default for exported files.
     #[arg(long, conflicts_with_all = ["at", "term"])]
     pub every_incident: bool,
-    /// Simulations of the modelled part; 40 by default.
+    /// Number of simulation runs for the modelled part of the incident. The default is 40.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=100_000))]
     pub runs: Option<u64>,
 }
 
 impl WhatIfArgs {
-    /// Returns whether anything is to be different.
+    /// Returns whether any change was requested.
     pub fn is_asked(&self) -> bool {
         !self.changes.is_empty() || self.config.is_some()
     }
 
-    /// Refuses what would have no effect without a question.
+    /// Rejects options that have no effect without `--what-if` or `--config`.
     pub(super) fn is_left_out(&self) -> Result<(), String> {
         let given = [
             (self.at.is_some(), "--at"),
@@ -80,15 +80,15 @@ impl WhatIfArgs {
         match given.iter().find(|(is_given, _)| *is_given && !self.is_asked()) {
             None => Ok(()),
             Some((_, option)) => Err(format!(
-                "{option} chooses what --what-if or --config is asked of, and neither was given; `pgfo explain` tells one \
-                 incident, --from and --to a part of the story"
+                "{option} requires --what-if or --config; use `pgfo explain` to show one incident, or --from and \
+                 --to to print a part of the log"
             )),
         }
     }
 }
 
 impl ReplayArgs {
-    /// Refuses a part that ends before it begins.
+    /// Rejects a range that ends before it begins.
     pub(super) fn is_a_part(&self) -> Result<(), String> {
         let is_turned = match (self.from, self.to) {
             (Some(Bound::Record(from)), Some(Bound::Record(to))) => to < from,
@@ -96,34 +96,34 @@ impl ReplayArgs {
             _ => false,
         };
         if is_turned {
-            Err("--to lies before --from: no record can lie between them".to_owned())
+            Err("--to is before --from, so the range contains no record".to_owned())
         } else {
             Ok(())
         }
     }
 
-    /// Refuses a part that no record of these logs lies in.
+    /// Rejects a range that contains no record of these logs.
     pub(super) fn holds_some(&self, held: &[Held]) -> Result<(), String> {
         if held.iter().all(|held| held.records.is_none()) || held.iter().any(|held| held.is_some_told) {
             return Ok(());
         }
         let there: Vec<String> = held.iter().filter_map(Held::words).collect();
         let part = match (self.from, self.to) {
-            (Some(_), None) => "at --from or behind it",
-            (None, Some(_)) => "at --to or before it",
+            (Some(_), None) => "at or after --from",
+            (None, Some(_)) => "at or before --to",
             _ => "between --from and --to",
         };
-        Err(format!("no record lies {part}; there are {}", there.join("; ")))
+        Err(format!("there is no record {part}; the logs contain {}", there.join("; ")))
     }
 
-    /// Returns whether a line with these stamps belongs to the part of the story to tell.
+    /// Returns whether a line with this record number and time lies in the range to print.
     pub fn tells(&self, seq: Seq, wall: WallNanos) -> bool {
         self.from.is_none_or(|from| from.is_reached_by(seq, wall))
             && self.to.is_none_or(|to| !to.is_passed_by(seq, wall))
     }
 }
 
-/// Which records a log holds. A clock may have been set: its times are not in the order of the records.
+/// The range of records and times in a log. The clock may have been set, so the times need not be in record order.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Held {
     records: Option<(Seq, Seq)>,
@@ -132,7 +132,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Takes one more record.
+    /// Adds one record to the range.
     pub(super) fn see(&mut self, args: &ReplayArgs, seq: Seq, wall: WallNanos) {
         self.records = Some((self.records.map_or(seq, |(first, _)| first), seq));
         let (earliest, latest) = self.times.unwrap_or((wall, wall));

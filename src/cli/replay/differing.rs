@@ -1,10 +1,10 @@
-//! Owns the shortening of two long records that differ in little: what both share is left out, but for the
-//! names of what the difference lies in.
+//! Shortens two long records that differ only slightly. The common parts are omitted, except for the names of the structures
+//! that enclose the difference.
 
-/// Texts shorter than this are read as they are.
+/// Texts shorter than this are not shortened.
 const SHORT_CHARS: usize = 160;
 
-/// Returns both texts without what they share, if they are long.
+/// Returns both texts without their common parts, if the texts are long.
 pub(super) fn differing(one: &str, other: &str) -> (String, String) {
     let whole = || (one.to_owned(), other.to_owned());
     if one.len().max(other.len()) < SHORT_CHARS {
@@ -26,12 +26,12 @@ pub(super) fn differing(one: &str, other: &str) -> (String, String) {
     (side(&a), side(&b))
 }
 
-/// Fields, each with the name before it and the comma or brace behind it.
+/// Splits a text into fields. Each field includes its name and the comma or brace that follows it.
 fn parts(text: &str) -> Vec<&str> {
     text.split_inclusive([',', '{']).collect()
 }
 
-/// The beginnings of all structures that are open behind these parts.
+/// Returns the beginnings of all structures that are still open after these parts.
 fn open(parts: &[&str]) -> String {
     let mut open: Vec<&str> = Vec::new();
     for part in parts {

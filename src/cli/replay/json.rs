@@ -1,4 +1,4 @@
-//! Owns what `pgfo replay --json` prints: one object, whose names are a promise.
+//! The output of `pgfo replay --json`: one object, whose keys are a stable interface.
 
 use super::ReplayArgs;
 use crate::analysis::{Deviation, Log, StoryLine, Timeline};
@@ -15,7 +15,7 @@ struct Report<'a> {
     exit: u8,
     core_revision: u32,
     logs: Vec<LogReport<'a>>,
-    /// The lines of all logs in causal order; only of several logs.
+    /// The lines of all logs in causal order. Present only if there are several logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     timeline: Option<Vec<LineReport<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,14 +23,14 @@ struct Report<'a> {
     /// Messages whose sending records were lost in a crash.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_in_crash: Option<u64>,
-    /// Messages of processes that no log of their member tells of.
+    /// Messages from processes that appear in no log of their member.
     #[serde(skip_serializing_if = "Option::is_none")]
     of_unknown_processes: Option<u64>,
 }
 
 #[derive(Serialize)]
 struct LogReport<'a> {
-    /// As far as it is UTF-8.
+    /// The path, with invalid UTF-8 replaced.
     path: Cow<'a, str>,
     member: Option<&'a str>,
     cluster: Option<&'a str>,
@@ -47,10 +47,10 @@ struct LogReport<'a> {
     verdict: &'static str,
     divergence_count: u64,
     divergences: Vec<DivergenceReport<'a>>,
-    /// Nothing was derived from this record on: a role panicked.
+    /// The record at which a role panicked. No decision was derived from this record on.
     derived_until: Option<u64>,
     beginning_missing: bool,
-    /// The record of the checkpoint that the log begins behind.
+    /// The record number of the checkpoint after which the log begins.
     checkpoint: Option<u64>,
     damage: Option<DamageReport>,
     folded: u64,
@@ -118,7 +118,7 @@ fn timeline_report<'a>(logs: &'a [Log], timeline: &Timeline, args: &ReplayArgs) 
         .collect()
 }
 
-/// Returns what is said of one log, for another command's report.
+/// Returns the report about one log, for use in another command's output.
 pub fn log(log: &Log, args: &ReplayArgs) -> serde_json::Result<serde_json::Value> {
     serde_json::to_value(log_report(log, args))
 }

@@ -1,4 +1,4 @@
-//! Owns what `pgfo replay` prints for people. It must never say more than the audit found.
+//! The text output of `pgfo replay`. It must never claim more than the audit found.
 
 use super::ReplayArgs;
 use super::differing::differing;
@@ -8,7 +8,7 @@ use crate::story::{Level, grouped};
 use anstyle::{AnsiColor, Style};
 use std::io::{self, Write};
 
-/// Fewer folded records than this between two lines are not worth a line of their own.
+/// The minimum number of omitted records between two lines for which a summary line is printed.
 const FOLDED_TOLD_MIN: u64 = 20;
 
 pub const DIM: Style = Style::new().dimmed();
@@ -17,7 +17,7 @@ pub const GOOD: Style = AnsiColor::Green.on_default().bold();
 pub const WARNING: Style = AnsiColor::Yellow.on_default();
 pub const BAD: Style = AnsiColor::Red.on_default().bold();
 
-/// Prints headers, story and verdicts.
+/// Prints the headers, the events and the verdicts.
 pub(super) fn write(
     logs: &[Log],
     timeline: Option<&Timeline>,
@@ -46,7 +46,7 @@ pub(super) fn write(
             }
         }
         for log in logs.iter().filter(|log| !args.all && log.audit.folded.total() > 0) {
-            writeln!(out, "{DIM}{}: {}; --all tells them{DIM:#}", name(log), log.audit.folded)?;
+            writeln!(out, "{DIM}{}: {}; use --all to print them{DIM:#}", name(log), log.audit.folded)?;
         }
         writeln!(out)?;
     }
@@ -56,7 +56,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Wide enough for every `member#number`.
+/// Returns a column width that fits every `member#number`.
 fn width(logs: &[Log]) -> usize {
     let width = |log: &Log| {
         let digits = log.audit.last.map_or(1, |(last, _)| last.0.to_string().len());
@@ -87,7 +87,7 @@ fn header(log: &Log, out: &mut impl Write) -> io::Result<()> {
     if let Some(seq) = audit.checkpoint {
         writeln!(
             out,
-            "  begins    behind record {seq}, in the state of the checkpoint there; what came before is gone"
+            "  begins    after record {seq}, from the checkpoint taken there; earlier records are no longer in the log"
         )?;
     }
     if audit.starts > 0 {
@@ -113,7 +113,7 @@ struct Story<'a> {
 }
 
 impl Story<'_> {
-    /// `12:00:01.123  ! node2#17  t4  node2 suspects node1: ...`
+    /// Prints a line such as `12:00:01.123  ! node2#17  t4  node2 suspects that node1 ...`.
     fn line(&mut self, audit: &Audit, told: &StoryLine, out: &mut impl Write) -> io::Result<()> {
         if !self.args.tells(told.seq, told.wall) {
             return Ok(());
@@ -147,29 +147,30 @@ fn contradictions(timeline: &Timeline, out: &mut impl Write) -> io::Result<()> {
     if timeline.contradictions > 0 {
         writeln!(
             out,
-            "{WARNING}{} receipts contradict the order of the other logs; these logs may be of different \
-             pasts{WARNING:#}",
+            "{WARNING}{} received messages contradict the order of the other logs; these logs may not belong \
+             together{WARNING:#}",
             grouped(timeline.contradictions)
         )?;
     }
     Ok(())
 }
 
-/// Says which messages have no sender, though a log of their member is at hand.
+/// Reports the messages whose sending record is missing, although a log of the sender is available.
 pub(crate) fn missing(missing: Missing, out: &mut impl Write) -> io::Result<()> {
     if missing.lost > 0 {
         writeln!(
             out,
-            "{DIM}{} messages were sent by records that were lost when their process crashed; they are told as \
-             they were received, which takes nothing from the rest{DIM:#}",
+            "{DIM}the sender's records of {} messages were lost when its daemon crashed; these messages are shown as \
+             they were received, and the rest of the output is not affected{DIM:#}",
             grouped(missing.lost)
         )?;
     }
     if missing.of_strangers > 0 {
         writeln!(
             out,
-            "{WARNING}{} messages came from processes that the log of their member does not tell of: it was put \
-             aside and begun anew, or it is of another past; name the logs of one past together{WARNING:#}",
+            "{WARNING}{} messages came from daemon processes that do not appear in the sender's log: that log was \
+             replaced by a new one, or does not belong with the others; specify only logs from the same cluster and \
+             period{WARNING:#}",
             grouped(missing.of_strangers)
         )?;
     }
@@ -195,12 +196,12 @@ pub(crate) fn verdict(log: &Log, out: &mut impl Write) -> io::Result<()> {
             if audit.headless {
                 let first = audit.first.map_or(0, |(first, _)| first.0);
                 if let Some(why) = &audit.checkpoint_unused {
-                    writeln!(out, "  its checkpoint can't be used: {}", printable(why))?;
+                    writeln!(out, "  its checkpoint cannot be used: {}", printable(why))?;
                 }
                 writeln!(
                     out,
-                    "{name}: {BAD}its beginning is missing{BAD:#}: record #{first} is no process start, so nothing \
-                     can be derived; replay the whole log"
+                    "{name}: {BAD}the beginning of the log is missing{BAD:#}: record #{first} is not a process \
+                     start, so no decision can be re-derived; replay the complete log"
                 )?;
             }
             let differs = if audit.divergence_count == 0 { ", none differs" } else { "" };
@@ -218,8 +219,11 @@ fn divergences(audit: &Audit, out: &mut impl Write) -> io::Result<()> {
         return Ok(());
     }
     let shown = audit.divergences.len();
-    let first =
-        if audit.divergence_count > shown as u64 { format!(", the first {shown}") } else { String::new() };
+    let first = if audit.divergence_count > shown as u64 {
+        format!("; showing the first {shown}")
+    } else {
+        String::new()
+    };
     writeln!(out, "  {} differ{first}:", grouped(audit.divergence_count))?;
     for Deviation { seq, cause, recorded, derived, revision } in &audit.divergences {
         let other = if *revision == CORE_REVISION {
@@ -227,20 +231,20 @@ fn divergences(audit: &Audit, out: &mut impl Write) -> io::Result<()> {
         } else {
             format!(", recorded by core revision {revision}")
         };
-        writeln!(out, "  record {seq}, answering {cause}{other}")?;
+        writeln!(out, "  record {seq}, in response to {cause}{other}")?;
         let (recorded, derived) = (side(recorded.as_deref()), side(derived.as_deref()));
         let (recorded, derived) = differing(&recorded, &derived);
         writeln!(out, "    recorded  {recorded}")?;
         writeln!(out, "    derived   {derived}")?;
     }
     if let Some(seq) = audit.derived_until {
-        writeln!(out, "  nothing was derived from record {seq} on, because a role panicked there")?;
+        writeln!(out, "  no decision was derived from record {seq} on, because a role panicked there")?;
     }
     if audit.verdict() == Verdict::DivergedFromOtherRevision {
         writeln!(
             out,
-            "  this is core revision {CORE_REVISION}; replay with the release that recorded it to tell a change \
-             from a fault"
+            "  this release has core revision {CORE_REVISION}; replay the log with the release that recorded it to \
+             distinguish an intended change from a fault"
         )?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! The page that `pgfo status` prints for people. What is wrong comes first. Where a line is too narrow for the whole table, the
-//! columns that are needed least give way.
+//! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
+//! columns are omitted.
 
 use super::report::{Health, Member, Report, Role, SeesPrimary, bytes};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 struct Column {
     title: &'static str,
     cell: fn(&Report, &Member) -> String,
-    /// The lowest gives way first; `None` never does.
+    /// The column with the lowest number is omitted first. A column with `None` is never omitted.
     gives_way: Option<u8>,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn print(report: &Report, width: usize, out: &mut impl Write) -> io::
         Health::NoPrimary => BAD,
     };
     let health = match report.health {
-        Health::NoPrimary if report.out_of_touch => "no primary in sight",
+        Health::NoPrimary if report.out_of_touch => "no primary reachable",
         health => health.word(),
     };
     let (cluster, member, term) = (&report.cluster, &report.member, report.term);
@@ -65,8 +65,8 @@ pub(super) fn print(report: &Report, width: usize, out: &mut impl Write) -> io::
     if let Some(seen) = &report.switchover {
         let to = seen.to.as_ref().map_or_else(String::new, |to| format!(" to {to}"));
         let text = match &seen.given_up {
-            None => format!("a switchover{to} is under way"),
-            Some(why) => format!("the last switchover{to} came to nothing: {why}"),
+            None => format!("a switchover{to} is in progress"),
+            Some(why) => format!("the last switchover{to} was aborted: {why}"),
         };
         writeln!(out, "{}", lines("- ", &text))?;
     }
@@ -78,7 +78,7 @@ pub(super) fn print(report: &Report, width: usize, out: &mut impl Write) -> io::
         None => list(report, width, out)?,
     }
     writeln!(out)?;
-    // A failover succeeds all the same: the exit code does not mind them.
+    // Hints do not prevent a failover, so they do not affect the exit code.
     for hint in report.hints.iter().cloned().chain(not_promoted(report)) {
         writeln!(out, "{}", lines("- ", &hint))?;
     }
@@ -91,7 +91,7 @@ pub(super) fn print(report: &Report, width: usize, out: &mut impl Write) -> io::
     Ok(())
 }
 
-/// Prints text of which the beginning has a style.
+/// Prints text and applies a style to its beginning.
 fn styled(style: Style, start: &str, text: &str, out: &mut impl Write) -> io::Result<()> {
     match text.strip_prefix(start) {
         Some(rest) => writeln!(out, "{style}{start}{style:#}{rest}"),
@@ -99,7 +99,7 @@ fn styled(style: Style, start: &str, text: &str, out: &mut impl Write) -> io::Re
     }
 }
 
-/// Returns the table with as many columns as there is room for; `None`: not even those that are always needed.
+/// Returns the table with as many columns as fit. Returns `None` if even the required columns do not fit.
 fn table(report: &Report, width: usize) -> Option<Vec<String>> {
     let mut columns: Vec<(Option<u8>, Vec<String>)> = COLUMNS
         .iter()
@@ -121,7 +121,7 @@ fn table(report: &Report, width: usize) -> Option<Vec<String>> {
     Some((0..=report.members.len()).map(row).collect())
 }
 
-/// Prints each member as a paragraph: names may have 63 characters.
+/// Prints each member as a paragraph, because names can be up to 63 characters long.
 fn list(report: &Report, width: usize, out: &mut impl Write) -> io::Result<()> {
     for member in &report.members {
         writeln!(out, "{BOLD}{}{BOLD:#}", member.name)?;
@@ -139,7 +139,8 @@ fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
 }
 
-/// How much WAL it has: a standby that was restarted has received nothing yet, and one that reads an archive never does.
+/// Returns the member's furthest WAL position. A restarted standby has no receive position yet, and a standby that restores
+/// from an archive never has one.
 fn position(m: &Member) -> Option<&String> {
     let known = [&m.receive_lsn, &m.replay_lsn].into_iter().flatten();
     known.max_by_key(|lsn| lsn.parse::<Lsn>().ok())
@@ -152,30 +153,30 @@ fn sees_primary(m: &Member) -> String {
     }
 }
 
-/// What it would do now; too few that hear each other do nothing. Why it would not vote is a fault; why a primary, a witness or one
-/// that is down does not take over, its role says.
+/// Returns what the member can do now. Without a quorum it can do nothing. A fault explains why a member cannot vote, and the
+/// role column explains why a primary, a witness or a stopped member cannot take over.
 fn able_to(report: &Report, m: &Member) -> String {
     let Some(can_vote) = m.able else { return NONE.to_owned() };
     let can = match (can_vote, m.electable == Some(true)) {
-        _ if report.out_of_touch => "nothing alone",
+        _ if report.out_of_touch => "nothing (isolated)",
         (true, true) => "vote, take over",
         (true, false) => "vote",
-        // A member without a vote may be elected all the same; one that something keeps from voting for a while may not.
+        // A non-voting member can still be elected. A voter that is temporarily unable to vote cannot.
         (false, true) if !m.votes => "take over",
         (false, _) => "nothing now",
     };
     can.to_owned()
 }
 
-/// Says of each standby that can vote why it can't be elected, unless a fault says so.
+/// Returns, for each standby that can vote, the reason why it cannot be elected, unless a fault already states that reason.
 fn not_promoted(report: &Report) -> impl Iterator<Item = String> {
     let is_said = |why: &str| report.faults.iter().any(|fault| fault.what.contains(why));
     let standbys = report.members.iter().filter(|m| m.role == Role::Standby && m.able == Some(true));
-    // Before there was a primary nobody is elected, and a member that is out of touch can't tell.
+    // There are no elections before the first primary, and a member without a quorum cannot know the reasons.
     let is_known = report.announced.is_some() && !report.out_of_touch;
     standbys.filter(move |_| is_known).filter_map(move |m| {
         let why = m.unelectable_because.as_deref().filter(|why| !is_said(why))?;
-        Some(format!("{} can't be elected now: {why}", m.name))
+        Some(format!("{} cannot be elected now: {why}", m.name))
     })
 }
 
@@ -262,10 +263,10 @@ mod tests {
             member("node2", Role::Standby, State::NotStreaming),
             member("witness1", Role::Witness, State::Running),
         ];
-        let what = "node2 can't follow node1 as it is: it has 8,192 bytes past the fork; it needs a rewind or a new base backup";
+        let what = "node2 cannot follow node1: it has 8,192 bytes of WAL past the timeline fork; it needs a rewind or a new base backup";
         let page = page(&report(members, vec![Fault::new(Heading::CannotFollow, what)]), 80);
         assert!(widest(&page) <= 80, "{page}");
-        let (fault, table) = (page.find("! node2 can't follow").unwrap(), page.find("member ").unwrap());
+        let (fault, table) = (page.find("! node2 cannot follow").unwrap(), page.find("member ").unwrap());
         assert!(fault < table, "{page}");
         assert!(page.contains(Heading::CannotFollow.text()) && page.contains(PAGE), "{page}");
         for words in ["degraded", "not streaming", "1A/4024AF80", "vote, take over"] {
@@ -283,7 +284,7 @@ mod tests {
         };
         let all = page(&report(members(), Vec::new()), 200);
         assert!(COLUMNS.iter().all(|column| all.contains(column.title)), "{all}");
-        assert!(all.contains("itself"), "a primary has no verdict of itself:\n{all}");
+        assert!(all.contains("itself"), "a primary has no verdict about itself:\n{all}");
         let narrow = page(&report(members(), Vec::new()), 66);
         assert!(widest(&narrow) <= 66 && !narrow.contains("prio") && narrow.contains("able to"), "{narrow}");
     }
@@ -316,9 +317,9 @@ mod tests {
         standby.unelectable_because = Some("priority is 0".to_owned());
         assert_eq!(able_to(&seen, &standby), "vote");
         seen.members[1] = standby.clone();
-        assert!(page(&seen, 80).contains("- node2 can't be elected now: priority is 0"));
+        assert!(page(&seen, 80).contains("- node2 cannot be elected now: priority is 0"));
         seen.out_of_touch = true;
-        assert_eq!(able_to(&seen, &standby), "nothing alone");
+        assert_eq!(able_to(&seen, &standby), "nothing (isolated)");
     }
 
     #[test]
@@ -327,10 +328,10 @@ mod tests {
         (restarted.receive_lsn, restarted.replay_lsn) = (None, Some("9/F0".to_owned()));
         assert_eq!(position(&restarted).unwrap(), "9/F0");
         restarted.receive_lsn = Some("10/0".to_owned());
-        assert_eq!(position(&restarted).unwrap(), "10/0", "numbers, not letters");
+        assert_eq!(position(&restarted).unwrap(), "10/0", "positions are compared numerically, not as text");
     }
 
-    /// `--json` as scripts read it: no word changes when a variant is renamed.
+    /// Scripts read `--json`, so renaming a variant must not change its value.
     #[test]
     fn words_for_machines_stay() {
         let json =

@@ -1,5 +1,5 @@
-//! What a daemon answers to `pgfo status`. `--json` prints it, and the page for people is made of it: keys and words go on meaning
-//! the same, and new ones may come.
+//! The daemon's answer to `pgfo status`. `--json` prints it, and the text output is built from it. Keys and values must keep
+//! their meaning, but new ones may be added.
 
 use crate::events::Verdict;
 use crate::events::rejoin::Step;
@@ -16,7 +16,7 @@ macro_rules! words {
         }
 
         impl $name {
-            /// Returns the word that people and machines read.
+            /// Returns the word used in both the text and the JSON output.
             pub(crate) const fn word(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
@@ -25,7 +25,7 @@ macro_rules! words {
 }
 
 words! {
-    /// How the cluster is, as one member sees it.
+    /// The health of the cluster, as one member sees it.
     Health {
         Healthy = "healthy",
         Degraded = "degraded",
@@ -37,9 +37,9 @@ words! {
     Role {
         Witness = "witness",
         Primary = "primary",
-        /// It accepts writes, and was not announced.
+        /// The member accepts writes, but was not announced as the primary.
         UnannouncedPrimary = "unannounced primary",
-        /// It was announced, and is read-only since its fence.
+        /// The member is the announced primary, but has been read-only since it was fenced.
         Sealed = "sealed",
         Standby = "standby",
         Down = "down",
@@ -48,24 +48,24 @@ words! {
 }
 
 words! {
-    /// How a member's PostgreSQL is.
+    /// The state of a member's PostgreSQL.
     State {
-        /// Its daemon is not heard.
+        /// The member's daemon sends no heartbeat.
         NotHeard = "not heard",
-        /// It was not shown to be the one that would be fenced (I2).
+        /// The daemon cannot verify that the instance is the one that it would fence (I2).
         Unidentified = "unidentified",
         StoppedSealed = "stopped, sealed",
         NotAnswering = "not answering",
         Streaming = "streaming",
         NotStreaming = "not streaming",
         Running = "running",
-        /// It lives, and may be starting up, or let nobody in.
+        /// The instance is running, but may be starting up or rejecting connections.
         NoAnswerYet = "no answer yet",
     }
 }
 
 words! {
-    /// What a member holds of the primary.
+    /// A member's verdict about the primary.
     SeesPrimary {
         Unknown = "unknown",
         Reachable = "reachable",
@@ -94,17 +94,17 @@ pub(crate) struct Report {
     pub(crate) member: String,
     pub(crate) term: u64,
     pub(crate) term_seen: u64,
-    /// The announced one, if it answers somebody.
+    /// The announced primary, if some member can reach it.
     pub(crate) primary: Option<String>,
     pub(crate) announced: Option<String>,
     pub(crate) health: Health,
-    /// Too few are heard for anything here to be more than what this member last knew.
+    /// Whether this member reaches fewer voters than a quorum. The report then shows only its last known state.
     pub(crate) out_of_touch: bool,
     /// The faults, each as one sentence.
     pub(crate) complaints: Vec<String>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) hints: Vec<String>,
-    /// What a failover would lose now, if that is more than a moment's lag.
+    /// What a failover would lose now, unless the lag is only momentary.
     #[serde(default)]
     pub(crate) failover_loss: Option<FailoverLoss>,
     pub(crate) foreseen: Vec<ForeseenBy>,
@@ -112,7 +112,7 @@ pub(crate) struct Report {
     /// The pause that an operator asked for.
     #[serde(default)]
     pub(crate) pause: Option<PauseSeen>,
-    /// The primary gives over, or was to.
+    /// A switchover that is in progress or was recently aborted.
     #[serde(default)]
     pub(crate) switchover: Option<SwitchoverSeen>,
     pub(crate) voters: usize,
@@ -123,10 +123,10 @@ pub(crate) struct Report {
     pub(crate) listens_because: Option<String>,
     pub(crate) log: String,
     pub(crate) members: Vec<Member>,
-    /// Where members are, if in more than one location.
+    /// The locations of the members, if there is more than one.
     #[serde(default)]
     pub(crate) sites: Vec<Site>,
-    /// What the member that leads knows of the poolers; none on others.
+    /// The state of the poolers. Empty unless this member is the primary.
     #[serde(default)]
     pub(crate) poolers: Vec<Pooler>,
     /// The losses that the operator has not acknowledged.
@@ -159,7 +159,7 @@ pub(crate) struct FailoverLoss {
     pub(crate) beyond_lag_max: bool,
 }
 
-/// Returns an amount of WAL as people read it.
+/// Formats an amount of WAL for display.
 pub(crate) fn bytes(n: u64) -> String {
     match n {
         0..=9_999 => format!("{n} B"),
@@ -172,44 +172,44 @@ pub(crate) fn bytes(n: u64) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Site {
     pub(crate) name: String,
-    /// Whether somebody would lead without all that is there.
+    /// Whether the cluster would still have a primary after the loss of this location.
     pub(crate) can_be_lost: bool,
 }
 
-/// A switchover under way, or one that came to nothing a moment ago.
+/// A switchover that is in progress or was recently aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SwitchoverSeen {
-    /// Another one for each, as this member counts.
+    /// Identifies the switchover. The ID is local to this member.
     pub(crate) id: u64,
-    /// `None`: it was refused before anybody was named.
+    /// The successor. `None` if the switchover was refused before a successor was chosen.
     pub(crate) to: Option<String>,
-    /// Why the primary goes on.
+    /// Why the switchover was aborted and the primary kept its role.
     pub(crate) given_up: Option<String>,
 }
 
 /// A pause for planned work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PauseSeen {
-    /// Another one for each.
+    /// Identifies the pause.
     pub(crate) id: i64,
-    /// Whether enough members hold it: before that, nothing is promised.
+    /// Whether a quorum has accepted the pause. Until then, the pause guarantees nothing.
     pub(crate) begun: bool,
     pub(crate) primary: String,
-    /// Who asked for it.
+    /// The user who requested the pause.
     pub(crate) by: String,
     pub(crate) reason: String,
     pub(crate) since: String,
     pub(crate) until: String,
 }
 
-/// One thing that is wrong.
+/// One problem in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
-    /// A stable word for machines.
+    /// A stable identifier for scripts.
     pub(crate) kind: String,
-    /// What is wrong, and what helps at once.
+    /// The problem and its immediate remedy.
     pub(crate) what: String,
-    /// The heading of the runbook that tells more.
+    /// The runbook heading with more details.
     pub(crate) runbook: String,
 }
 
@@ -225,7 +225,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What a failover would stumble over, and which member found it.
+/// A readiness finding, and the member that reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForeseenBy {
     pub(crate) member: String,
@@ -239,7 +239,7 @@ pub(crate) struct ForeseenBy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pooler {
     pub(crate) address: String,
-    /// `leads here`, or what is wrong.
+    /// `leads here` if the pooler points to this member, otherwise the kind of problem.
     pub(crate) state: String,
 }
 
@@ -260,10 +260,10 @@ pub(crate) struct Member {
     pub(crate) verdict: Option<SeesPrimary>,
     pub(crate) term: Option<u64>,
     pub(crate) lease_left_ms: Option<u64>,
-    /// Whether it can vote; `None`: it is not heard.
+    /// Whether the member can vote. `None` if it is unreachable.
     pub(crate) able: Option<bool>,
     pub(crate) unable_because: Option<String>,
-    /// Whether it would be promoted; `None`: it is not heard.
+    /// Whether the member could be promoted. `None` if it is unreachable.
     pub(crate) electable: Option<bool>,
     pub(crate) unelectable_because: Option<String>,
     pub(crate) sealed: Option<bool>,
@@ -272,14 +272,14 @@ pub(crate) struct Member {
     pub(crate) rejoin: Option<RejoinSeen>,
 }
 
-/// A rejoin under way; the figures are those of a step that copies.
+/// A rejoin in progress. The figures are present only for a step that copies data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RejoinSeen {
     pub(crate) step: Step,
     pub(crate) percent: Option<u64>,
     pub(crate) bytes_per_s: Option<u64>,
     pub(crate) left_s: Option<u64>,
-    /// It got no further for long: other rejoins do not wait for it.
+    /// Whether the rejoin has made no progress for a long time. Other rejoins do not wait for a stuck one.
     #[serde(default)]
     pub(crate) stuck: bool,
 }

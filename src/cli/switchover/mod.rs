@@ -1,4 +1,4 @@
-//! `pgfo switchover`: has the primary give over to a standby, and waits until that one leads.
+//! `pgfo switchover`: switches the primary role to a standby and waits for the promotion.
 
 pub(crate) mod report;
 
@@ -13,30 +13,31 @@ use serde_json::{Value, json};
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How often to look whether it is done.
+/// How often to check whether the switchover is complete.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `pgfo switchover`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 the other is the primary, 5 refused, and why, 6 unknown: look before trying again, 7 the \
-    daemon can't be asked."
+    after_help = "Exit codes: 0 the standby is the new primary; 5 refused; 6 outcome unknown, check `pgfo status` before \
+         retrying; 7 the daemon is unreachable."
 )]
 pub struct SwitchoverArgs {
-    /// Who takes over; otherwise the standby with the highest priority.
+    /// Standby to promote. The default is the standby with the highest priority.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
-    /// Waits until then, in UTC: `23:30`, or `2026-05-17 23:30`. The checks are made now, and again then.
+    /// Waits until this time (UTC) before switching over: `23:30`, or `2026-05-17 23:30`. The checks run now and again at that
+    /// time.
     #[arg(long, value_name = "TIME", value_parser = read_moment)]
     at: Option<SystemTime>,
-    /// How long transactions that are open may take to end; 0: not at all.
+    /// How long to wait for open transactions to finish. 0 means no wait.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = read_drain)]
     drain: Nanos,
-    /// How long to wait, behind that, until the other is the primary.
+    /// How long to wait for the promotion, in addition to --drain.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
     timeout: Nanos,
-    /// Only says what speaks against it.
+    /// Runs the checks without switching over.
     #[arg(long)]
     dry_run: bool,
     /// Prints JSON.
@@ -47,7 +48,7 @@ pub struct SwitchoverArgs {
 }
 
 impl SwitchoverArgs {
-    /// To the best placed standby, now.
+    /// Returns the arguments for an immediate switchover to the standby with the highest priority.
     pub(super) fn of(target: Target, json: bool) -> Self {
         let (drain, timeout) = (Nanos::from_millis(10_000), Nanos::from_millis(60_000));
         Self { to: None, at: None, drain, timeout, dry_run: false, json, target }
@@ -64,11 +65,11 @@ fn read_drain(text: &str) -> Result<Nanos, String> {
 fn read_moment(text: &str) -> Result<SystemTime, String> {
     let now = SystemTime::now();
     moment_after(text, now).ok_or_else(|| {
-        format!("{text:?} is no time to come; write \"23:30\" or \"2026-05-17 23:30\", in UTC")
+        format!("{text:?} is not a valid future time; use \"23:30\" or \"2026-05-17 23:30\", in UTC")
     })
 }
 
-/// Reads a time, of which the seconds may be missing; one without a day is the next such.
+/// Parses a time with optional seconds. A time without a date means its next occurrence.
 fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
     let text =
         if text.matches(':').count() == 1 { format!("{}:00", text.trim()) } else { text.trim().to_owned() };
@@ -84,7 +85,7 @@ fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
     Some(if at > now { at } else { at + DAY })
 }
 
-/// Asks the daemon, and waits for the outcome.
+/// Sends the request to the daemon and waits for the outcome.
 pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if let Some(at) = args.at {
@@ -96,7 +97,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
         }
         anstream::eprintln!("waiting until {} UTC", humantime::format_rfc3339_seconds(at));
         while let Ok(left) = at.duration_since(SystemTime::now()) {
-            // The clock may be set meanwhile.
+            // The system clock may be adjusted during the wait.
             std::thread::sleep(left.min(Duration::from_secs(1)));
         }
     }
@@ -109,7 +110,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     let until = begun + Duration::from_nanos(args.drain.0.saturating_add(args.timeout.0));
     loop {
         std::thread::sleep(LOOK_INTERVAL);
-        // The daemon beside the old primary answers on.
+        // The former primary's daemon keeps answering during the switchover.
         if let Ok(status) = ask(&config, &Request::Status)
             && let Some(exit) = ended(args, &answer, &status, to, begun)?
         {
@@ -117,14 +118,14 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
         }
         if Instant::now() >= until {
             anstream::eprintln!(
-                "pgfo: {to} is not the primary yet, and may still become it; see `pgfo status`"
+                "pgfo: {to} is not the primary yet, but may still be promoted; see `pgfo status`"
             );
             return Ok(Exit::Unknown);
         }
     }
 }
 
-/// Returns how it ended, once it has.
+/// Returns the exit code once the switchover has ended.
 fn ended(
     args: &SwitchoverArgs,
     answer: &Answer,
@@ -139,7 +140,7 @@ fn ended(
         if args.json {
             writeln!(pipe::stdout(), "{}", json!({ "primary": answer.primary, "given_up": why }))?;
         }
-        anstream::eprintln!("pgfo: {} goes on as the primary: {why}", answer.primary);
+        anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
         return Ok(Some(Exit::Refused));
     }
     let Some(primary) = status["primary"].as_str().filter(|_| term > answer.term) else { return Ok(None) };
@@ -149,17 +150,17 @@ fn ended(
     } else {
         writeln!(pipe::stdout(), "{primary} is the primary of term {term}, {took_ms} ms after the request")?;
         if primary != answer.primary {
-            writeln!(pipe::stdout(), "{} comes back as its standby, within seconds", answer.primary)?;
+            writeln!(pipe::stdout(), "{} will come back as a standby within seconds", answer.primary)?;
         }
     }
     if primary == to {
         return Ok(Some(Exit::Ok));
     }
-    anstream::eprintln!("pgfo: {to} did not take over, {primary} did; `pgfo explain` says why");
+    anstream::eprintln!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
     Ok(Some(Exit::Degraded))
 }
 
-/// Has the checks made, and shows them. The inner error: the exit code of a refusal.
+/// Sends the request and prints its checks. The inner error is the exit code of a refusal.
 fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Result<Result<Answer, Exit>> {
     let request = Request::Switchover { to: args.to.clone(), drain_ms: args.drain.as_millis(), dry_run };
     let answer = match ask(config, &request) {
@@ -177,8 +178,8 @@ fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Resul
 
 fn show(answer: &Answer) -> anyhow::Result<()> {
     let mut out = pipe::stdout();
-    let to = answer.to.as_deref().unwrap_or("nobody");
-    writeln!(out, "{} (term {}) gives over to {to}", answer.primary, answer.term)?;
+    let to = answer.to.as_deref().unwrap_or("(no eligible standby)");
+    writeln!(out, "switchover from {} (term {}) to {to}", answer.primary, answer.term)?;
     for Check { check, says, forbids, note } in &answer.checks {
         let (style, mark) = match (forbids, note) {
             (true, _) => (anstyle::AnsiColor::Red, "no"),

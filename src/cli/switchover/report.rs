@@ -1,16 +1,16 @@
-//! What a daemon answers to `pgfo switchover`; `--json` prints it.
+//! The daemon's answer to `pgfo switchover`. `--json` prints it.
 
 use serde::{Deserialize, Serialize};
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Check {
-    /// A stable word for machines.
+    /// A stable identifier for scripts.
     pub(crate) check: String,
     pub(crate) says: String,
-    /// Whether it forbids the switchover.
+    /// Whether the result blocks the switchover.
     pub(crate) forbids: bool,
-    /// Whether it is worth knowing, though it forbids nothing.
+    /// Whether the result is a warning that does not block the switchover.
     pub(crate) note: bool,
 }
 
@@ -32,17 +32,17 @@ impl Check {
     }
 }
 
-/// The answer.
+/// The answer to a switchover request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) primary: String,
-    /// Who takes over; `None`: nobody could.
+    /// The successor. `None` if no standby is eligible.
     pub(crate) to: Option<String>,
     /// The term that ends.
     pub(crate) term: u64,
     pub(crate) checks: Vec<Check>,
-    /// The `id` of the switchover before, if `pgfo status` still tells of it.
+    /// The `id` of the previous switchover, if `pgfo status` still reports it.
     pub(crate) last: Option<u64>,
-    /// Whether the primary was asked to give over.
+    /// Whether the primary was asked to start the switchover.
     pub(crate) begins: bool,
 }

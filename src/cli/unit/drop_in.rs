@@ -1,4 +1,4 @@
-//! Writes and removes pgfo's drop-in files. Whether a drop-in has any effect is a question for systemd.
+//! Writes and removes pgfo's drop-in files. Only systemd can confirm whether a drop-in has any effect.
 
 use crate::os::if_there;
 use crate::set_up::service::{DROP_IN_NAME, Service};
@@ -7,13 +7,13 @@ use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The drop-in as it is packaged; paths are those of Debian's package.
+/// The packaged drop-in, with the paths of the Debian package.
 const TEMPLATE: &str = include_str!("../../../dist/postgresql-pgfo.conf");
 const PACKAGED_PROGRAM: &str = "/usr/bin/pgfo";
 const PACKAGED_CONFIG: &str = "/etc/pgfo/pgfo.toml";
 /// A drop-in of the same name that pgfo did not write is kept under this name.
 const KEPT_AS: &str = "pgfo.conf.before";
-/// The administrator's units.
+/// The directory of the administrator's units.
 pub(super) const UNITS: &str = "/etc/systemd/system";
 const RUNTIME_UNITS: &str = "/run/systemd/system";
 
@@ -23,7 +23,7 @@ pub(super) fn directory(unit: &str) -> PathBuf {
 }
 
 fn text(service: &Service, config: &Path) -> anyhow::Result<String> {
-    let program = std::env::current_exe().context("this program's own path")?;
+    let program = std::env::current_exe().context("could not determine the path of this program")?;
     let text = TEMPLATE
         .replace(PACKAGED_PROGRAM, &program.display().to_string())
         .replace(PACKAGED_CONFIG, &config.display().to_string());
@@ -33,7 +33,7 @@ fn text(service: &Service, config: &Path) -> anyhow::Result<String> {
 
 fn read(unit: &str) -> anyhow::Result<Option<String>> {
     let file = directory(unit).join(DROP_IN_NAME);
-    if_there(fs::read_to_string(&file)).with_context(|| format!("reading {}", file.display()))
+    if_there(fs::read_to_string(&file)).with_context(|| format!("could not read {}", file.display()))
 }
 
 /// The first line shows that pgfo wrote the file.
@@ -56,10 +56,10 @@ pub(super) fn write(service: &Service, config: &Path) -> anyhow::Result<bool> {
     let foreign = read(&service.name)?.filter(|text| !is_ours(text));
     let kept = foreign.map_or(Ok(()), |_| fs::rename(&file, dir.join(KEPT_AS)));
     kept.and_then(|()| fs::create_dir_all(&dir))
-        // The daemon reads it, whatever root's umask is.
+        // The daemon has to read the directory, regardless of root's umask.
         .and_then(|()| fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)))
         .and_then(|()| crate::os::write_whole(&file, text.as_bytes(), 0o644))
-        .with_context(|| format!("writing {}", file.display()))?;
+        .with_context(|| format!("could not write {}", file.display()))?;
     Ok(true)
 }
 
@@ -76,23 +76,26 @@ pub(super) fn on_trial<T>(
     let (file, text) = (dir.join(DROP_IN_NAME), text(service, config)?);
     fs::create_dir_all(&dir)
         .and_then(|()| fs::write(&file, text))
-        .with_context(|| format!("writing {}", file.display()))?;
+        .with_context(|| format!("could not write {}", file.display()))?;
     let found = systemd::run(&["daemon-reload"]).and_then(|_| examine());
-    fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
+    fs::remove_file(&file).with_context(|| format!("could not remove {}", file.display()))?;
     systemd::run(&["daemon-reload"])?;
     found.map(Some)
 }
 
-/// Returns the units that have pgfo's drop-in for this configuration. A second pgfo on the host has its own.
+/// Returns the units that have pgfo's drop-in for this configuration. A second pgfo member on the same host has its own
+/// drop-ins.
 pub(super) fn units_with(config: &Path) -> anyhow::Result<Vec<String>> {
     let command = format!(" guard --config {}", config.display());
     let names_config =
         |text: &str| text.lines().any(|l| l.starts_with("ExecStartPre=") && l.ends_with(&command));
     let mut units = Vec::new();
-    for entry in
-        if_there(fs::read_dir(UNITS)).with_context(|| format!("reading {UNITS}"))?.into_iter().flatten()
+    for entry in if_there(fs::read_dir(UNITS))
+        .with_context(|| format!("could not read {UNITS}"))?
+        .into_iter()
+        .flatten()
     {
-        let name = entry.with_context(|| format!("reading {UNITS}"))?.file_name();
+        let name = entry.with_context(|| format!("could not read {UNITS}"))?.file_name();
         let unit = name.to_str().and_then(|name| name.strip_suffix(".d"));
         let Some(unit) = unit.filter(|unit| unit.ends_with(".service") && !unit.ends_with("@.service"))
         else {
@@ -112,7 +115,7 @@ pub(super) fn remove_except(kept: &[String], config: &Path) -> anyhow::Result<bo
     units.retain(|unit| !kept.contains(unit));
     for unit in &units {
         let file = directory(unit).join(DROP_IN_NAME);
-        fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
+        fs::remove_file(&file).with_context(|| format!("could not remove {}", file.display()))?;
     }
     Ok(!units.is_empty())
 }

@@ -76,14 +76,14 @@ impl Units {
     /// Returns the name of the service that owns the running postmaster.
     ///
     /// # Errors
-    /// If there is none: pgfo then cannot know what starts PostgreSQL at the next boot.
+    /// Returns an error if there is no such service. pgfo then cannot know what starts PostgreSQL at the next boot.
     pub(super) fn require_owner(&self) -> Result<String, Refusal> {
         if let Origin::Service(service) = self.origin()? {
             return Ok(service.name);
         }
         let remedy = match self.discover()?.first() {
             Some(service) => format!("stop it, run `systemctl start {}`", service.name),
-            None => "stop it, start it with a unit of its own".to_owned(),
+            None => "stop it, start it with its own unit".to_owned(),
         };
         Err(Refusal::refused(format!(
             "no systemd unit runs the PostgreSQL in {}, so pgfo cannot guard its next start: {remedy}, and run this command again",
@@ -118,11 +118,11 @@ impl Units {
     /// drop-ins that this configuration left in units of another PostgreSQL.
     pub(super) fn install(&self) -> anyhow::Result<Vec<Installed>> {
         let services = if systemd::is_there() {
-            self.all().context("looking for PostgreSQL's unit")?
+            self.all().context("could not find PostgreSQL's systemd unit")?
         } else {
             Vec::new()
         };
-        // Without a unit, no other is known to take over the drop-in: the data's volume may not be mounted yet.
+        // If no unit is found, keep the existing drop-ins: the data volume may not be mounted yet.
         if services.is_empty() {
             return Ok(Vec::new());
         }
@@ -164,8 +164,8 @@ impl Units {
         ))
     }
 
-    /// Returns whether PostgreSQL runs and its drop-in is current. This takes one query, where [`Self::install`] examines every
-    /// service: a guard that systemd restarts may have a deadline to keep.
+    /// Returns whether PostgreSQL runs and its drop-in is current. This takes one query, whereas [`Self::install`] examines
+    /// every service. Speed matters, because a guard that systemd restarts may have a deadline to enforce.
     pub(super) fn is_installed(&self) -> anyhow::Result<bool> {
         Ok(match self.origin()? {
             Origin::Service(owner) => {

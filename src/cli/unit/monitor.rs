@@ -1,7 +1,7 @@
-//! Keeps verifying that the units of the member's PostgreSQL run `pgfo guard` (L11), for `pgfo status`.
+//! Continuously verifies that the units of the member's PostgreSQL run `pgfo guard` (L11), for `pgfo status`.
 //!
-//! The daemon asks systemd itself over D-Bus. On a host without D-Bus only root can ask, so `pgfo-unit-check.service` runs the same
-//! check there and leaves its result in a file for the daemon.
+//! The daemon queries systemd over D-Bus. On a host without D-Bus only root can query systemd, so `pgfo-unit-check.service`
+//! runs the same check there and writes its result to a file for the daemon.
 
 use super::{Units, drop_in, with_owner};
 use crate::events::Foreseen;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 pub(in crate::cli) const CHECK: &str = "unit";
 /// How often the postmaster and the times of the units' files are compared with those of the last check.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often systemd is asked although nothing seems to have changed, and how often while there is a finding.
+/// How often systemd is queried while nothing appears to have changed. `RECHECK_INTERVAL` applies while there is a finding.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often all services are examined although systemd has not reloaded.
@@ -54,7 +54,7 @@ fn finding(what: String, remedy: String) -> Foreseen {
 fn unverified(why: &str) -> Foreseen {
     finding(
         format!("pgfo has not verified that PostgreSQL's unit runs `pgfo guard`: {why}"),
-        "if this lasts, start D-Bus there, or run `systemctl restart pgfo-unit-check`".to_owned(),
+        "if this persists, start D-Bus there, or run `systemctl restart pgfo-unit-check`".to_owned(),
     )
 }
 
@@ -62,7 +62,7 @@ struct Monitor {
     units: Units,
     /// The services that the last discovery found, when it ran, and the signs of a reload before it.
     discovered: Option<(Vec<String>, Instant, FileTimes)>,
-    /// The files and directories whose change is a reason to ask systemd at once.
+    /// The files and directories whose change triggers an immediate check.
     watched: Vec<PathBuf>,
     /// When the last check ran, and the postmaster and file times before it.
     checked: Option<(Instant, Option<i32>, FileTimes)>,
@@ -156,7 +156,7 @@ impl Monitor {
 
 /// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
 fn reported(config: &Path) -> Option<Vec<Foreseen>> {
-    // Without a usable report the daemon asks systemd itself, and reports if that fails.
+    // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
     let report: Report = serde_json::from_slice(&std::fs::read(REPORT).ok()?).ok()?;
     let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
     (age < REPORT_AGE_MAX && same_file(&report.config, config)).then_some(report.findings)
@@ -184,18 +184,19 @@ pub(in crate::cli) fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<
     std::thread::Builder::new()
         .name("unit-check".to_owned())
         .spawn(run)
-        .context("starting the check of units")?;
+        .context("could not start the check of the systemd units")?;
     Ok(receiver)
 }
 
-/// Is `pgfo-unit-check.service`: writes the report until the process is stopped.
+/// The main loop of `pgfo-unit-check.service`: writes the report until the process is stopped.
 pub(in crate::cli) fn serve(units: Units) -> anyhow::Result<Infallible> {
     let mut monitor = Monitor::new(units);
     loop {
         if monitor.poll() {
             let (config, findings) = (monitor.units.config.clone(), monitor.findings.clone());
             let text = serde_json::to_vec(&Report { config, at: boot_now().0, findings })?;
-            write_whole(Path::new(REPORT), &text, 0o644).with_context(|| format!("writing {REPORT}"))?;
+            write_whole(Path::new(REPORT), &text, 0o644)
+                .with_context(|| format!("could not write {REPORT}"))?;
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -1,10 +1,10 @@
-//! The escalation tracker's shape.
+//! The escalation tracker's shape, for the model checker.
 
 use super::EscalationTracker;
 use crate::core::Shape;
 
 impl EscalationTracker {
-    /// Takes its shape, the view's aside.
+    /// Adds the tracker's state, without the view, to the shape.
     pub fn project(&self, s: &mut Shape<'_>) {
         s.put("escalation", self.escalation.map(|e| (e.ordered, e.failed, e.discounted)));
         s.maybe("escalation", self.escalation.map(|e| e.next_at));

@@ -1,5 +1,4 @@
-//! The vocabulary between the guard's loop and its machine: what arrived, and what is to be done. Holds
-//! no policy.
+//! The types exchanged between the guard's loop and its state machine: inputs and actions. This module contains no policy.
 
 use super::protocol::{FenceOutcome, FenceReason, Notice, Postmaster, Reply, Request, RequestNumber};
 use crate::core::Nanos;
@@ -7,57 +6,57 @@ use crate::events::Term;
 use crate::prelude::*;
 use pgfo_replay::BootNanos;
 
-/// One connection, as long as the guard lives; never used twice.
+/// Identifies one connection. An ID is never reused during the guard's lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
-/// Who waits for a reply.
+/// The client and request that are waiting for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asker {
     pub client: ClientId,
     pub number: RequestNumber,
 }
 
-/// What arrived.
+/// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     Instant,
     Asked(Asker, Request),
-    /// A client's connection ended. No deadline depends on it.
+    /// A client's connection closed. No deadline depends on a connection.
     ClientGone(ClientId),
-    /// A look at the data directory: the seal (none: could not look), and the postmaster, if any.
+    /// The result of checking the data directory: the seal (`None` if the check failed), and the postmaster, if any.
     Looked {
         sealed: Option<bool>,
-        /// The postmaster found, verified and watched.
+        /// The postmaster that was found and verified, and is now watched.
         postmaster: Option<Postmaster>,
     },
     PostmasterEnded(Postmaster),
     /// A pass of the fence ended.
     FenceEnded(FenceOutcome),
-    /// A seal without a fence was tried.
+    /// The result of an attempt to seal without a fence.
     SealTried(Asker, Result<(), String>),
-    /// What a release depends on was looked up: the seal, and the processes left.
+    /// The preconditions of a release were checked: the seal, and the remaining processes.
     ReleaseChecked {
-        /// Who asked for the release.
+        /// The client that requested the release.
         asker: Asker,
         term: Term,
-        /// Whether the seal is known to be there.
+        /// Whether the seal is known to exist.
         sealed: bool,
-        /// Processes left; `u32::MAX` if they could not be counted.
+        /// The number of remaining processes, or `u32::MAX` if they could not be counted.
         left: u32,
     },
-    /// The clocks disagree about how much time passed: the host stood still for this long.
+    /// The clocks disagree about how much time has passed: the host was stalled for this long.
     HostStalled(Nanos),
     TerminationAsked,
 }
 
-/// What the loop is to do, in this order.
+/// An action for the loop. Actions are performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Fence now; `by`: when the lease ends, which bounds the grace given to PostgreSQL.
+    /// Fence now. `by` is the end of the lease, which limits the grace period given to PostgreSQL.
     Fence {
         why: FenceReason,
-        /// The end of the lease; none: no grace at all.
+        /// The end of the lease. `None` means no grace period at all.
         by: Option<BootNanos>,
     },
     Reply(Asker, Reply),
@@ -65,16 +64,16 @@ pub enum Action {
     /// Subscribe a client to notices.
     Subscribe(ClientId),
     NotifyOne(ClientId, Notice),
-    /// Seal, without a fence, and report.
+    /// Seal without fencing, and report the result.
     Seal(Asker),
-    /// Look up what a release depends on, and report.
+    /// Check the preconditions of a release, and report the result.
     CheckRelease(Asker, Term),
-    /// Look at the data directory soon.
+    /// Check the data directory soon.
     Look,
-    /// Leave the mark that this data was guarded (L9), as soon as the disk takes it.
+    /// Write the marker file that shows this data was guarded (L9), as soon as the disk accepts it.
     Mark,
     Log(String),
-    /// End, if the next guard will know the deadline, and reply.
+    /// Reply, and exit if the next guard will know the deadline.
     MakeRoom(Asker),
     Exit,
 }

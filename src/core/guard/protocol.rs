@@ -8,7 +8,7 @@ use core::fmt;
 use pgfo_replay::BootNanos;
 use serde::{Deserialize, Serialize};
 
-/// A process id of this host; meaningless without the process's start.
+/// A PID on this host. It is meaningless without the process's start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProcessId(pub i32);
 
@@ -18,8 +18,8 @@ impl fmt::Display for ProcessId {
     }
 }
 
-/// When a process started, in the kernel's clock ticks (1/100 s) since boot. With the process id and
-/// the boot id it names one process for good.
+/// When a process started, in the kernel's clock ticks (1/100 s) since boot. Together with the PID and the boot ID, it
+/// identifies a process uniquely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StartTicks(pub u64);
 
@@ -27,7 +27,7 @@ pub struct StartTicks(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Postmaster {
     pub pid: ProcessId,
-    /// Its start, which tells it from a later process with the same id.
+    /// The start time, which distinguishes the process from a later one with the same PID.
     pub start: StartTicks,
 }
 
@@ -35,113 +35,114 @@ pub struct Postmaster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestNumber(pub u64);
 
-/// What a client may ask of the guard.
+/// A request from a client to the guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Registers this connection as the daemon's; the one before is a daemon no more. Changes no
-    /// deadline. Subscribes to notices.
+    /// Registers this connection as the daemon's, replacing the previous one, and subscribes it to notices. No deadline
+    /// changes.
     Hello {
         /// Identity of the daemon whose grants will extend the deadline.
         incarnation: Incarnation,
     },
-    /// Subscribes this connection to notices, and looks for the postmaster now. Answered by a status.
+    /// Subscribes this connection to notices, and searches for the postmaster immediately. The reply is a status.
     Watch,
-    /// Arms for a term, or extends the deadline of the term armed for. Only from the daemon of the
-    /// last [`Request::Hello`].
+    /// Arms the guard for a term, or extends the deadline of the current term. Accepted only from the daemon of the last
+    /// [`Request::Hello`].
     Arm {
-        /// The term whose lease stands.
+        /// The term whose lease is valid.
         term: Term,
-        /// Until when the grants stand, by this host's boot-time clock.
+        /// Until when the grants are valid, by this host's boot-time clock.
         deadline: BootNanos,
         /// Identity of the daemon that asked for the grants.
         incarnation: Incarnation,
     },
-    /// Ends the guarding in good order: nothing is fenced any more until the next arming.
+    /// Stops guarding cleanly. Nothing is fenced until the guard is armed again.
     StandDown {
         why: String,
     },
-    /// Seals, kills and scans now. Answered when the first pass is over.
+    /// Seals, kills and scans immediately. The reply is sent when the first pass has finished.
     Fence {
         why: String,
     },
     SealOnly,
-    /// Ends the tenure of a term; refused unless sealed with no process left.
+    /// Ends the tenure of a term. Refused unless the data is sealed and no process is left.
     Release {
-        /// The term that ends, never to be armed again.
+        /// The term that ends. The guard can never be armed for it again.
         term: Term,
     },
     Status,
-    /// Ends a guard that its daemon started, so that a service manager's takes its place. The deadline stands.
+    /// Asks a guard that a daemon started to exit, so that a service manager's guard can replace it. The deadline remains in
+    /// force.
     MakeRoom,
 }
 
-/// The guard's answer to one request.
+/// The guard's reply to one request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done. To [`Request::Arm`]: a deadline at least as late as the asked one is held.
+    /// Success. For [`Request::Arm`], the guard holds a deadline at least as late as the requested one.
     Ok,
     Refused(Refusal),
     Status(Status),
-    /// The fence that was asked for has ended its first pass; [`FenceOutcome::is_complete`] says how.
+    /// The requested fence has finished its first pass. [`FenceOutcome::is_complete`] shows whether it succeeded.
     Fenced(FenceOutcome),
 }
 
 /// Why the guard refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// Another connection said hello later, or this one never did.
-    #[error("this connection is not the current daemon's: say hello first")]
+    /// Another connection sent `Hello` later, or this one never sent it.
+    #[error("this connection is not registered as the current daemon's: send Hello first")]
     NotCurrentDaemon,
-    /// The grants were asked by another daemon than the one registered.
-    #[error("the grants were asked by another incarnation than the registered one")]
+    /// The grants were requested by a daemon other than the registered one.
+    #[error("the lease was requested by a different daemon incarnation than the registered one")]
     OtherIncarnation,
     /// The term's tenure was fenced or released here.
-    #[error("the tenure of term {} has ended; only a higher term can be armed", ended.0)]
+    #[error("the lease of term {} has ended; the guard can be armed only for a higher term", ended.0)]
     TermEnded {
         /// Highest term that ended here.
         ended: Term,
     },
-    /// A higher term was armed already.
-    #[error("term {} was armed already; a lower one cannot be", highest.0)]
+    /// The guard has already been armed for a higher term.
+    #[error("the guard was already armed for term {} and cannot be armed for a lower term", highest.0)]
     TermLower {
-        /// Highest term ever armed here.
+        /// The highest term for which this guard was ever armed.
         highest: Term,
     },
-    /// Too little is left of the lease to fence inside it.
-    #[error("the deadline, less the reserve for fencing, has passed")]
+    /// Too little of the lease is left to complete a fence before it expires.
+    #[error("the deadline, minus the time reserved for fencing, has already passed")]
     DeadlinePassed { now: BootNanos },
-    /// The deadline is not that of any lease.
-    #[error("the deadline is further ahead than any lease lasts")]
+    /// The deadline is too far ahead to belong to any lease.
+    #[error("the deadline is further in the future than any lease lasts")]
     DeadlineTooFar,
-    /// An armed guard was told that there is no deadline, which counts as expired.
-    #[error("no deadline counts as expired: fencing")]
+    /// An armed guard received a request without a deadline, which counts as expired.
+    #[error("a missing deadline counts as expired: fencing PostgreSQL")]
     DeadlineLost,
-    /// Not sealed, so the tenure cannot end.
+    /// The data is not sealed, so the tenure cannot end.
     #[error("standby.signal is missing or could not be read: seal first")]
     NotSealed,
-    /// Processes are left, so the tenure cannot end.
-    #[error("{count} processes still work in the data directory: fence first")]
+    /// Processes are still running, so the tenure cannot end.
+    #[error("{count} processes are still running in the data directory: fence first")]
     ProcessesLeft {
-        /// How many; `u32::MAX` if they could not be counted.
+        /// The number of processes, or `u32::MAX` if they could not be counted.
         count: u32,
     },
-    /// The seal could not be written, or nobody knows yet whether it was.
+    /// The seal could not be written, or it is not yet known whether it was.
     #[error("cannot seal: {why}")]
     SealFailed { why: String },
-    /// A fence is under way.
-    #[error("a fence is under way and not complete")]
+    /// A fence is in progress.
+    #[error("a fence is still in progress")]
     FenceIncomplete,
-    /// It makes no room for another.
-    #[error("this guard stays: {why}")]
+    /// The guard does not exit in favour of another guard.
+    #[error("this guard keeps running: {why}")]
     Stays { why: String },
 }
 
-/// What the guard is about.
+/// The state of the guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuardState {
-    /// Not armed, or released: watches only.
+    /// Not armed, or released. The guard only watches.
     Idle,
-    /// Fences at the deadline, less the reserve.
+    /// The guard fences at the deadline minus the reserve.
     Armed {
         /// The term of the lease.
         term: Term,
@@ -149,16 +150,16 @@ pub enum GuardState {
         /// The daemon whose grants set the deadline.
         incarnation: Incarnation,
     },
-    /// Told to guard no more.
+    /// The guard was ordered to stop guarding.
     StoodDown { why: String },
-    /// Fenced, and keeping it so: what comes back unsealed is fenced again.
+    /// PostgreSQL was fenced and is kept fenced. An instance that comes back unsealed is fenced again.
     Fenced {
-        /// The term that ended; 0 if none was ever armed.
+        /// The term that ended, or 0 if the guard was never armed.
         term: Term,
-        /// Why it was fenced the first time.
+        /// The reason for the first fence.
         why: FenceReason,
         at: BootNanos,
-        /// The last pass's outcome; none while it is under way.
+        /// The outcome of the last pass, or `None` while the pass is in progress.
         outcome: Option<FenceOutcome>,
     },
 }
@@ -168,20 +169,20 @@ pub enum GuardState {
 pub enum FenceReason {
     Deadline {
         deadline: BootNanos,
-        /// How much later than planned the guard woke: a frozen host or process.
+        /// How much later than planned the guard woke up, because the host or the process was frozen.
         late: Nanos,
     },
-    /// Told that there is no deadline.
+    /// The guard received a request without a deadline.
     DeadlineLost,
-    /// The host stood still while armed; what ran meanwhile elsewhere is not known here.
+    /// The host was stalled while the guard was armed. The guard cannot know what happened on other hosts in the meantime.
     HostStalled {
-        /// For how long, as far as the clocks tell.
+        /// The duration of the stall, according to the clocks.
         stalled: Nanos,
     },
     Asked(String),
-    /// The seal went away although the tenure had ended.
+    /// The seal disappeared although the tenure had ended.
     SealLost,
-    /// The pass before left something undone.
+    /// The previous pass was incomplete.
     Incomplete,
 }
 
@@ -189,13 +190,13 @@ impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Deadline { late, .. } => {
-                write!(f, "the lease ran out (woke {late} after the planned time)")
+                write!(f, "the lease expired (the guard woke up {late} after the planned time)")
             }
             Self::DeadlineLost => f.write_str("the deadline was lost, which counts as expired"),
-            Self::HostStalled { stalled } => write!(f, "the host stood still for {stalled}"),
-            Self::Asked(why) => write!(f, "its daemon asks for it: {why}"),
-            Self::SealLost => f.write_str("the seal went away"),
-            Self::Incomplete => f.write_str("the pass before was incomplete"),
+            Self::HostStalled { stalled } => write!(f, "the host was stalled for {stalled}"),
+            Self::Asked(why) => write!(f, "the daemon requested it: {why}"),
+            Self::SealLost => f.write_str("the seal (standby.signal) was removed"),
+            Self::Incomplete => f.write_str("the previous attempt was incomplete"),
         }
     }
 }
@@ -203,45 +204,45 @@ impl fmt::Display for FenceReason {
 /// What one pass of the fence did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceOutcome {
-    /// Whether `standby.signal` is known to be there, flushed, or there is no PostgreSQL to seal.
+    /// Whether `standby.signal` is known to exist and be flushed, or there is no PostgreSQL data to seal.
     pub sealed: bool,
-    /// Why the seal is not known to be there.
+    /// Why the seal is not known to exist.
     pub seal_error: Option<String>,
     pub killed: u32,
-    /// Scans of `/proc` made.
+    /// The number of scans of `/proc`.
     pub scans: u32,
-    /// Processes left at the last scan; `u32::MAX` if it could not be made, or if it found none but too few
-    /// scans in a row were empty.
+    /// The number of processes left at the last scan. This is `u32::MAX` if the scan failed, or if it found none but too few
+    /// consecutive scans were empty.
     pub left: u32,
-    /// Those among `left` in uninterruptible sleep: not gone, and deaf to SIGKILL until they wake.
+    /// How many of `left` are in uninterruptible sleep. They still exist, and SIGKILL has no effect until they wake up.
     pub uninterruptible: u32,
     pub started: BootNanos,
     pub took: Nanos,
 }
 
 impl FenceOutcome {
-    /// Returns whether the seal stands and no process is left.
+    /// Returns whether the seal is in place and no process is left.
     pub const fn is_complete(&self) -> bool {
         self.sealed && self.left == 0
     }
 
-    /// Returns what is known of the processes left, in words.
+    /// Describes what is known about the remaining processes.
     pub fn describe_left(&self) -> String {
         match self.left {
-            u32::MAX => "whether processes are left is unknown".to_owned(),
+            u32::MAX => "it is unknown whether any processes are left".to_owned(),
             left => format!("{left} processes left"),
         }
     }
 }
 
-/// How things are.
+/// The guard's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// What the guard is about.
+    /// The state of the guard.
     pub state: GuardState,
     pub postmaster: Option<Postmaster>,
-    /// Whether `standby.signal` was there at the last look; none before the first, if it failed, or if there
-    /// was no PostgreSQL to seal.
+    /// Whether `standby.signal` existed at the last check. This is `None` before the first check, if the check failed, or if
+    /// there was no PostgreSQL data to seal.
     pub sealed: Option<bool>,
     /// Highest term fenced or released since the guard started; 0 for none.
     pub ended: Term,
@@ -258,27 +259,27 @@ impl Status {
     }
 }
 
-/// What the guard tells subscribed clients unasked.
+/// An unsolicited message from the guard to subscribed clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
-    /// The watched postmaster ended. Its backends may live on: this is not *confirmed down*.
+    /// The watched postmaster exited. Its backends may still be running, so this does not mean *confirmed down*.
     PostmasterGone {
         postmaster: Postmaster,
-        /// When the guard learnt it.
+        /// When the guard detected the exit.
         at: BootNanos,
     },
-    /// A postmaster is there, and watched.
+    /// A postmaster is running and is being watched.
     PostmasterSeen {
         postmaster: Postmaster,
     },
     FenceStarted {
         why: FenceReason,
     },
-    /// A pass of the fence ended; sent for the first pass, and when the outcome changes.
+    /// A pass of the fence has finished. Sent for the first pass, and whenever the outcome changes.
     Fenced {
         outcome: FenceOutcome,
     },
-    /// `standby.signal` went away after the fence; it is put back, and what runs is killed.
+    /// `standby.signal` disappeared after the fence. The guard restores it and kills any running processes.
     SealLost,
 }
 
@@ -286,15 +287,21 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PostmasterGone { postmaster, .. } => {
-                write!(f, "the guard saw the end of the postmaster, process {}", postmaster.pid)
+                write!(f, "the guard detected that the postmaster, process {}, has exited", postmaster.pid)
             }
             Self::PostmasterSeen { postmaster } => {
-                write!(f, "the guard watches the postmaster, process {}", postmaster.pid)
+                write!(f, "the guard is watching the postmaster, process {}", postmaster.pid)
             }
-            Self::FenceStarted { why } => write!(f, "the guard fences: {why}"),
-            Self::Fenced { outcome } if outcome.is_complete() => f.write_str("the guard has fenced"),
-            Self::Fenced { outcome } => write!(f, "the guard goes on fencing: {}", outcome.describe_left()),
-            Self::SealLost => f.write_str("the seal went away after the fence; the guard puts it back"),
+            Self::FenceStarted { why } => write!(f, "the guard is fencing PostgreSQL: {why}"),
+            Self::Fenced { outcome } if outcome.is_complete() => {
+                f.write_str("the guard has fenced PostgreSQL")
+            }
+            Self::Fenced { outcome } => {
+                write!(f, "the guard is still fencing PostgreSQL: {}", outcome.describe_left())
+            }
+            Self::SealLost => f.write_str(
+                "the seal (standby.signal) was removed after the fence; the guard is restoring it",
+            ),
         }
     }
 }
@@ -302,9 +309,9 @@ impl fmt::Display for Notice {
 /// One frame from the guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuardFrame {
-    /// Answers one request of this connection.
+    /// The reply to one request of this connection.
     Reply { number: RequestNumber, reply: Reply },
-    /// Told unasked.
+    /// An unsolicited notice.
     Notice(Notice),
 }
 

@@ -1,5 +1,5 @@
-//! The guard's machine: what a request, an instant or a fact about processes means for the deadline
-//! (L6 to L8). Pure: no clock, no I/O; the loop in `run` performs what it returns.
+//! The guard's state machine. It decides what a request, the current time or a fact about processes means for the deadline (L6
+//! to L8). It is pure, with no clock and no I/O. The loop in `run` performs the actions that it returns.
 
 use super::facts::{Action, Asker, ClientId, Input};
 use super::protocol::{
@@ -11,29 +11,29 @@ use crate::events::{Incarnation, Term};
 use crate::prelude::*;
 use pgfo_replay::BootNanos;
 
-/// Furthest a deadline may lie ahead. A lease lasts seconds; what is minutes ahead is a mistake in
-/// arithmetic or another boot's clock, and would leave PostgreSQL unguarded.
+/// The furthest that a deadline may lie in the future. A lease lasts seconds. A deadline that is minutes ahead comes from an
+/// arithmetic error or another boot's clock, and would leave PostgreSQL unguarded.
 pub const ARM_AHEAD_MAX: Nanos = Nanos(600 * 1_000_000_000);
-/// A standstill of the host that fences at once while armed. Shorter ones are the ordinary steps of
-/// clock synchronisation, which must not fence a healthy primary.
+/// A host stall of this length makes an armed guard fence immediately. Shorter differences are ordinary steps of clock
+/// synchronisation, which must not fence a healthy primary.
 pub const STALL_MAX: Nanos = Nanos::from_millis(1_000);
-/// Pause between passes of a fence that is not complete.
+/// The delay between passes of an incomplete fence.
 pub const FENCE_RETRY: Nanos = Nanos::from_millis(200);
 
-/// What a guard answers for, as the one after it has to know it.
+/// The deadline that a guard is responsible for, in the form that the next guard needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
     pub term: Term,
     pub incarnation: Incarnation,
-    /// The end of its lease.
+    /// The end of the lease.
     pub deadline: BootNanos,
-    /// Whether a fence was under way, which nobody's word ends.
+    /// Whether a fence was in progress. Nothing that the daemon saves cancels such a fence.
     pub fences: bool,
 }
 
 impl Held {
-    /// Returns what the next guard answers for, if the daemon said this while there was none: the end of its lease, or 0 once
-    /// that tenure was over.
+    /// Returns what the next guard is responsible for, given what the daemon saved while there was no guard. The daemon saves
+    /// the end of its lease, or 0 once that tenure has ended.
     pub fn as_said(self, said: Option<Self>) -> Option<Self> {
         match said.filter(|s| !self.fences && s.incarnation == self.incarnation && s.term >= self.term) {
             Some(said) if said.deadline == BootNanos(0) => None,
@@ -48,15 +48,15 @@ impl Held {
 pub struct Machine {
     reserve: Nanos,
     state: GuardState,
-    /// Highest term ever armed: arming never goes back.
+    /// The highest term ever armed. The guard is never armed for a lower one.
     highest: Term,
     /// Highest term whose tenure ended (L8).
     ended: Term,
-    /// The log whose terms these are.
+    /// The event log to which these terms belong.
     terms_of: Option<Incarnation>,
     /// The connection and incarnation of the last hello.
     daemon: Option<(ClientId, Incarnation)>,
-    /// Who waits for the fence under way.
+    /// The client that is waiting for the current fence.
     fence_asker: Option<Asker>,
     /// When the next pass of an incomplete fence is due.
     retry_at: BootNanos,
@@ -84,7 +84,7 @@ impl Machine {
         }
     }
 
-    /// Goes on where the guard before was killed, or renewed itself.
+    /// Continues from the state in which the previous guard was killed or replaced its executable.
     pub fn inherit(&mut self, left: Held) {
         let Held { term, incarnation, deadline, fences } = left;
         self.highest = term;
@@ -93,13 +93,13 @@ impl Machine {
         self.state = GuardState::Armed { term, deadline, incarnation };
     }
 
-    /// Returns what this guard answers for, for the one after it.
+    /// Returns what this guard is responsible for, to be stored for the next guard.
     pub fn held(&self) -> Option<Held> {
         match self.state {
             GuardState::Armed { term, deadline, incarnation } => {
                 Some(Held { term, incarnation, deadline, fences: self.goes_on })
             }
-            // Due since it began, and at once.
+            // The deadline is the time at which the fence began, so the next guard fences immediately.
             GuardState::Fenced { term, at, .. } if self.fence_is_open() => Some(Held {
                 term,
                 incarnation: self.terms_of.unwrap_or_default(),
@@ -110,13 +110,13 @@ impl Machine {
         }
     }
 
-    /// Returns what the guard is about.
+    /// Returns the state of the guard.
     #[must_use]
     pub const fn state(&self) -> &GuardState {
         &self.state
     }
 
-    /// Returns the connection of the current daemon, the last to be dropped for want of room.
+    /// Returns the connection of the current daemon, which is the last to be dropped when there are too many.
     pub fn daemon_client(&self) -> Option<ClientId> {
         self.daemon.map(|(client, _)| client)
     }
@@ -132,8 +132,7 @@ impl Machine {
         }
     }
 
-    /// Takes one input at `now` and appends what is to be done. An expired deadline comes before
-    /// whatever the input is.
+    /// Processes one input at `now` and appends the resulting actions. An expired deadline is handled before any input.
     pub fn step(&mut self, now: BootNanos, input: Input, out: &mut Vec<Action>) {
         self.expire(now, out);
         match input {
@@ -152,7 +151,7 @@ impl Machine {
         }
     }
 
-    /// When the fence begins if nobody extends the lease.
+    /// Returns when the fence begins unless the lease is extended.
     const fn planned(&self, deadline: BootNanos) -> BootNanos {
         BootNanos(deadline.0.saturating_sub(self.reserve.0))
     }
@@ -175,10 +174,10 @@ impl Machine {
     fn begin_fence(&mut self, now: BootNanos, why: FenceReason, out: &mut Vec<Action>) {
         let by = match self.state {
             GuardState::Armed { deadline, .. } => Some(deadline),
-            // Nobody counts on a deadline: PostgreSQL gets its whole grace.
+            // No member relies on a deadline, so PostgreSQL gets the full grace period.
             _ => Some(now.plus_nanos(self.reserve.0)),
         };
-        // A fence ends every tenure known here, also one that was stood down from.
+        // A fence ends every tenure known here, including one from which the guard had stood down.
         self.ended = self.ended.max(self.highest);
         self.state = GuardState::Fenced { term: self.ended, why: why.clone(), at: now, outcome: None };
         out.push(Action::Notify(Notice::FenceStarted { why: why.clone() }));
@@ -191,7 +190,7 @@ impl Machine {
         {
             *outcome = None;
         }
-        // Not due again before this pass has ended, however long it takes.
+        // The next pass is not due before this one has finished, however long that takes.
         self.retry_at = BootNanos(u64::MAX);
         out.push(Action::Fence { why, by: None });
     }
@@ -304,7 +303,7 @@ impl Machine {
         if registered != incarnation {
             return Err(Refusal::OtherIncarnation);
         }
-        // Terms are counted by a log: one that was begun anew starts from 1 again, once every log is lost.
+        // Terms are counted per event log. Once every log is lost, a new log starts again from term 1.
         if self.terms_of != Some(incarnation) && !matches!(self.state, GuardState::Armed { .. }) {
             self.terms_of = Some(incarnation);
             (self.highest, self.ended) = (Term(0), Term(0));
@@ -332,7 +331,7 @@ impl Machine {
         if let Some(held) = held
             && deadline <= held
         {
-            // A lease once proven to last until `held` does so: deadlines never move backwards.
+            // A lease that was proven to last until `held` still does. Deadlines never move backwards.
             return Ok(());
         }
         if self.planned(deadline) <= now {
@@ -369,11 +368,12 @@ impl Machine {
             return Reply::Refused(Refusal::FenceIncomplete);
         }
         if term < self.highest {
-            // The later tenure goes on; the released one had ended with its arming.
+            // The later tenure continues. The released tenure already ended when the later one was armed.
             self.ended = self.ended.max(term);
             return Reply::Ok;
         }
-        // A fence completed for this term has proven both; a read-only PostgreSQL may run since.
+        // A completed fence for this term has proven both conditions. A read-only PostgreSQL instance may have been started
+        // since.
         let fenced = matches!(self.state, GuardState::Fenced { .. });
         if !sealed {
             return Reply::Refused(Refusal::NotSealed);
@@ -407,7 +407,9 @@ impl Machine {
         if stalled >= STALL_MAX {
             self.begin_fence(now, FenceReason::HostStalled { stalled }, out);
         } else {
-            out.push(Action::Log(format!("the clocks moved apart by {stalled}; going on")));
+            out.push(Action::Log(format!(
+                "the host's clocks diverged by {stalled}; continuing without a fence"
+            )));
         }
     }
 

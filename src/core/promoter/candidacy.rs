@@ -1,5 +1,5 @@
-//! A candidacy, once everybody is asked to freeze: compare, ask for votes, win, lose, give up (E2, E5, E6,
-//! E7). It never promotes.
+//! A candidacy, from the point where all members have been asked to freeze: compare positions, request votes, and win, lose or
+//! give up (E2, E5, E6, E7). This module never promotes.
 
 use super::candidate::{FreezeAnswer, Phase, YIELDS_MAX};
 use super::lease::counts_until;
@@ -14,13 +14,13 @@ use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
 impl Promoter {
-    /// H4: the deadline may fire early, and what it finds is not its business then.
+    /// H4: the deadline may fire early, and must not decide anything in that case.
     pub(super) fn has_waited_for_freezes(&self) -> bool {
         matches!(self.candidate.phase, Phase::Freezing { ends_at, .. } if self.now() >= ends_at)
     }
 
-    /// Once the own position is frozen and the others' are known, or waited for long enough: yield to
-    /// the better placed, or ask for votes.
+    /// Yields to a better placed member, or requests votes. It acts once this member's position is frozen, and the other
+    /// positions are known or the wait for them has timed out.
     pub(super) fn ask_for_votes(&self, out: &mut Vec<Event>) {
         let Phase::Freezing { term, ends_at, answers } = &self.candidate.phase else { return };
         if let Some(FreezeAnswer::Refused(why)) = answers.get(&self.view.me()) {
@@ -29,7 +29,8 @@ impl Promoter {
         if self.abandon_if_forbidden(out) {
             return;
         }
-        // Its vote was cast on where it stands: it must not get further, nor compete with whom it voted for.
+        // This member voted for another candidate based on its current position. It must neither advance that position nor
+        // compete with that candidate.
         if let Some(v) = self.vote_for_another(*term) {
             let why = Refusal::VotedInTerm { term: v.ask.term, candidate: v.candidate };
             return self.abandon_refused(*term, self.view.me(), why, out);
@@ -42,8 +43,8 @@ impl Promoter {
             }
             return;
         };
-        // E7: it comes before this one, and has more soon: without it, what it has would be given up. The operator's word
-        // outweighs that.
+        // E7: a member that ranks before this one is catching up and will soon have more WAL. An election without that member
+        // would lose its WAL. The operator overrides this by naming a candidate.
         let streams = |a: &FreezeAnswer| matches!(a, FreezeAnswer::Refused(Refusal::CatchingUp));
         if let Some((member, _)) =
             answers.iter().find(|(_, answer)| !self.candidate.tries.named && streams(answer))
@@ -71,7 +72,7 @@ impl Promoter {
                 return out.push(decided(Decision::CatchUpOrdered { term: *term, from: to, until }));
             }
         }
-        // E14: so much WAL is not given up automatically, however often fetching it has failed.
+        // E14: this much WAL is never given up automatically, however often fetching it has failed.
         let lagging = self.view.electable().err().filter(|why| matches!(why, Unelectable::Lagging { .. }));
         let lagging = lagging.filter(|_| !self.candidate.tries.named);
         let source = || lagging.and(self.view.source_within_lag_max());
@@ -84,20 +85,21 @@ impl Promoter {
         self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
     }
 
-    /// E5: whether it gives way to a better placed member that says that it can be promoted. Not for ever: those may be
-    /// heard by too few. But no WAL is given up by standing beside it: it has no more, or what it has more can be streamed
-    /// from it first (E7).
+    /// E5: returns whether this member yields to a better placed member that reports being electable. It does not yield
+    /// forever, because too few voters may be able to reach that member. However, running against that member must lose no WAL:
+    /// either that member has no more WAL, or the extra WAL can be streamed from it first (E7).
     fn gives_way(&self, own: Option<Position>, theirs: Position) -> bool {
         let in_vain = self.candidate.tries.yields >= YIELDS_MAX;
         let gives_up_nothing = |own: Position| {
             theirs.lineage == own.lineage && (theirs.lsn <= own.lsn || !self.candidate.tries.accepts_loss)
         };
-        // G4: the primary's PostgreSQL ended once all that stream from it had everything. Who streams from one of those misses a
-        // little, at most.
+        // G4: the primary stopped only after all of its direct standbys had all WAL. A cascaded standby lacks at most a
+        // little.
         !((in_vain || self.is_successor()) && own.is_some_and(gives_up_nothing))
     }
 
-    /// The best frozen member: of those that can be promoted and precede this one, or else of those that can't.
+    /// Returns the best frozen member among those that are electable and precede this member. If there is none, returns the
+    /// best of those that are not electable.
     fn better(
         &self,
         own: Position,
@@ -112,10 +114,10 @@ impl Promoter {
                 continue;
             };
             let can = electable.is_ok() && !self.view.is_being_removed(*member);
-            // The operator's word does not outweigh a newer line of history: nobody would vote for the older one, and
-            // whoever freezes for it in vain does not stand meanwhile.
+            // Being named by the operator does not override a newer timeline history. No voter would vote for the older
+            // history, and a member that freezes for such a candidate does not run for election in the meantime.
             let insists = position.lineage == own.lineage && self.candidate.tries.named;
-            // One that can't be promoted matters only for the WAL it has: the caller looks whether that is more.
+            // A member that is not electable matters only for its WAL. The caller checks whether it has more.
             let ahead =
                 !can || precedes(*member, Some(*position), *theirs, me, Some(own), priority) && !insists;
             let beats = best.is_none_or(|(m, p, pr, c)| {
@@ -152,11 +154,11 @@ impl Promoter {
 
     pub(super) fn win(&self, out: &mut Vec<Event>) {
         let Phase::Standing { ask, kind, granted, ends_at, .. } = &self.candidate.phase else { return };
-        // A vote that comes late may meet one that its voter forgot (M1).
+        // A late vote may conflict with another vote by a voter that has forgotten the first (M1).
         if self.orders.fencing || self.now() >= *ends_at {
             return;
         }
-        // L6: the guard that a win arms was told, or is about to be told, to stand down.
+        // L6: a win would arm the guard, which has been or is about to be ordered to stand down.
         if self.departure.leaving || self.departure.pausing.is_some() {
             return;
         }
@@ -167,12 +169,13 @@ impl Promoter {
         if self.abandon_if_forbidden(out) {
             return;
         }
-        // Its own voter may be silent yet (L4): it wins by the others' votes, and is promoted once it has granted, too.
+        // This member's own voter may still be in its silence after a restart (L4). The member then wins with the others'
+        // votes, and is promoted once its own voter has granted too.
         let until = match self.granted_until() {
             BootNanos(0) => counts_until(ask),
             until => until,
         };
-        // E8: an incumbent's votes may have come so late that they are no lease any more.
+        // E8: an incumbent's votes may have arrived so late that the lease from them has already expired.
         if self.view.leases() && until <= self.now() {
             return;
         }
@@ -191,11 +194,13 @@ impl Promoter {
 
     pub(super) fn lose(&self, out: &mut Vec<Event>) {
         let Phase::Standing { ask, refused, kind, granted, .. } = &self.candidate.phase else { return };
-        // E7, as in `ask_for_votes`: the others' votes would give up what it has soon.
+        // E7, as in `ask_for_votes`: winning with the other votes would lose the WAL that the refusing voter expects to be
+        // available soon.
         let waits = *kind == CandidacyKind::Failover && !self.candidate.tries.named;
         let more_soon = |why: &Refusal| matches!(why, Refusal::CatchingUp | Refusal::MoreWalElsewhere { .. });
         let streams = waits && refused.values().any(more_soon);
-        // As there, too: its voter may have voted for another on the very news that had it ask.
+        // Also as in `ask_for_votes`: this member's voter may have voted for another candidate on the same observation that
+        // triggered the vote request.
         let competes = self.vote_for_another(ask.term).is_some();
         if streams || competes {
             return self.give_up(ask, granted, refused, out);
@@ -242,8 +247,8 @@ impl Promoter {
     }
 }
 
-/// E5: whether one member comes before another: position, then priority, then name. Members are
-/// numbered in the order of their names.
+/// E5: returns whether one member ranks before another, by position, then priority, then name. Members are numbered in the
+/// order of their names.
 pub(in crate::core) fn precedes(
     one: MemberId,
     one_position: Option<Position>,

@@ -1,16 +1,16 @@
-//! The candidate: where its attempt at an election stands, and what takes it from one phase to the next. It decides nothing.
+//! The candidate's state: the phase of its election attempt, and the transitions between phases. This module decides nothing.
 //!
 //! | phase | waits for | the rules that end it | what they decide, and the next phase |
 //! | --- | --- | --- | --- |
 //! | `Idle` | a primary that is down | `open` | `TestimonyRequested`: `Asking` |
-//! | `Asking` | answers to the pre-vote (E1) | `plan` | `ElectionPlanned`: `Planned` |
-//! | `Planned` | promises that run out, and better ranks (E5) | `stand` | `CandidacyOpened`: `Freezing` |
+//! | `Asking` | pre-vote responses (E1) | `plan` | `ElectionPlanned`: `Planned` |
+//! | `Planned` | promises to expire, and better ranked members (E5) | `stand` | `CandidacyOpened`: `Freezing` |
 //! | `Freezing` | the members' positions (E2) | `ask_for_votes` | `VoteRequested`: `Standing`; `CatchUpOrdered`: `CatchingUp` |
 //! | `Standing` | votes (E6) | `win`, `lose` | `ElectionWon`: `Promoting`; `CatchUpOrdered`: `CatchingUp` |
 //! | `Promoting` | its guard, then PostgreSQL (E8) | `go_on_promoting`, `announce` | `PrimaryAnnounced`: `Idle` |
 //! | `CatchingUp` | WAL of a better placed member (E7) | | `Idle`, once it ends |
 //!
-//! `ElectionAbandoned`, `CandidacyYielded`, `CandidacyWithheld` and `LeaseReleased` lead back to `Idle` from anywhere.
+//! `ElectionAbandoned`, `CandidacyYielded`, `CandidacyWithheld` and `LeaseReleased` return to `Idle` from any phase.
 
 use super::heard;
 use super::lease::counts_until;
@@ -25,26 +25,27 @@ use crate::prelude::*;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// The time for answers to a pre-vote is doubled at most so often.
+/// The timeout for pre-vote responses is doubled at most this many times.
 const PATIENCE_MAX: u8 = 8;
 
-/// After so many yields in a row to members that did not win, this one stands, if no WAL is given up by it.
+/// After this many consecutive yields to members that did not win, this member runs for election itself, provided that no WAL
+/// is lost.
 pub(super) const YIELDS_MAX: u8 = 2;
 
-/// A withheld candidacy is looked at again after this many retries: nothing is lost by waiting.
+/// A withheld candidacy is reconsidered after this many retry intervals. Waiting loses nothing.
 const WITHHELD_RETRIES: u64 = 5;
 
-/// What was answered in a pre-vote, and when.
+/// The responses to a pre-vote, with the times at which they arrived.
 pub(super) type Answers = BTreeMap<MemberId, (BootNanos, Testimony)>;
 
-/// What a member answered to the request to freeze.
+/// A member's response to the freeze request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum FreezeAnswer {
     Frozen { position: Option<Position>, electable: Result<(), Unelectable>, priority: u32 },
     Refused(Refusal),
 }
 
-/// Where an attempt at an election stands.
+/// The phase of an election attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Phase {
     #[default]
@@ -72,7 +73,7 @@ pub(super) enum Phase {
     },
     Promoting {
         term: Term,
-        /// Asked for by nobody: a checkpoint has to be written again as it was read.
+        /// No rule reads this field. It remains because a checkpoint must be written back exactly as it was read.
         kind: CandidacyKind,
         armed: bool,
         ordered: bool,
@@ -83,47 +84,49 @@ pub(super) enum Phase {
     },
 }
 
-/// What a candidate remembers of its earlier tries in this outage.
+/// The candidate's memory of its earlier attempts in this outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Tries {
-    /// The operator named this member: it may stand though manual or of priority 0.
+    /// The operator named this member, so it may run for election even in manual mode or with priority 0.
     pub(super) named: bool,
-    /// A better placed member yielded nothing: the next candidacy accepts a loss (E7).
+    /// No WAL could be fetched from a better placed member, so the next candidacy accepts a loss (E7).
     pub(super) accepts_loss: bool,
-    /// A voter whose line of history is not known has more bytes, which nobody can stream: the next candidacy accepts
-    /// their loss (E7). The request has one word for both: who knows its line takes it for `accepts_loss`.
+    /// A voter with an unknown timeline history has more bytes of WAL, which no member can stream, so the next candidacy
+    /// accepts their loss (E7). The vote request has one flag for both cases: a voter that knows its timeline history reads the
+    /// flag as `accepts_loss`.
     pub(super) accepts_unknown: bool,
-    /// How often in a row this member yielded without a winner (E5).
+    /// The number of consecutive yields that produced no winner (E5).
     pub(super) yields: u8,
-    /// How often the time for answers to a pre-vote was doubled, since connected members did not answer in it (E1).
+    /// How many times the timeout for pre-vote responses was doubled because connected members did not respond in time (E1).
     pub(super) patience: u8,
-    /// Since when a better placed standby is waited for that was just started (E5); kept until another leads, so that
-    /// nobody is waited for twice.
+    /// When this member began to wait for a better placed standby that had just started (E5). It is kept until another member
+    /// is the primary, so that the wait does not happen twice.
     pub(super) waited_since: Option<BootNanos>,
-    /// Another candidate yielded to this member: no waiting for its rank.
+    /// Another candidate yielded to this member, so this member skips the delay for its rank.
     pub(super) preferred: bool,
-    /// The reason that was last told for not standing.
+    /// The last reported reason for not running for election.
     pub(super) withheld: Option<Unelectable>,
 }
 
-/// The machine.
+/// The candidate's state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
     pub(super) phase: Phase,
-    /// No attempt before this.
+    /// The earliest time for the next attempt.
     pub(super) retry_at: BootNanos,
     pub(super) tries: Tries,
-    /// The highest term that this member opened: it stands but once in a term, so that the end of a candidacy
-    /// is the end of that one (L8).
+    /// The highest term that this member opened. A member runs only once per term, so the end of a candidacy identifies exactly
+    /// one candidacy (L8).
     pub(super) opened: Option<Term>,
-    /// The term that this process last asked for votes in, until it won it or told that it no longer stands (L8).
+    /// The term in which this process last requested votes, until it wins that term or notifies the voters that it has
+    /// withdrawn (L8).
     pub(super) asked_in: Option<Term>,
-    /// The roster that the last adoption asked for: what was voted on is what is registered (M1).
+    /// The roster in the last adoption's vote request. The roster that is registered must be the one that was voted on (M1).
     pub(super) asked_roster: Option<Box<Roster>>,
 }
 
 impl Candidate {
-    // ---- what is observed ----------------------------------------
+    // ---- observations --------------------------------------------
 
     pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
         if let Some((from, message)) = heard(observation) {
@@ -173,7 +176,8 @@ impl Candidate {
         let released = l.released >= l.announced_term();
         let primary = l.primary();
         let confirmed = l.verdict == Verdict::ConfirmedDown;
-        // It refuses for what this member knows to be over, and will freeze as soon as it knows, too.
+        // The voter refuses for a reason that this member knows to be outdated. The voter will freeze as soon as it learns
+        // that too.
         let passes = |why: &Refusal| match why {
             Refusal::PromiseStands { holder, .. } => released && Some(*holder) == primary,
             Refusal::SeesPrimary(_) => confirmed,
@@ -199,7 +203,7 @@ impl Candidate {
             {
                 answers.insert(from, FreezeAnswer::Refused(*why));
             }
-            // E7: it comes too late to be waited for, but not to be heeded.
+            // E7: this refusal arrived after the wait for freezes had ended, but it can still be taken into account.
             (
                 Message::FreezeRefused { term, nonce: n, why: why @ Refusal::CatchingUp },
                 Phase::Standing { ask, granted, refused, .. },
@@ -224,7 +228,7 @@ impl Candidate {
         }
     }
 
-    /// The operator's word counts for the election at hand, not for one in weeks.
+    /// Records that the operator named this member. That applies only to the current election, not to one weeks later.
     fn name_it(&mut self, l: &MemberView, vouched: bool) {
         if naming_forbidden(l, vouched).is_some() {
             return;
@@ -237,13 +241,13 @@ impl Candidate {
         self.retry_at = at;
     }
 
-    /// A pause before the next attempt, different for each member, so that they do not collide.
+    /// Returns the time of the next attempt. The delay differs between members, so that their attempts do not collide.
     fn next_retry(l: &MemberView) -> BootNanos {
         let spread = u64::from(l.me().0) * l.settings.rank_delay.0;
         l.after(Nanos(l.settings.retry_interval.0 + spread))
     }
 
-    // ---- what is decided -----------------------------------------
+    // ---- decisions -----------------------------------------------
 
     pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
         let me = l.me();
@@ -267,7 +271,7 @@ impl Candidate {
             }
             Decision::CandidacyWithheld { why, .. } => {
                 self.tries.withheld = Some(*why);
-                // A PostgreSQL that starts may be the one that the others wait for (E5).
+                // A PostgreSQL instance that is starting may be the one that the other members wait for (E5).
                 let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled);
                 // Under heavy load, the next probe may show that the lag was only the age of the last one.
                 let lags = matches!(why, Unelectable::Lagging { .. });
@@ -281,17 +285,18 @@ impl Candidate {
                 if matches!(why, NoElection::BetterStarts { .. }) {
                     self.tries.waited_since = self.tries.waited_since.or(Some(l.now));
                 }
-                // What it waits for costs an outage: it looks again soon.
+                // This wait prolongs the outage, so check again soon.
                 self.idle_until(l.after(Nanos(l.settings.retry_interval.0 / 4)));
             }
             Decision::ElectionAbandoned { why, term } => {
-                // G4: the others let a successor stand first, for a while. It may have asked before they knew that it can.
+                // G4: the other members let a successor run first, but only for a while. The successor may have sent its
+                // pre-vote before they knew that it can run.
                 let soon = term.is_none() && l.successor() == Some(me);
                 let at = if soon { l.after(l.settings.rank_delay) } else { Self::next_retry(l) };
                 self.idle_until(at);
                 self.tries.preferred = false;
                 self.tries.accepts_unknown |= meets_unknown_line(why);
-                // It may be streamed now, what could not be then (E7).
+                // WAL that could not be streamed earlier may be available now (E7).
                 self.tries.accepts_loss &= !meets_wal_to_stream(l, why);
                 self.tries.patience += u8::from(self.answers_came_late(l, why));
             }
@@ -306,8 +311,8 @@ impl Candidate {
             }
             Decision::VoteRequested(ask) => {
                 let mut ends_at = l.after(l.settings.freeze_timeout);
-                // The votes are the lease that it promotes under: one that comes later wins nothing. An incumbent has its own;
-                // within a pause nobody fences at the end of that one (M3).
+                // The votes are the lease under which the winner promotes, so a vote that arrives after that lease has ended
+                // is useless. An incumbent has its own lease, but during a pause nothing fences it when that lease ends (M3).
                 if !l.lease_stands() || l.pause_protects() {
                     ends_at = ends_at.min(counts_until(&ask.ask));
                 }
@@ -319,7 +324,7 @@ impl Candidate {
                     refused: BTreeMap::new(),
                 };
             }
-            // The request names the process that made it.
+            // The request identifies the process that made it.
             Decision::VoteGranted { ask: asked, .. } => {
                 if let Phase::Standing { ask, granted, .. } = &mut self.phase
                     && *ask == **asked
@@ -356,7 +361,7 @@ impl Candidate {
                     *ordered = true;
                 }
             }
-            // One that is learned late, of a winner before the newest, is history.
+            // An announcement that arrives late, of a winner older than the newest, only adds to the history.
             Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
                 if a.term == l.announced_term() =>
             {
@@ -369,7 +374,7 @@ impl Candidate {
                 let at = Self::next_retry(l);
                 self.idle_until(at);
             }
-            // E2, E6: this member froze for another's term: its own lower one is over.
+            // E2, E6: this member froze for another candidate's term, which ends its own candidacy in a lower term.
             Decision::FreezePromised { term, candidate, .. } if *candidate != me => {
                 let ends = match self.term_stood_in() {
                     Some(own) => own < *term,
@@ -382,7 +387,8 @@ impl Candidate {
             }
             Decision::VerdictChanged { to, evidence, .. } if !to.is_down() => {
                 let Tries { preferred, waited_since, .. } = self.tries;
-                // A sign of life is no primary that is back: with each one, the others would be waited for anew (E5).
+                // A sign of life does not mean that the primary is back. Otherwise each sign of life would restart the wait
+                // for the other members (E5).
                 let back = matches!(evidence, Some(ProbeReport::Answered(_)));
                 let waited_since = waited_since.filter(|_| !back);
                 self.tries = Tries { preferred, waited_since, ..Tries::default() };
@@ -391,15 +397,16 @@ impl Candidate {
         }
     }
 
-    /// How long answers to a pre-vote, and other members' freezes once the own one is made, are waited for (E1, E2): longer
-    /// where they came late before, up to what a freeze may take.
+    /// Returns the timeout for pre-vote responses, which also applies to the other members' freezes once this member has frozen
+    /// (E1, E2). It grows if responses were late before, up to the freeze timeout.
     fn patience(&self, l: &MemberView) -> Nanos {
         let least = l.settings.testimony_timeout;
         let most = l.settings.freeze_timeout.max(least);
         Nanos(least.0.saturating_mul(1 << self.tries.patience)).min(most)
     }
 
-    /// Whether too few testified in time, though others are connected, and there is more time to give them (E1).
+    /// Returns whether too few pre-vote responses arrived in time although other members are connected, and the timeout can
+    /// still grow (E1).
     fn answers_came_late(&self, l: &MemberView, why: &NoElection) -> bool {
         let NoElection::TooFewHoldItDown { silent, .. } = why else { return false };
         let connected = |m: &MemberId| l.peer(*m).is_some_and(|p| p.connected);
@@ -408,9 +415,9 @@ impl Candidate {
             && self.patience(l) < l.settings.freeze_timeout
     }
 
-    // ---- what others ask -----------------------------------------
+    // ---- queries -------------------------------------------------
 
-    /// The term of a candidacy that others were told of, and that is not won.
+    /// Returns the term of a candidacy that the other members were notified of and that is not won yet.
     pub(super) fn term_stood_in(&self) -> Option<Term> {
         match &self.phase {
             Phase::Freezing { term, .. } => Some(*term),
@@ -419,7 +426,7 @@ impl Candidate {
         }
     }
 
-    /// The highest term that testimonies told of.
+    /// Returns the highest term reported in pre-vote responses.
     pub(super) fn term_asked(&self) -> Term {
         match &self.phase {
             Phase::Asking { answers, .. } => {
@@ -435,7 +442,7 @@ impl Candidate {
     }
 }
 
-/// Whether a voter refused for bytes of which nobody knows how they got there (E3).
+/// Returns whether a voter refused because it has more WAL of an unknown timeline history (E3).
 fn meets_unknown_line(why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
     refused.iter().any(|(_, why)| match why {
@@ -444,7 +451,8 @@ fn meets_unknown_line(why: &NoElection) -> bool {
     })
 }
 
-/// Whether a voter that can't be promoted itself refused for bytes of this member's own line, which it may stream.
+/// Returns whether a voter that is not electable refused because it has more WAL of this member's timeline history. This member
+/// may stream that WAL.
 fn meets_wal_to_stream(l: &MemberView, why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
     let own = l.lineage;

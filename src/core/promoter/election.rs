@@ -1,4 +1,4 @@
-//! Standing for election: what moves it on, when it is opened, and what ends it (E1, E2, E5 to E10).
+//! Running for election: when a candidacy is opened, what advances it, and what ends it (E1, E2, E5 to E10).
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
@@ -90,7 +90,7 @@ impl Promoter {
             Decision::VoteGranted { candidate, .. } if *candidate == me => self.win(out),
             Decision::VoteRefused { candidate, .. } if *candidate == me => self.lose(out),
             Decision::ElectionWon { term, .. } => self.answer_win(*term, out),
-            // E11: after a restart, a promotion goes on only with fresh grants of its own term.
+            // E11: after a restart, a promotion continues only with fresh grants for its own term.
             Decision::LeaseExtended { .. } => self.go_on_promoting(out),
             _ => {}
         }
@@ -105,20 +105,20 @@ impl Promoter {
         out.push(decided(Decision::ElectionAbandoned { term, why }));
     }
 
-    /// This member's vote for another candidate, in that term or above.
+    /// Returns this member's vote for another candidate in `term` or a later term.
     pub(super) fn vote_for_another(&self, term: Term) -> Option<Vote> {
         self.view.voted.filter(|v| v.candidate != self.view.me() && v.ask.term >= term)
     }
 
-    /// A member, this one perhaps, stands in the way of this candidacy before anybody was asked for a vote.
+    /// Abandons the candidacy because a member, possibly this one, blocks it before any vote was requested.
     pub(super) fn abandon_refused(&self, term: Term, by: MemberId, why: Refusal, out: &mut Vec<Event>) {
         let needed = self.view.quorum().needed_u8();
         let refused = vec![(by, why)];
         self.abandon(Some(term), NoElection::TooFewVotes { granted: vec![], refused, needed }, out);
     }
 
-    /// L8, for a candidacy: whoever promised with its vote need not wait it out. Not while a lease is held:
-    /// its grants are the same members' promises (E9).
+    /// L8, for a candidacy: notifies the voters, so that they need not wait for the promises that came with their votes to
+    /// expire. This is skipped while the member holds a lease, because the lease's grants are the same voters' promises (E9).
     fn close_candidacy(&self, term: Term, out: &mut Vec<Event>) {
         if self.view.tenure.is_none() || planted(Plant::ClosedUnderItsLease) {
             let nonce = self.view.process.nonce;
@@ -126,9 +126,9 @@ impl Promoter {
         }
     }
 
-    /// L8: another's win, a freeze for another's higher term (only who has no vote comes to that), or the end of the tenure
-    /// that stood above itself, ended the candidacy. Who voted for it would else go on refusing others, the winner's lease
-    /// included.
+    /// L8: closes a candidacy that was ended by another member's win, by a freeze for another candidate's higher term (which
+    /// only happens to a non-voter), or by the end of the tenure that sought re-election. Otherwise its voters would keep
+    /// refusing other requests, including the winner's lease.
     fn close_superseded(&self, out: &mut Vec<Event>) {
         let over = |asked: &Term| {
             self.candidate.term_stood_in() != Some(*asked) && !planted(Plant::SupersededUntold)
@@ -152,7 +152,7 @@ impl Promoter {
         }
     }
 
-    /// S9: a failover ends with the operator's word against it, or a pause. Returns whether it did.
+    /// S9: abandons a failover if the operator has forbidden it or a pause has begun. Returns whether it was abandoned.
     pub(super) fn abandon_if_forbidden(&self, out: &mut Vec<Event>) -> bool {
         let term = match &self.candidate.phase {
             Phase::Freezing { term, .. } => *term,

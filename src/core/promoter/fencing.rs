@@ -1,4 +1,4 @@
-//! Fences: when this member stops its PostgreSQL, or has it stopped, and gives up its tenure (L6, L8, L9, E8).
+//! Fencing: when this member has its PostgreSQL instance stopped and gives up its tenure (L6, L8, L9, E8).
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
@@ -6,20 +6,20 @@ use crate::core::{BootNanos, MemberView, Nanos, Plant, freeze_overdue, planted, 
 use crate::events::{Announcement, Decision, Event, FenceReason, Observation, ProbeReport, Term, Verdict};
 use crate::prelude::*;
 
-/// After a fence that can't have found the PostgreSQL which answers, no other for this many retries.
+/// After a fence that cannot have found the answering PostgreSQL instance, the next fence waits this many retry intervals.
 const UNSEEN_RETRIES: u64 = 30;
 
-/// How long a primary that was shown after all may ask for its lease, in heartbeats.
+/// The time, in heartbeats, that a primary has to obtain its lease after its previously unidentified instance was identified.
 const SHOWN_HEARTBEATS: u64 = 3;
 
-/// What was ordered and has not ended yet: a fence, or a freeze.
+/// The fence or freeze that was ordered and has not completed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Orders {
     pub(super) fencing: bool,
-    /// After a fence without success, no other before this.
+    /// The earliest time for the next fence after an unsuccessful one.
     pub(super) fence_again_at: BootNanos,
     pub(super) freezing: bool,
-    /// When the last of them was ordered.
+    /// When the last fence or freeze was ordered.
     pub(super) ordered_at: Option<BootNanos>,
 }
 
@@ -31,7 +31,7 @@ impl Orders {
                 self.freezing = false;
                 self.fence_again_at = match l.is_complete(outcome) {
                     true => BootNanos(0),
-                    // I2: whom no fence finds is not looked for all the time.
+                    // I2: do not scan constantly for an instance that no fence can find.
                     false if l.is_unshown() => l.after(Nanos(UNSEEN_RETRIES * l.settings.retry_interval.0)),
                     false => l.after(l.settings.retry_interval),
                 };
@@ -39,7 +39,7 @@ impl Orders {
             Observation::FreezeCompleted { .. } | Observation::CatchUpCompleted { .. } => {
                 self.freezing = false
             }
-            // Any report may be lost: what it would have ended has ended without success.
+            // Any report may be lost. An operation whose report is overdue counts as failed.
             Observation::HeartbeatDue { .. } => {
                 self.freezing &= !freeze_overdue(l, self.ordered_at);
                 if report_overdue(l, self.ordered_at) {
@@ -64,7 +64,7 @@ impl Orders {
                 self.freezing = true;
                 self.ordered_at = Some(l.now);
             }
-            // The actor does one thing after the other: what it begins ends what was under way.
+            // The actor performs one operation at a time, so starting an operation ends the previous one.
             Decision::PromotionOrdered { .. }
             | Decision::PromotionOrderedOf { .. }
             | Decision::CatchUpOrdered { .. }
@@ -90,8 +90,8 @@ impl Promoter {
         self.release_or_fence(term, FenceReason::LeaseExpired, out);
     }
 
-    /// L8: a tenure ends without a fence only if PostgreSQL is known to be a standby and no promotion of
-    /// that term can still be under way. "Not known to be writable" is not enough.
+    /// L8: a tenure ends without a fence only if PostgreSQL is known to be a standby and no promotion for that term can still
+    /// be in progress. "Not known to be writable" is not enough.
     pub(super) fn release_or_fence(&self, term: Term, why: FenceReason, out: &mut Vec<Event>) {
         if self.fence_blocked() {
             return;
@@ -99,7 +99,7 @@ impl Promoter {
         let standby = if planted(Plant::ReleasedThoughWritable) {
             !self.view.is_writable()
         } else {
-            // I2: what a stranger is says nothing of what would be fenced.
+            // I2: the state of an unidentified instance proves nothing about the instance that would be fenced.
             self.view.answer().is_some_and(|a| a.in_recovery) && !self.view.is_unshown()
         };
         if standby && self.view.promotion_ordered != Some(term) && !self.lease.repeated {
@@ -109,30 +109,30 @@ impl Promoter {
         }
     }
 
-    /// E8: failure or unknown outcome: fence.
+    /// E8: fences after a failure or an unknown outcome.
     pub(super) fn fence(&self, term: Term, why: FenceReason, out: &mut Vec<Event>) {
         if !self.fence_blocked() {
             out.push(decided(Decision::FenceOrdered { term, why }));
         }
     }
 
-    /// A fence is under way, or one just ended without success and is tried again a little later.
+    /// Returns whether a fence is in progress, or has just failed and will be retried shortly.
     pub(super) fn fence_blocked(&self) -> bool {
         self.orders.fencing || self.now() < self.orders.fence_again_at
     }
 
-    /// L9: a PostgreSQL out of recovery without a standing lease of this boot is stopped.
+    /// L9: stops a PostgreSQL instance that is out of recovery without a valid lease from this boot.
     pub(super) fn look_at_own(&self, out: &mut Vec<Event>) {
         let others_have = || {
             self.settings().others().any(|m| self.view.heartbeat(m).is_some_and(|h| h.announced.is_some()))
         };
-        // A log that may have forgotten may have forgotten that (S8).
+        // A log that was lost or rolled back may have forgotten that there is a history (S8).
         let l = &self.view;
         let has_history = l.announced_term().0 > 0 || l.tenure.is_some() || l.forgetful || others_have();
         if !self.view.is_writable() || !has_history || self.fence_blocked() || !self.view.leases() {
             return;
         }
-        // One of another cluster, which a mistyped port leads to, is nobody's to fence here.
+        // An instance of another cluster, reached through a mistyped port, must not be fenced from here.
         if l.is_unshown() && l.answer().map(|a| a.system_id) != l.system_id() {
             return;
         }
@@ -144,8 +144,8 @@ impl Promoter {
         out.push(decided(Decision::FenceOrdered { term, why: FenceReason::NoLease }));
     }
 
-    /// I2: the PostgreSQL that led from another directory has ended. Until that is known of all its processes, nobody is
-    /// elected beside it.
+    /// I2: the unidentified primary that ran in another directory has stopped. No other member is elected until all of its
+    /// processes are known to be gone.
     pub(super) fn look_for_stranger(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let led = l.primary() == Some(l.me()) && l.verdict != Verdict::ConfirmedDown && !l.pause_protects();
@@ -154,14 +154,14 @@ impl Promoter {
         }
     }
 
-    /// Whether no PostgreSQL runs here that could accept writes.
+    /// Returns whether no local PostgreSQL instance could accept writes.
     pub(super) fn is_vain(&self) -> bool {
         let l = &self.view;
         l.local.runs == Some(false) || l.answer().is_some_and(|a| a.in_recovery)
     }
 
-    /// M3: within its pause PostgreSQL ended, and is down or was started anew as a standby (L9): there is nothing left that
-    /// the pause protects, and nobody else may end it. The end of a fence may not have been heard.
+    /// M3: PostgreSQL stopped during this member's pause, and is down or was restarted as a standby (L9). The pause no longer
+    /// protects anything, and no other member may end it. The report of a completed fence may have been lost.
     pub(super) fn end_vain_pause(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let Some(term) = l.tenure.filter(|_| self.is_vain() && !l.hands_off()) else { return };
@@ -170,8 +170,8 @@ impl Promoter {
         }
     }
 
-    /// M3: the log that held the tenure is lost, the others wait within its pause, and PostgreSQL is down, or hangs and a
-    /// quorum holds it down: once nothing is left of it, that is said, and ends the pause.
+    /// M3: the log that held the tenure is lost, and the other members still wait in its pause. PostgreSQL is down, or hangs
+    /// and a quorum considers it down. The fence lets this member report that no process is left, which ends the pause.
     pub(super) fn end_forgotten_pause(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let (me, unsaid) = (l.me(), l.verdict != Verdict::ConfirmedDown);
@@ -182,7 +182,8 @@ impl Promoter {
         let waits = |m| l.heartbeat(m).and_then(|h| h.paused).is_some_and(|p| p.primary == me);
         let why = match l.local.runs {
             Some(false) => FenceReason::FoundDown,
-            // One that answers is a standby, or of another system: it hangs not, and protects nothing.
+            // An instance that answers is a standby or belongs to another system. It does not hang, and the pause protects
+            // nothing of it.
             _ if matches!(l.local.report, Some(ProbeReport::Answered(_))) => return,
             _ if l.verdict == Verdict::Unreachable && l.quorum_holds_down() => {
                 FenceReason::HungAndQuorumAgrees
@@ -195,8 +196,8 @@ impl Promoter {
     }
 
     /// L12: extensions are not flushed, so a restarted daemon may read an older lease than the one its guard holds. Returns the
-    /// instant from which the daemon acts on that lease: at once when the guard has answered or is lost, or when this process has
-    /// extended the lease, and otherwise one heartbeat after the start.
+    /// instant from which the daemon acts on the logged lease. That is immediately if the guard has answered or is lost, or if
+    /// this process has extended the lease. Otherwise it is one heartbeat after the start.
     pub(super) fn logged_lease_counts_from(&self) -> BootNanos {
         let known = self.lease.guard_present || self.lease.extended || self.view.unguarded_since.is_some();
         match known || planted(Plant::LoggedLeaseCounts) {
@@ -205,15 +206,16 @@ impl Promoter {
         }
     }
 
-    /// A restarted daemon first asks the guard which deadline it holds; the guard keeps it meanwhile.
+    /// A restarted daemon first asks the guard for its deadline. The guard enforces that deadline in the meantime.
     fn waits_for_guard(&self) -> bool {
         self.view.tenure.is_some()
             && !self.lease.guard_present
             && self.now().nanos_since(self.view.started_at) < self.settings().heartbeat_interval.0
     }
 
-    /// I2: no fence would find the PostgreSQL that leads, or it was shown a moment ago, after such a time: its lease, which was
-    /// not asked for, takes a heartbeat or two. Nobody is elected beside it meanwhile.
+    /// I2: returns whether no fence could find the running primary, or whether such a primary was identified only a moment ago.
+    /// It requested no lease while it was unidentified, and needs a heartbeat or two to get one. No other member is elected in
+    /// the meantime.
     pub(super) fn leads_unseen(&self) -> bool {
         let l = &self.view;
         let patience = SHOWN_HEARTBEATS * self.settings().heartbeat_interval.0;
@@ -221,13 +223,13 @@ impl Promoter {
         l.tenure == Some(l.announced_term()) && (shown || !l.sees_its_postgres())
     }
 
-    /// A PostgreSQL that does not answer its own daemon, and that a quorum holds down, is stopped at
-    /// once instead of at the lease's end.
+    /// Stops PostgreSQL immediately, instead of at the end of the lease, if it does not answer its own daemon and a quorum
+    /// considers it down.
     pub(super) fn give_in_to_quorum(&self, out: &mut Vec<Event>) {
-        // M3: a pause is for the time without a daemon. One that is back, and stays, ends what hangs.
+        // M3: a pause covers the time without a daemon. A daemon that is back and keeps running fences an instance that hangs.
         let away = self.departure.leaving || self.departure.pausing.is_some() || self.view.hands_off();
         let protected = self.view.pause_protects() && away;
-        // I1: what starts behind the seal writes nothing, and tells who it is as soon as it answers.
+        // I1: an instance that starts sealed writes nothing, and is identified as soon as it answers.
         let local = &self.view.local;
         let starts = self.view.is_unshown() && local.started_since_fence && local.sealed;
         let may = !self.orders.fencing && !protected && !starts;
@@ -238,7 +240,7 @@ impl Promoter {
         }
     }
 
-    /// A tenure below the newest winner's was to be fenced when this process, or the one before, ended.
+    /// Fences a tenure older than the newest winner's. Its fence was still due when this process or the previous one ended.
     pub(super) fn end_superseded(&self, out: &mut Vec<Event>) {
         let Some(winner) = self.view.announced() else { return };
         let newer = winner.term;

@@ -1,5 +1,4 @@
-//! Following the winner: a standby attaches to the announced primary, unless its data went past the
-//! fork.
+//! Following the winner: a standby attaches to the announced primary, unless its WAL extends past the fork.
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
@@ -12,11 +11,11 @@ use crate::prelude::*;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 
-/// A PostgreSQL without a receiver for so many heartbeats is not about to attach by itself.
+/// A standby that has had no WAL receiver for this many heartbeats is not about to attach by itself.
 const UNATTACHED_HEARTBEATS: u64 = 2;
 
-/// So long are winners waited for whom nobody told of, before a standby is refused without them; and at least so long
-/// as a slow disk may hold an answer back.
+/// The time to wait for the announcements of missing winners before a standby is refused without them. The wait is at least as
+/// long as a slow disk may delay a response.
 const DOUBT_HEARTBEATS: u64 = 10;
 const DOUBT_MIN: Nanos = Nanos::from_millis(10_000);
 
@@ -29,17 +28,17 @@ pub(super) struct Following {
     pub(super) refused: bool,
 }
 
-/// The follower: what it tried, and what it knows of the winner.
+/// The follower's state: its last attempt to follow, and its knowledge of the winner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
     pub(super) following: Option<Following>,
-    /// Since when the local standby has no WAL receiver.
+    /// Since when the local standby has had no WAL receiver.
     pub(super) unattached_since: Option<BootNanos>,
-    /// Since when the line of the local data can't be told, though it may yet be.
+    /// Since when the timeline history of the local data has been undetermined, although it may still become known.
     pub(super) doubt_since: Option<BootNanos>,
-    /// The winner whose PostgreSQL was last seen, by this process, to write.
+    /// The winner whose PostgreSQL instance this process last saw accepting writes.
     pub(super) seen_writing: Option<Term>,
-    /// The record of the last winner that was learned, or of the start.
+    /// The record of the most recently learned winner, or of the process start.
     pub(super) learned_in: Seq,
 }
 
@@ -55,7 +54,7 @@ impl Follower {
                 self.unattached_since = (a.in_recovery && !a.receiver).then_some(since);
             }
             Observation::ProbeCompleted { target, report, .. } if l.primary() == Some(*target) => {
-                // What was seen counts until the next look says otherwise, or nothing.
+                // The observation holds until the next probe contradicts it or gets no answer.
                 let writes = |w: &&Announcement| match report {
                     ProbeReport::Answered(a) => {
                         let line = (a.system_id, a.timeline);
@@ -79,7 +78,8 @@ impl Follower {
         }
     }
 
-    /// Whether somebody has heard this process since it learned what left it in doubt: with each heartbeat, it asks.
+    /// Returns whether any peer has heard from this process since it learned the fact that caused the doubt. The process
+    /// requests the missing history with each heartbeat.
     fn is_heard(&self, l: &MemberView) -> bool {
         l.settings.others().filter_map(|m| l.heartbeat(m)).any(|h| {
             let mark = h.heard_flushed.get(usize::from(l.me().0));
@@ -99,9 +99,9 @@ impl Follower {
             }
             Decision::AnnouncementAdopted(a) => {
                 self.learned_in = seq;
-                // What was in doubt may be told now, or by the next look.
+                // The doubt may be resolved now, or by the next probe.
                 self.doubt_since = None;
-                // One that is older than the newest may show where the data left.
+                // An announcement older than the newest may show where the data diverged.
                 let newest = a.term == l.announced_term();
                 self.following = self.following.filter(|f| !newest && !f.refused);
             }
@@ -119,7 +119,7 @@ impl Promoter {
                 self.confirm_frozen_line(*term, out);
                 self.follow(out);
             }
-            // R3: the WAL itself shows the line, where no WAL receiver does: it may have come from the archive.
+            // R3: without a WAL receiver, the WAL itself shows the timeline history. That WAL may have come from the archive.
             Observation::HistoryChecked(HistoryCheck::Matches { term }) => {
                 let view = &self.view;
                 let winner = view.announced().filter(|w| w.term == *term && view.lineage != Some(w.lineage));
@@ -127,7 +127,7 @@ impl Promoter {
                     out.push(decided(Decision::LineageConfirmed(winner.lineage)));
                 }
             }
-            // E3: it must not go on streaming from there either.
+            // E3: the standby must also stop streaming from there.
             Observation::FollowCompleted { term, outcome: FollowOutcome::Diverged { .. }, .. }
                 if self.view.announced().is_some_and(|w| w.term == *term) =>
             {
@@ -136,7 +136,7 @@ impl Promoter {
             Observation::FollowCompleted {
                 term, outcome: FollowOutcome::Streaming { timeline, .. }, ..
             } => {
-                // One that ended late followed an older winner.
+                // A late completion belongs to an attempt to follow an older winner.
                 if let Some(winner) = self.view.announced().filter(|w| w.term == *term) {
                     let new = self.view.lineage != Some(winner.lineage);
                     if winner.lineage.timeline == *timeline && winner.primary != self.view.me() && new {
@@ -148,12 +148,13 @@ impl Promoter {
         }
     }
 
-    /// E3: PostgreSQL may have gone over to a winner's line that was not confirmed yet. What proves that, whom it streams
-    /// from, ends with a restart of this daemon, or as it catches up from another standby.
+    /// E3: PostgreSQL may have switched to a winner's timeline that is not confirmed yet. The only evidence is the member that
+    /// it streamed from, and that evidence is lost when this daemon restarts or catches up from another standby.
     fn confirm_frozen_line(&self, term: Term, out: &mut Vec<Event>) {
         let l = &self.view;
         let line = l.frozen_position(term).map(|p| p.lineage).filter(|line| l.lineage != Some(*line));
-        // What a winner is promoted from stays as it was ordered, whatever ends late (E8).
+        // A winner's timeline history must stay as it was when the promotion was ordered, even if an operation completes late
+        // (E8).
         if let Some(line) = line.filter(|_| l.tenure.is_none()) {
             out.push(decided(Decision::LineageConfirmed(line)));
         }
@@ -165,7 +166,7 @@ impl Promoter {
         }
     }
 
-    /// E8: only after the announcement do others follow.
+    /// E8: the other members follow a winner only after its announcement.
     fn follow(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let Some(winner) = l.announced().filter(|a| a.primary != l.me()) else { return };
@@ -175,13 +176,14 @@ impl Promoter {
         if l.tenure.is_some() || self.orders.fencing {
             return;
         }
-        // Already there: told so by a process before this one, or set up, or rebuilt, by the operator.
+        // The standby already streams from the winner: a previous process ordered that, or the operator set it up or rebuilt
+        // it.
         let strange = l.lineage.is_none() && !l.diverged()
             || self.cannot_have_made(winner.lineage.timeline)
             || l.former_data_cannot_stream(winner);
         let there = strange && l.foreign_history.is_none() && l.streams_line_of(winner);
         if there {
-            // What its data is does not depend on whether an election goes on.
+            // The timeline history of the data does not depend on whether an election is in progress.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
         }
         if self.election_in_the_way() {
@@ -190,7 +192,7 @@ impl Promoter {
         let thaws = planted(Plant::ThawsForOldPrimary);
         let frozen = l.freeze.as_ref().is_some_and(|f| f.term <= winner.term || thaws);
         if l.freeze.is_some() && !frozen {
-            // E2: promised to attach to nobody but a winner of a higher term.
+            // E2: this member promised to attach only to a winner of a higher term.
             return;
         }
         if (there || l.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
@@ -205,27 +207,28 @@ impl Promoter {
         let right_timeline = answer.streaming && answer.timeline == Some(winner.lineage.timeline);
         let set_up = l.lineage.is_none() && right_timeline && !frozen;
         if set_up && l.before_any_fork() {
-            // It streams already, as the operator set it up: nothing is changed.
+            // The standby already streams as the operator set it up, so nothing is changed.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
             return;
         }
         if self.follower.following.is_some_and(|f| self.now() < f.due_at) {
             return;
         }
-        // E4: until replay has reached its end, a restarted standby under-reports how far it went.
+        // E4: until replay has reached the end of local WAL, a restarted standby reports too low a position.
         if !l.settled() {
             return;
         }
-        // E3: a freeze is under way, which tells where it stands, and whose line it is on.
+        // E3: a freeze is in progress, and will report the position and the timeline history.
         if self.orders.freezing {
             return;
         }
-        // E3: where the data left can't be told yet.
+        // E3: the point where the data diverged cannot be determined yet.
         if l.past_fork_bytes().is_none() && self.waits_in_doubt() {
             return;
         }
-        // E3: the last probe does not tell what its receiver got since, maybe from a member that was promoted and
-        // never announced: it is stopped and looked at before it is attached to another line.
+        // E3: the WAL receiver may have received more since the last probe, possibly from a member that was promoted and never
+        // announced. So the receiver is stopped and the position is checked before the standby attaches to another timeline
+        // history.
         let switches = l.lineage != Some(winner.lineage) && !l.diverged();
         if switches && l.frozen_at().is_none() {
             if !self.may_attach_yet() {
@@ -238,7 +241,7 @@ impl Promoter {
         let told = self.follower.following.is_some_and(|f| f.refused);
         let past_fork_bytes = l.past_fork_bytes();
         let unknown = l.lineage.is_none() && !l.diverged();
-        // E3: a log that was lost does not know how its data got there.
+        // E3: after a log was lost, the member does not know the timeline history of its data.
         let unknown = unknown && l.before_any_fork();
         if !l.diverged() && (past_fork_bytes == Some(0) || unknown) {
             out.push(decided(Decision::FollowOrdered { term: winner.term, primary: winner.primary }));
@@ -247,9 +250,10 @@ impl Promoter {
         }
     }
 
-    /// E3, E8: what a log, or a third member, tells of a winner may be over: its PostgreSQL may have been rebuilt since, and
-    /// stream another history that bears the same number. It writes now, and on that timeline, as a probe or its own daemon
-    /// says; on a later one it won again, and that is yet to be heard.
+    /// E3, E8: information about a winner from a log or a third member may be outdated. The winner's PostgreSQL instance may
+    /// have been rebuilt since, and may stream another history under the same timeline number. So a probe or the winner's own
+    /// daemon must report that it accepts writes now, on the announced timeline. If it is on a later timeline, it has won again
+    /// and that announcement is still to arrive.
     fn sees_as_primary(&self, winner: &Announcement) -> bool {
         let said = self.view.heartbeat(winner.primary).and_then(|h| h.postgres);
         self.follower.seen_writing == Some(winner.term)
@@ -257,31 +261,34 @@ impl Promoter {
                 .is_some_and(|p| p.in_recovery == Some(false) && p.timeline == Some(winner.lineage.timeline))
     }
 
-    /// E3: timeline numbers collide. A member's own data is on its lineage's timeline, or on the next
-    /// one, if it ordered a promotion that was not announced; a higher one came from elsewhere.
+    /// E3: timeline numbers can collide. A member's own data is on its lineage's timeline, or on the next one if it ordered a
+    /// promotion that was not announced. Any higher timeline came from elsewhere.
     fn cannot_have_made(&self, timeline: crate::events::Timeline) -> bool {
         let own = u32::from(self.view.diverged());
         self.view.lineage.is_some_and(|mine| mine.timeline.0 + own < timeline.0)
     }
 
-    /// A PostgreSQL that was just started connects to its upstream a moment later than it answers: the operator may
-    /// have rebuilt it, and detached it would not tell that any more.
+    /// A standby that has just started answers queries a moment before it connects to its upstream. The operator may have
+    /// rebuilt it, and detaching it would remove the evidence of that.
     fn may_attach_yet(&self) -> bool {
         let patience = UNATTACHED_HEARTBEATS * self.settings().heartbeat_interval.0;
         self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) < patience)
     }
 
-    /// Winners are missing and were asked for, or one is about to be announced; whoever knows may be heard later, or never.
+    /// Returns whether to keep waiting because announcements are missing and were requested, or because a winner is about to be
+    /// announced. A member that has the information may respond later, or never.
     fn waits_in_doubt(&self) -> bool {
         let patience = (DOUBT_HEARTBEATS * self.settings().heartbeat_interval.0).max(DOUBT_MIN.0);
         self.view.in_doubt()
             && self.follower.doubt_since.is_none_or(|since| self.now().nanos_since(since) < patience)
     }
 
-    /// M4: nothing that this log knows of keeps it from streaming, and yet it has not streamed for as long as following
-    /// may take. A freeze may have been forgotten with the end of a log, have taken effect after the order to follow, or
-    /// been the last deed of the process before; or its own upstream is gone (a cascade). Who may have promised more
-    /// than its log holds stays as it is until it is registered anew, and below no term that it knows to be frozen for.
+    /// M4: returns whether the standby has not streamed for the follow timeout, although this log knows no reason for that. A
+    /// freeze may have been lost with the end of a log, may have taken effect after the order to follow, or may have been the
+    /// last action of the previous process. Or the standby's own upstream is gone (cascading replication).
+    ///
+    /// A member that may have promised more than its log holds is left unchanged until it is registered again. A member also
+    /// never attaches to a primary below a term that it knows it froze for.
     fn is_detached(&self) -> bool {
         let l = &self.view;
         let patience = self.settings().follow_timeout.0;
@@ -292,7 +299,7 @@ impl Promoter {
             && self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) >= patience)
     }
 
-    /// While this member stands or promotes, it does not attach to an older primary.
+    /// While this member runs for election or promotes, it does not attach to an older primary.
     fn election_in_the_way(&self) -> bool {
         !matches!(self.candidate.phase, Phase::Idle | Phase::Asking { .. } | Phase::Planned { .. })
             || self.view.verdict.is_down()

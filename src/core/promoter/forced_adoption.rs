@@ -15,7 +15,7 @@ use crate::prelude::*;
 const SURVIVOR_STEP: u32 = 1_000_000;
 
 impl Promoter {
-    /// Also decides for a removed member, which otherwise does nothing.
+    /// Also runs on a removed member, which is otherwise inactive.
     pub(super) fn decide_forced_adoption(&self, event: &Event, out: &mut Vec<Event>) {
         match event {
             Event::Observed(Observation::OperatorRequested(request)) => match request {
@@ -54,7 +54,7 @@ impl Promoter {
         let me = view.me();
         let step = u64::from(SURVIVOR_STEP);
         let number = (self.highest_roster() / SURVIVOR_STEP + 1).saturating_mul(SURVIVOR_STEP);
-        // A lost log does not know the terms of an earlier survivor, but the file of members has its roster number.
+        // A new log does not know the terms of an earlier survivor, but the members file has that survivor's roster number.
         let above = Term((self.next_term().0 / step + 1).saturating_mul(step).max(u64::from(number)));
         let mut list = MemberList { edition: number, voters_before: Vec::new(), ..list.clone() };
         for (id, member) in (0..=u8::MAX).map(MemberId).zip(&mut list.members) {
@@ -80,7 +80,8 @@ impl Promoter {
             return out.push(decided(Decision::ForcedAdoptionRefused { why }));
         }
         if view.logs_need_registering() {
-            // Every member is reachable and none runs a primary. Each new log waits out the promises that it may have lost (M1).
+            // Every member is reachable and none runs a primary. Each new log waits until the promises that it may have lost
+            // have expired (M1).
             let vote_floor = vec![view.term_heard(); view.settings.members.len()];
             let number = self.highest_roster().saturating_add(1);
             let list = view.listed.as_ref().map(|listed| listed.list.clone());
@@ -98,7 +99,8 @@ impl Promoter {
         of_peers.chain(agreed).fold(view.next_edition(), u32::max)
     }
 
-    /// The survivor continues by itself: its daemon restarts for the new list of members, and the command may have been interrupted.
+    /// The survivor runs for election without a further request, because its daemon restarts for the new list of members and
+    /// the command may have been interrupted.
     fn stand_as_survivor(&self, out: &mut Vec<Event>) {
         if self.view.survivor_may_stand() {
             self.stand_for_new_history(out);
@@ -134,7 +136,7 @@ impl Promoter {
         }
     }
 
-    /// Returns the decision to announce this member. A new history descends from no earlier line, whatever its timeline is.
+    /// Returns the decision to announce this member. A new history has no parent, whatever its timeline number is.
     pub(super) fn announcement(&self, mut winner: Announcement) -> Event {
         if self.view.adoption.won == Some(winner.term) {
             winner.lineage = Lineage { opened: winner.term, ..winner.lineage };

@@ -1,4 +1,4 @@
-//! The tenure of a primary: asking for the lease, counting grants, fencing and releasing.
+//! The tenure of a primary: requesting the lease, counting grants, fencing and releasing.
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
@@ -9,17 +9,17 @@ use crate::events::{
 };
 use crate::prelude::*;
 
-/// The share of a promise that its holder counts on: clocks run within 2 % of each other (L1).
+/// The share of a promise that its holder relies on. Clocks run within 2 % of each other (L1).
 const LEASE_PERCENT: u64 = 98;
 
-/// The lease holder: who granted what, and what its guard knows of it.
+/// The lease holder's state: the grants that it received, and the state of its guard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LeaseHolder {
-    /// Until when each member's grant of the own tenure counts, by the own clock.
+    /// When each member's grant for this member's tenure expires, by this member's clock.
     pub(super) grants: Vec<BootNanos>,
-    /// Whether a grant that this process asked for has extended the lease (L6, E11).
+    /// Whether a grant that this process requested has extended the lease (L6, E11).
     pub(super) extended: bool,
-    /// A promotion of the own tenure was ordered by the process before: it may still happen.
+    /// The previous process ordered a promotion for this tenure, and that promotion may still happen.
     pub(super) repeated: bool,
     /// Whether the guard was reached.
     pub(super) guard_present: bool,
@@ -32,17 +32,18 @@ impl LeaseHolder {
         }
     }
 
-    /// L2: the instant until which at least `K` grants, the own one included, stand; long ago, if they never did.
+    /// L2: returns the instant until which at least `K` grants are valid, including this member's own. The instant is long past
+    /// if there never were that many.
     pub(super) fn granted_until(&self, l: &MemberView) -> BootNanos {
         let now = self.granted_by(l, l.quorum(), |m| l.settings.votes(m));
         match l.voters_before() {
             [] => now,
-            // M6: else a quorum of one of the lists could elect somebody beside it.
+            // M6: otherwise a quorum of one of the two lists could elect a second primary.
             before => now.min(self.granted_by(l, Quorum { voters: before.len() }, |m| before.contains(&m))),
         }
     }
 
-    /// As [`Self::granted_until`], by one list of voters.
+    /// Like [`Self::granted_until`], for one list of voters.
     fn granted_by(
         &self,
         l: &MemberView,
@@ -72,9 +73,9 @@ impl LeaseHolder {
                 let members = listed.list.members.len().max(self.grants.len());
                 self.grants.resize(members, BootNanos(0));
             }
-            // L8: the votes' promises are no grants any more, nor is the own one.
+            // L8: the promises that came with the votes no longer count as grants, and neither does this member's own.
             Decision::CandidacyClosed { .. } => self.grants.fill(BootNanos(0)),
-            // A deadline taken over from the guard is no grant of this process.
+            // A deadline taken over from the guard is not a grant to this process.
             Decision::LeaseExtended { .. } => self.extended |= self.granted_until(l) > l.now,
             Decision::LeaseReleased { .. } => {
                 self.grants.fill(BootNanos(0));
@@ -85,7 +86,7 @@ impl LeaseHolder {
     }
 }
 
-/// Until when a grant that echoes this request counts: from sending, not from receipt (L1).
+/// Returns when a grant for this request expires. The time counts from sending the request, not from receiving the grant (L1).
 pub(super) fn counts_until(echo: &LeaseAsk) -> BootNanos {
     echo.sent_at.plus_nanos(echo.duration.0 / 100 * LEASE_PERCENT)
 }
@@ -111,7 +112,7 @@ impl Promoter {
         match observation {
             Observation::HeartbeatDue { .. } => self.end_superseded(out),
             Observation::PostmasterGone { .. } => {
-                // M5: who paused the cluster may restart it.
+                // M5: the operator who paused the cluster may restart PostgreSQL.
                 let hands_off = self.view.hands_off() && !planted(Plant::OperatorFenced);
                 if let Some(term) = self.view.tenure.filter(|_| !hands_off) {
                     if planted(Plant::ConfirmedWithoutScan) {
@@ -132,7 +133,7 @@ impl Promoter {
                 self.end_vain_pause(out);
                 self.end_forgotten_pause(out);
             }
-            // I4: its daemon vouches for its life, which keeps the others from replacing it.
+            // I4: its daemon confirms that it is alive, which keeps the other members from replacing it.
             Observation::ServiceSeen { .. } if self.view.fails_to_serve() => {
                 self.fence(self.view.announced_term(), FenceReason::NotServing, out);
             }
@@ -162,7 +163,7 @@ impl Promoter {
                     PromotionOutcome::Failed { .. } => {
                         self.fence(*term, FenceReason::PromotionFailed, out);
                     }
-                    // PostgreSQL is asked again: it tells of the promotion that it is out of.
+                    // Order the promotion again: PostgreSQL then reports the promotion that it has already completed.
                     PromotionOutcome::Unknown { .. } if self.is_alone_and_promoted() => {
                         self.order_promotion(*term, out);
                     }
@@ -188,14 +189,14 @@ impl Promoter {
             }
             Some(GuardReport::Fenced { term }) => {
                 self.release_again(term, out);
-                // M3: a guard that was not told in time to stand down fenced within the pause, whose end the
-                // others wait for: nothing is left that it protects.
+                // M3: the guard did not get the order to stand down in time, and fenced during the pause. The other members
+                // wait for the pause to end, and it no longer protects anything.
                 if self.view.tenure == Some(term) && self.view.pause_protects() {
                     self.release_or_fence(term, FenceReason::GuardDecided, out);
                 }
             }
-            // L6: the guard acts by itself. What is decided here makes it known, with its reason, before the
-            // postmaster's end is seen.
+            // L6: the guard acts on its own. This decision records the fence and its reason before the postmaster's exit is
+            // observed.
             Some(GuardReport::FenceBegun { lease_over }) => {
                 if let Some(term) = self.view.tenure.filter(|_| !self.orders.fencing) {
                     let why = if lease_over { FenceReason::LeaseExpired } else { FenceReason::GuardDecided };
@@ -206,8 +207,9 @@ impl Promoter {
         }
     }
 
-    /// E8: it was promoted, though that was not told, or `promote_command` failed over a later step. Where nobody else could
-    /// take over, a fence would leave a cluster that nobody can lead any more.
+    /// E8: returns whether PostgreSQL was promoted and no other member could take over. The report of the promotion may have
+    /// been lost, or `promote_command` may have failed in a later step. A fence would then leave a cluster in which no member
+    /// can become the primary.
     fn is_alone_and_promoted(&self) -> bool {
         let l = &self.view;
         let promoted = l.is_writable() && l.lease_stands() && !self.orders.fencing;
@@ -218,7 +220,7 @@ impl Promoter {
         self.answer_leaving(decision, out);
         match decision {
             Decision::LeaseGranted { .. } => self.extend(out),
-            // Behind the heartbeat, which whoever grants must have heard first (M1).
+            // Send the request after the heartbeat, because a voter must have received a heartbeat before it grants (M1).
             Decision::HeartbeatSent(_) => self.renew(out),
             Decision::VerdictChanged { .. } => self.give_in_to_quorum(out),
             Decision::RosterAccepted { to, .. } | Decision::MembersAccepted { to, .. }
@@ -238,13 +240,13 @@ impl Promoter {
         }
     }
 
-    /// L1: the primary asks with every heartbeat.
+    /// L1: the primary requests a renewal with every heartbeat.
     fn renew(&self, out: &mut Vec<Event>) {
         let current = self.view.tenure.filter(|t| *t >= self.view.announced_term());
-        // I2: what it could not fence it must not lead with.
+        // I2: a member must not be the primary with an instance that it could not fence.
         let may = self.view.leases() && !self.orders.fencing && !self.view.is_unshown();
         if let Some(term) = current.filter(|_| may) {
-            // L5: once announced, only who knows that grants on.
+            // L5: after the announcement, only voters that know the announcement continue to grant.
             let announced = self.view.told().is_some_and(|a| a.term == term);
             let ask = self.ask(term);
             out.push(decided(if announced {
@@ -255,13 +257,13 @@ impl Promoter {
         }
     }
 
-    /// Whether the guard was told to stand down, and is to stay so.
+    /// Returns whether the guard was ordered to stand down and must stay disarmed.
     fn stands_down(&self) -> bool {
         self.departure.leaving || self.view.hands_off() && !planted(Plant::OperatorsPauseEnds)
     }
 
     pub(super) fn extend(&self, out: &mut Vec<Event>) {
-        // L6: an extension arms the guard, which was told to stand down.
+        // L6: an extension would arm the guard, which was ordered to stand down.
         let stood_down = self.stands_down() && !self.departure.is_flushing();
         let may = !self.orders.fencing && !stood_down && !self.view.is_unshown();
         let Some(term) = self.view.tenure.filter(|_| may) else { return };
@@ -272,12 +274,12 @@ impl Promoter {
         }
     }
 
-    /// A guard that outlived the last daemon holds the deadline that was granted to it (L6).
+    /// A guard that outlived the previous daemon holds the deadline that was granted to that daemon (L6).
     fn take_over_guard(&self, armed: Option<(Term, BootNanos)>, out: &mut Vec<Event>) {
         if self.stands_down() || self.view.is_unshown() {
             return;
         }
-        // One that has passed was left by a guard that was gone meanwhile.
+        // A deadline in the past was left by a guard that was not running in the meantime.
         let ahead = armed.filter(|(_, until)| *until > self.now());
         let Some((term, until)) = ahead else { return self.arm_anew(out) };
         let held = self.view.lease.map_or(BootNanos(0), |l| l.until);
@@ -286,21 +288,21 @@ impl Promoter {
         }
     }
 
-    /// L6: a guard that took another's place holds no deadline; without one it would not fence if no grant came any
-    /// more. What it is told is the lease that stands, no longer one.
+    /// L6: a replacement guard has no deadline, so it would not fence if the grants stopped. It is given the end of the current
+    /// lease, and nothing later.
     pub(super) fn arm_anew(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let held = l.lease.filter(|_| l.leases() && l.lease_stands());
-        // Who is just back within a pause waits for grants of its own: a lease that is about to end would fence
-        // what the pause protects.
+        // A daemon that has just returned during a pause waits for its own grants. A lease that is about to end would fence
+        // the primary that the pause protects.
         let may = !self.orders.fencing && !self.stands_down() && (self.lease.extended || !l.pause_protects());
         if let Some(lease) = held.filter(|_| may) {
             out.push(decided(Decision::LeaseExtended { term: lease.term, until: lease.until }));
         }
     }
 
-    /// L8: this log knows that the tenure is over, but the daemon died before the guard was told, and
-    /// the guard would go on sealing or, at its deadline, stop what is a standby by now.
+    /// L8: this log shows that the tenure is over, but the daemon died before it notified the guard. The guard would keep
+    /// sealing, or at its deadline would stop an instance that is a standby by now.
     fn release_again(&self, term: Term, out: &mut Vec<Event>) {
         if self.view.tenure.is_none() && term.0 > 0 && term <= self.view.released {
             out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
@@ -321,7 +323,7 @@ impl Promoter {
             out.push((Deadline::PauseEnds, p.ends_at));
         }
         if let Phase::Promoting { ends_at, ordered, .. } = &self.candidate.phase {
-            // A primary that runs already only waits for its guard: its lease bounds that.
+            // A primary that is already running only waits for its guard, and its lease bounds that wait.
             if !self.orders.fencing && (*ordered || !self.view.is_writable()) {
                 out.push((Deadline::PromotionEnds, (*ends_at).max(self.orders.fence_again_at)));
             }

@@ -1,6 +1,6 @@
-//! The orderly end of a primary's daemon: a quorum pauses, the guard stands down, the process ends (L6,
-//! M3), or only the guard stands down, for an operator's pause (M5). It never lets PostgreSQL go on unguarded without a pause
-//! that this member holds, too.
+//! The clean shutdown of a primary's daemon: a quorum pauses, the guard stands down, and the process exits (L6, M3). For an
+//! operator's pause, the guard stands down and the process stays (M5). PostgreSQL never runs unguarded without a pause that
+//! this member holds too.
 
 use super::{Promoter, decided, guard_said, heard};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
@@ -14,23 +14,24 @@ use serde::{Deserialize, Serialize};
 /// How long a quorum may take to agree to a pause, in heartbeats.
 const PAUSE_HEARTBEATS: u64 = 3;
 
-/// The guard stands down or is lost, which is told, in less; after that, what it said was lost.
+/// The guard stands down, or is reported lost, in less than this time. After it, the guard's response counts as lost.
 const GUARD_ANSWER_MAX: Nanos = Nanos::from_millis(5_000);
 
-/// An orderly end of the primary's daemon that waits for a quorum (L6).
+/// A clean shutdown of the primary's daemon that waits for a quorum (L6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Pausing {
     pub(super) pause: PauseId,
     pub(super) agreed: Vec<MemberId>,
     pub(super) ends_at: BootNanos,
     pub(super) confirmed: bool,
-    /// The record of its confirmation, until that is known to be flushed: then the guard is told to stand down.
+    /// The record of the pause's confirmation, until that record is known to be flushed. The guard is ordered to stand down
+    /// after the flush.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) confirmed_in: Option<Seq>,
-    /// Whether the guard was lost until then.
+    /// Whether the guard was lost before that flush.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) lost: bool,
-    /// An operator asked for the pause, and the daemon stays.
+    /// An operator requested the pause, and the daemon keeps running.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) stays: bool,
     /// The lease was extended after the confirmation, so the guard may have been armed again after it stood down (L12).
@@ -39,23 +40,23 @@ pub(super) struct Pausing {
 }
 
 impl Pausing {
-    /// L6: what the guard says to a confirmed pause may be lost, too.
+    /// L6: the guard's response to a confirmed pause may be lost too.
     pub(super) fn is_answer_due(&self) -> bool {
         !self.confirmed || self.was_told()
     }
 
-    /// Whether the guard is known to have been told of a confirmed pause.
+    /// Returns whether the guard is known to have been notified of a confirmed pause.
     fn was_told(&self) -> bool {
         self.confirmed_in.is_none()
     }
 }
 
-/// How far the orderly end of this daemon has got.
+/// The progress of this daemon's clean shutdown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Departure {
     pub(super) pausing: Option<Pausing>,
-    /// A pause was confirmed for the end of this daemon, and the guard told to stand down: it is not armed
-    /// again, unless the daemon stays (L6).
+    /// A pause was confirmed for the shutdown of this daemon, and the guard was ordered to stand down. The guard is not armed
+    /// again unless the daemon keeps running (L6).
     pub(super) leaving: bool,
 }
 
@@ -95,7 +96,7 @@ impl Departure {
 
     fn guard_was_told(&mut self, l: &MemberView, flushed: Seq) {
         let ends_at = l.after(GUARD_ANSWER_MAX);
-        // What is flushed is done a moment later.
+        // The effects of a flushed record are performed a moment after the flush.
         let soon = l.after(l.settings.heartbeat_interval);
         if let Some(p) = self.pausing.as_mut().filter(|p| p.confirmed_in.is_some_and(|seq| seq <= flushed)) {
             p.confirmed_in = None;
@@ -123,7 +124,7 @@ impl Departure {
             Decision::PauseConfirmed { .. } => {
                 if let Some(p) = &mut self.pausing {
                     p.confirmed = true;
-                    // The guard is told behind the flush of this record; until then nothing is due from it.
+                    // The guard is notified after this record is flushed. No response from it is due before then.
                     p.confirmed_in = Some(seq);
                     self.leaving = true;
                 }
@@ -180,22 +181,22 @@ impl Promoter {
         let told = confirmed && self.departure.pausing.as_ref().is_some_and(|p| p.was_told());
         let holds = self.departure.pausing.as_ref().is_some_and(|p| self.view.paused == Some(p.pause));
         match guard_said(observation) {
-            // Nobody can tell it to stand down: it would stop PostgreSQL. Not before it was to be told: what waits for
-            // the disk would then be done after the refusal.
+            // The guard cannot be ordered to stand down, so it would stop PostgreSQL. Do not refuse before the order was due
+            // to be sent: an order that still waits for the disk would then be performed after the refusal.
             Some(GuardReport::Lost) if told => self.refuse_stop(out),
             // L12: an extension may have followed that order, so only the answer to the repeated order counts.
             Some(GuardReport::StoodDown) if self.rearmed_pause().is_some() => {}
             Some(GuardReport::StoodDown) if confirmed && (holds || self.view.tenure.is_none()) => {
                 out.push(self.ready());
             }
-            // It missed the word, or took another's place: it would fence within the operator's pause.
+            // The guard missed the order, or has replaced another guard. It would fence during the operator's pause.
             Some(GuardReport::Present { armed: Some(_) }) if self.departure.pausing.is_none() => {
                 if let Some(pause) = self.view.paused.filter(|_| self.view.hands_off()) {
                     begin_again(pause, out);
                 }
             }
             Some(GuardReport::StoodDown) if confirmed => self.refuse_stop(out),
-            // The daemon stays after all, or was asked for that before: the guard must not stay down.
+            // The daemon keeps running after all, or the order came from an earlier request. The guard must not stay disarmed.
             Some(GuardReport::StoodDown) => self.arm_anew(out),
             _ => {}
         }
@@ -204,13 +205,13 @@ impl Promoter {
     pub(super) fn answer_leaving(&self, decision: &Decision, out: &mut Vec<Event>) {
         match decision {
             Decision::PauseAgreed(_) => self.confirm_pause(out),
-            // The tenure that was to be paused is over: nothing is left to ask for.
+            // The tenure that was to be paused is over, so no pause is needed.
             Decision::LeaseReleased { .. } if self.departure.pausing.as_ref().is_some_and(|p| !p.stays) => {
                 out.push(decided(Decision::StopAllowed));
             }
             Decision::LeaseReleased { .. } => self.refuse_stop(out),
-            // The daemon stays. The guard may have been told to stand down, and have done so though its answer was
-            // lost: it is told anew, what was granted meanwhile included.
+            // The daemon keeps running. The guard may have stood down although its response was lost. So it is armed again,
+            // with a deadline that includes the grants received in the meantime.
             Decision::StopRefused { .. } | Decision::PauseNotAgreed { .. } => {
                 let told = out.len();
                 self.extend(out);
@@ -224,24 +225,26 @@ impl Promoter {
 
     fn stop(&self, out: &mut Vec<Event>) {
         if self.view.hands_off() && self.departure.pausing.is_none() {
-            // M5: its guard has stood down already, whoever is heard now.
+            // M5: the guard has already stood down, so it does not matter which members are reachable now.
             return out.push(decided(Decision::StopAllowed));
         }
         if self.departure.pausing.is_some() || self.departure.leaving {
-            // It is under way: one that replaced it would leave the guard down without anybody's asking why.
+            // A pause request is in progress. Replacing it would leave the guard disarmed with no request that accounts for
+            // it.
             return;
         }
         let l = &self.view;
         let runs = l.leases() && l.local.runs != Some(false) && !self.orders.fencing;
         let Some(term) = l.tenure.filter(|_| runs) else { return out.push(decided(Decision::StopAllowed)) };
-        // G2: one that was paused in the middle of a switchover would leave nobody to take over.
+        // G2: a pause in the middle of a switchover would leave no member able to take over.
         if l.log_stalled || !l.registered() || self.starting.returns() {
-            // It could not agree itself, and what it asked would be heard when nobody waits any more.
+            // This member could not agree to the pause itself, and its request would arrive when it no longer waits for
+            // responses.
             let needed = l.quorum().needed_u8();
             return out.push(decided(Decision::StopRefused { agreed: Vec::new(), needed }));
         }
-        // Within a pause that protects, that one is asked for again: another would take its place before anybody
-        // agreed to it.
+        // If a pause already protects this primary, request the same pause again. A new pause would replace it before any
+        // member had agreed to the new one.
         let held = l.paused.filter(|p| l.pause_protects() && p.term == term);
         let another = || PauseId { term, number: l.next_pause_number(self.number), primary: l.me() };
         out.push(decided(Decision::PauseRequested(held.unwrap_or_else(another))));
@@ -252,13 +255,14 @@ impl Promoter {
         self.departure.pausing.as_ref().filter(|p| p.rearmed && self.view.paused == Some(p.pause))
     }
 
-    /// Nothing fences any more.
+    /// Returns the next decision once the guard can no longer fence.
     fn ready(&self) -> Event {
         let stays = self.departure.pausing.as_ref().filter(|p| p.stays);
         decided(stays.map_or(Decision::StopAllowed, |p| Decision::PauseBegun(p.pause)))
     }
 
-    /// M3: by a quorum, and by this member itself, which else would fence within it when it is back.
+    /// M3: a pause needs the agreement of a quorum and of this member itself. Otherwise this member would fence during the
+    /// pause when its daemon returns.
     fn confirm_pause(&self, out: &mut Vec<Event>) {
         let Some(p) = self.departure.pausing.as_ref().filter(|p| !p.confirmed) else { return };
         let agreed: Vec<MemberId> = p.agreed.iter().copied().filter(|m| self.view.votes(*m)).collect();
@@ -267,8 +271,8 @@ impl Promoter {
         }
     }
 
-    /// The daemon stays. Members that agreed wait for nobody: the pause is ended, whether this member holds it or
-    /// not; but one for which the guard was told to stand down only once the guard is armed again.
+    /// The daemon keeps running. The pause is ended, whether or not this member holds it, so that the members that agreed stop
+    /// waiting. A pause for which the guard was ordered to stand down ends only once the guard is armed again.
     fn refuse_stop(&self, out: &mut Vec<Event>) {
         let Some(p) = self.departure.pausing.as_ref() else { return };
         let (agreed, needed) = (p.agreed.clone(), self.view.quorum().needed_u8());

@@ -1,8 +1,8 @@
-//! The Promoter: holds the lease (L1, L2, L8, L9), stands for election (E1, E5, E7 to E10), orders
-//! the promotion, and follows the winner. It never votes and performs nothing.
+//! The Promoter holds the lease (L1, L2, L8, L9), runs for election (E1, E5, E7 to E10), orders the promotion, and follows the
+//! winner. It never votes and performs no effects.
 //!
-//! It has a machine for each of these jobs. A machine changes by what is observed (`observe`) and decided (`apply`), in its own
-//! file; the rules in that file decide, and may look at all of them.
+//! It has one state machine for each of these jobs, each in its own file. A machine changes on observations (`observe`) and
+//! decisions (`apply`). The rules in its file make the decisions, and may read all machines.
 
 mod candidacy;
 mod candidate;
@@ -42,15 +42,15 @@ use roster::Registrar;
 use serde::{Deserialize, Serialize};
 use starting::Starting;
 
-/// More requests than a process can have made since the log was last flushed.
+/// More requests than a process can have made since the log was last flushed. A restart skips this many request numbers.
 const NUMBERS_SKIPPED: u64 = 1 << 20;
 
-/// The role.
+/// The Promoter role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "stored::Stored", into = "stored::Stored")]
 pub struct Promoter {
     view: Box<MemberView>,
-    /// Number of the last lease, vote or testimony request of this process.
+    /// The number of this process's last lease, vote or pre-vote request.
     number: u64,
     lease: LeaseHolder,
     orders: Orders,
@@ -63,12 +63,13 @@ pub struct Promoter {
 }
 
 impl Promoter {
-    /// A witness leads nobody. Who was removed while it leads goes on until its lease is released: somebody has to fence.
+    /// A witness never becomes the primary. A member that is removed while it is the primary stays active until its lease is
+    /// released, because it still has to fence.
     fn rests(&self) -> bool {
         !self.settings().has_postgres() && self.view.tenure.is_none()
     }
 
-    /// Makes the promoter of a member without history.
+    /// Creates the promoter of a member with an empty log.
     pub fn new(settings: Settings) -> Self {
         let members = settings.members.len();
         Self {
@@ -85,12 +86,12 @@ impl Promoter {
         }
     }
 
-    /// Returns what this role knows.
+    /// Returns this role's view.
     pub fn view(&self) -> &MemberView {
         &self.view
     }
 
-    /// Returns the step of an election or promotion for people; empty when nothing is under way.
+    /// Returns a readable name for the current step of an election or promotion, or an empty string if none is in progress.
     pub fn activity(&self) -> &'static str {
         match self.candidate.phase {
             Phase::Idle => "",
@@ -111,7 +112,7 @@ impl Promoter {
         &self.view.settings
     }
 
-    /// The next request, in the parts that its answer echoes.
+    /// Returns the part of the next request that its response echoes.
     fn ask(&self, term: Term) -> LeaseAsk {
         if let Phase::Standing { ask, .. } = &self.candidate.phase
             && ask.term == term
@@ -137,7 +138,8 @@ impl Promoter {
         echo.process == self.view.process && echo.number <= self.number && echo.sent_at <= self.now()
     }
 
-    /// Of the process before only this is left: what its log says, and which terms and numbers it used.
+    /// Resets the state after a restart. Only the facts in the log, and the terms and numbers that the previous process used,
+    /// are kept.
     fn on_restart(&mut self, seq: Seq) {
         let anew = Self::new(self.settings().clone());
         let before = core::mem::replace(self, anew);
@@ -145,7 +147,7 @@ impl Promoter {
         self.candidate.opened = before.candidate.opened;
         self.starting = before.starting.of_next_process();
         self.candidate.asked_roster = before.candidate.asked_roster;
-        // Requests of the process before may not be in the log: their numbers are left out.
+        // Requests of the previous process may be missing from the log, so their numbers are skipped.
         self.number = before.number.saturating_add(NUMBERS_SKIPPED);
         if planted(Plant::CandidacyOutlivesProcess)
             && matches!(before.candidate.phase, Phase::Standing { .. })
@@ -157,7 +159,7 @@ impl Promoter {
         self.candidate.retry_at = l.now;
         self.reunion.apart_since = Some(l.now).filter(|_| l.revision >= 5);
         self.lease.repeated = l.tenure.is_some() && l.promotion_ordered == l.tenure;
-        // E11: a won election that was not announced goes on only with fresh grants of its own term.
+        // E11: an election that was won but not announced continues only with fresh grants for its own term.
         let unannounced = l.tenure.filter(|t| *t > l.announced_term());
         if let Some(term) = unannounced {
             let kind = CandidacyKind::Failover;
@@ -280,7 +282,7 @@ fn heard(observation: &Observation) -> Option<(MemberId, &Message)> {
     }
 }
 
-/// Returns what the guard said, if this is that.
+/// Returns the guard's report, if the observation is one.
 fn guard_said(observation: &Observation) -> Option<GuardReport> {
     match observation {
         Observation::GuardReported(report) => Some(*report),

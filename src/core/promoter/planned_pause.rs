@@ -1,4 +1,5 @@
-//! A pause that an operator asked for (M5): the primary asks for it, and ends it once its time is up or he says so.
+//! A pause requested by an operator (M5). The primary asks the voters for it, and ends it when it expires or the operator
+//! resumes.
 
 use super::leaving::begin_again;
 use super::{Promoter, decided};
@@ -11,9 +12,10 @@ use crate::prelude::*;
 use alloc::sync::Arc;
 use pgfo_replay::WallNanos;
 
-/// The operator may have started PostgreSQL just before he ends the pause: so many heartbeats later it would be seen.
+/// The operator may have started PostgreSQL just before resuming. Such a start is detected within this many heartbeats.
 const STARTS_HEARTBEATS: u64 = 2;
-/// So many heartbeats after its time a pause ends whatever is known of PostgreSQL: one that hangs is to be replaced.
+/// A pause ends this many heartbeats after it expires, whatever the state of PostgreSQL, so that a hanging instance can be
+/// replaced.
 const SETTLES_HEARTBEATS: u64 = 5;
 
 impl Promoter {
@@ -29,7 +31,7 @@ impl Promoter {
         }
         match observation {
             Observation::OperatorRequested(OperatorRequest::Pause(wish)) => self.plan_pause(wish, now, out),
-            // One that was held up, and came after the end of the pause that it was for, is not heeded.
+            // Ignore a delayed request that arrives after the end of the pause that it was for.
             Observation::MessageReceived { message: Message::PauseWished { wish, resumed }, .. }
                 if *resumed >= l.resumed =>
             {
@@ -40,7 +42,7 @@ impl Promoter {
                     self.resume(pause, now, out);
                 }
             }
-            // Nobody who hears that he is gone is.
+            // A primary that receives the claim that it is gone is evidently still running.
             Observation::MessageReceived {
                 message: Message::ResumeWished(pause) | Message::PauseVouchedOver(pause),
                 ..
@@ -65,15 +67,15 @@ impl Promoter {
     pub(super) fn answer_planned_pause(&self, decision: &Decision, now: WallNanos, out: &mut Vec<Event>) {
         match decision {
             Decision::PrimaryAnnounced(_) => self.keep_planned_pause(now, out),
-            // Without leases there is no guard to wait for, neither now nor then.
+            // Without leases there is no guard to wait for, at the start of the pause or at its end.
             Decision::PauseConfirmed { pause, .. } if !self.view.leases() => {
                 out.push(decided(Decision::PauseBegun(*pause)));
             }
             Decision::PauseOver(pause) if !self.view.leases() => {
                 out.push(decided(Decision::PauseEnded(*pause)));
             }
-            // Renewals went on: a lease is there at once. Where nothing runs that it could guard, the next look at PostgreSQL
-            // ends the tenure.
+            // Renewals continued during the pause, so a lease is available immediately. If nothing runs that the lease could
+            // guard, the next probe of PostgreSQL ends the tenure.
             Decision::PauseOver(_) if !self.is_vain() => self.extend(out),
             _ => {}
         }
@@ -92,7 +94,8 @@ impl Promoter {
         if !leads || !runs || ends {
             return;
         }
-        // One that still protects is prolonged: another would take its place before anybody agreed to it.
+        // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
+        // the new one.
         let held = l.paused.filter(|_| l.pause_protects());
         let number = l.next_pause_number(self.number);
         let pause = held.unwrap_or(PauseId { term: l.announced_term(), number, primary: l.me() });
@@ -101,17 +104,17 @@ impl Promoter {
         if held.is_none() {
             out.push(decided(Decision::PauseRequested(pause)));
         } else if !l.hands_off() {
-            // Its guard may have been armed for the lease that was to come.
+            // The guard may already have been armed for the lease that was to follow the pause.
             begin_again(pause, out);
         }
     }
 
-    /// The operator's word: its time is up now.
+    /// The operator resumes, so the pause expires now.
     fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
         let l = &self.view;
         let planned = l.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
         match planned {
-            // O3: the end of the pause would fence it.
+            // O3: the end of the pause would fence the changed data.
             Some(_) if l.adoption.changed.is_some() && l.answer().is_some() => {}
             Some(_) if self.is_settled() => out.push(decided(Decision::PauseOver(pause))),
             Some(planned) if l.planned_pause_over_for(now).is_none() => {
@@ -121,7 +124,7 @@ impl Promoter {
                     ..(**planned).clone()
                 }))));
             }
-            // The log that held it is lost, and nothing is left of what it protected.
+            // The log that held the pause is lost, and no process of the primary that it protected is left.
             None if pause.primary == l.me()
                 && l.resumed < Some(pause)
                 && l.tenure.is_none()
@@ -159,10 +162,10 @@ impl Promoter {
                 None => self.tell_of_pause(planned, out),
             }
         } else if planned.pause.term < l.announced_term() && l.planned_pause_over_for(now).is_none() {
-            // E9: it was elected again meanwhile, which ends what was agreed in the term before.
+            // E9: the primary was re-elected in the meantime, which ends the pause agreed in the previous term.
             self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
         } else {
-            // The process that asked for it ended before a quorum agreed.
+            // The process that requested the pause exited before a quorum agreed.
             out.push(decided(Decision::PauseEnded(planned.pause)));
         }
     }
@@ -173,7 +176,7 @@ impl Promoter {
         planned.is_for_restart() && self.view.local.runs == Some(false) && self.view.start_trouble.is_some()
     }
 
-    /// M1: a log that was registered within the pause knows nothing of it, and could elect somebody.
+    /// M1: a member whose log was registered during the pause does not know of the pause, and could elect another primary.
     fn tell_of_pause(&self, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
         let l = &self.view;
         let missed = |m: &MemberId| {
@@ -188,9 +191,9 @@ impl Promoter {
         );
     }
 
-    /// Whether this primary goes on with a quorum's consent, so that it may register logs (M1): by its lease, or by what its voters
-    /// promise within an operator's pause. As long as a pause protects it, nobody fences it: a quorum has to hold that pause, so
-    /// that no logs which know nothing of it elect another.
+    /// Returns whether this primary has a quorum's consent, so that it may register logs (M1). The consent is its lease, or its
+    /// voters' promises during an operator's pause. A primary that a pause protects is never fenced. So a quorum must hold that
+    /// pause; otherwise members whose logs do not know of it could elect another primary.
     pub(super) fn leads_on(&self) -> bool {
         let l = &self.view;
         let holds = |m| m == l.me() || l.heartbeat(m).is_some_and(|h| h.paused == l.paused);
@@ -198,7 +201,8 @@ impl Promoter {
         led && (!l.pause_protects() || l.is_quorum(holds))
     }
 
-    /// Whether everybody has seen what became of PostgreSQL: one that was just restarted would else be replaced.
+    /// Returns whether all members have seen the current state of PostgreSQL. Otherwise a primary that was just restarted would
+    /// be replaced.
     fn is_settled(&self) -> bool {
         let l = &self.view;
         l.is_writable() && l.holders_of_down().is_empty()

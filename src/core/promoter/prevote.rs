@@ -1,5 +1,5 @@
-//! The pre-vote: asks everybody, reckons when enough promises will have run out, and ranks the
-//! candidates (E1, E5). It opens no term.
+//! The pre-vote queries all members, calculates when enough promises will have expired, and ranks the candidates (E1, E5). It
+//! opens no term.
 
 use super::candidacy::precedes;
 use super::candidate::{Answers, Phase};
@@ -12,7 +12,7 @@ use crate::events::{
 use crate::prelude::*;
 
 impl Promoter {
-    /// E1: with verdict down, ask everybody; the term is unchanged.
+    /// E1: if the verdict is that the primary is down, queries all members. The term does not change.
     pub(super) fn open(&self, out: &mut Vec<Event>) {
         if self.candidate.phase != Phase::Idle
             || self.now() < self.candidate.retry_at
@@ -40,7 +40,8 @@ impl Promoter {
         }
     }
 
-    /// L8: the release that was waited out is here, and the others have it too: asks again, at once.
+    /// L8: the lease that this member was waiting out has been released, and the other members have received the release too.
+    /// Repeats the pre-vote immediately.
     pub(super) fn plan_anew(&self, out: &mut Vec<Event>) {
         match &self.candidate.phase {
             Phase::Planned { at, .. } if self.now() < *at => {
@@ -52,13 +53,13 @@ impl Promoter {
         }
     }
 
-    /// A silence after restart passes: the pre-vote tells who else is able meanwhile. A member that
-    /// has no vote may still stand.
+    /// The silence after a restart is temporary, and the pre-vote shows which other members can vote in the meantime. A
+    /// non-voter may still run for election.
     pub(super) fn asks_anyway(&self) -> bool {
         matches!(self.view.ability(), Err(Refusal::SilentAfterRestart { .. } | Refusal::NoVoter))
     }
 
-    /// E5, and the operator's word where he named this member (E10).
+    /// Returns whether this member may run for election (E5), with the exceptions for a member that the operator named (E10).
     pub(super) fn ability_to_stand(&self) -> Result<(), Unelectable> {
         match self.view.electable() {
             Err(Unelectable::Manual | Unelectable::PriorityZero) if self.is_named() => Ok(()),
@@ -69,7 +70,7 @@ impl Promoter {
         }
     }
 
-    /// S9: what may change while a candidacy is under way, and forbids to go on with it.
+    /// S9: returns a condition that may arise during a candidacy and forbids continuing it.
     pub(super) fn forbidden(&self) -> Option<Unelectable> {
         let l = &self.view;
         let unnamed = !self.is_named();
@@ -122,7 +123,8 @@ impl Promoter {
             let why = NoElection::TooFewHoldItDown { holders, seers, silent, needed: needed_u8 };
             return self.abandon(None, why, out);
         }
-        // The earliest instant at which a quorum of holders is free to vote: before it, a lease may stand.
+        // Find the earliest instant at which a quorum of the members that consider the primary down is free to vote. Before
+        // that instant, a lease may be valid.
         free_from.sort_unstable();
         let is_free =
             |at| self.view.is_quorum(|m| free_from.iter().any(|(free, by)| *by == m && *free <= at));
@@ -135,7 +137,7 @@ impl Promoter {
             out.push(decided(Decision::CandidacyWithheld { why, holders, rank }));
             return;
         }
-        // The last probe may be a heartbeat old, so the first attempt goes on to the freeze, which finds the exact position.
+        // The last probe may be a heartbeat old, so the first attempt continues to the freeze, which finds the exact position.
         let exact = self
             .view
             .frozen_position(Term(0))
@@ -152,7 +154,7 @@ impl Promoter {
         let first = self.candidate.tries.preferred || self.is_successor();
         let ranked = if first { 0 } else { u64::from(rank) * self.settings().rank_delay.0 };
         let delay = ranked.max(self.lets_stand_first().0);
-        // Nobody stands without freezing itself, which its own promise forbids.
+        // A candidate must freeze itself, which it may not do while its own promise is valid.
         let own_free = self.testimony_of(self.view.me(), answers).map_or(free_at, |(_, _, free, _)| free);
         let free_at = free_at.max(own_free);
         let at = free_at.max(self.now()).plus_nanos(delay);
@@ -165,7 +167,8 @@ impl Promoter {
         Some(NoElection::OldPrimaryRestarts { member, lacking_bytes: end.bytes_since(own.lsn) })
     }
 
-    /// What a voter testified: about which term, its verdict, when it will be free, its ability.
+    /// Returns a voter's pre-vote response: the term that it refers to, its verdict, when it will be free to vote, and its
+    /// ability to vote.
     pub(super) fn testimony_of(
         &self,
         member: MemberId,
@@ -178,7 +181,7 @@ impl Promoter {
             return Some((self.view.announced_term(), self.view.verdict, free, self.view.ability()));
         }
         let (heard_at, t) = answers.get(&member)?;
-        // A promise to a primary whose tenure is over falls as soon as its release gets there.
+        // A promise to a primary whose tenure is over ends as soon as the release reaches the voter.
         let released = self.view.released >= self.view.announced_term();
         let over = |holder| holder == me || (released && Some(holder) == self.view.primary());
         let promised = t.promise.filter(|(holder, _)| !over(*holder)).map_or(Nanos(0), |(_, left)| left);
@@ -212,8 +215,9 @@ impl Promoter {
             .collect()
     }
 
-    /// E5: a standby that has more WAL, and can't be promoted only because it was just started: without it that WAL is lost
-    /// for good, and it would have to be rewound. It is waited for no longer than a lost host costs anyway, a lease.
+    /// E5: returns a standby that has more WAL, and is not electable only because it has just started. An election without it
+    /// would lose that WAL permanently, and the standby would have to be rewound. The wait is at most one lease, which is what
+    /// a lost host costs anyway.
     fn starting(&self, placements: &[Placement], answers: &Answers) -> Option<(MemberId, Position)> {
         let waited = self.candidate.tries.waited_since.map_or(0, |since| self.now().nanos_since(since));
         if self.candidate.tries.named
@@ -223,7 +227,7 @@ impl Promoter {
             return None;
         }
         let own = placements.iter().find(|p| p.member == self.view.me())?.position;
-        // Its PostgreSQL may be up before its silence is over (L4): it can't stand yet.
+        // Its PostgreSQL may be up before its silence after the restart is over (L4), so it cannot run for election yet.
         let silent =
             |(_, t): &(BootNanos, Testimony)| matches!(t.able, Err(Refusal::SilentAfterRestart { .. }));
         let starts = |p: &&Placement| {
@@ -236,7 +240,7 @@ impl Promoter {
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
     }
 
-    /// E5: lineage and position, then priority, then name; only those that can be promoted count.
+    /// E5: ranks by lineage and position, then priority, then name. Only electable members count.
     pub(super) fn rank(&self, placements: &[Placement]) -> u8 {
         let me = self.view.me();
         let Some(own) = placements.iter().find(|p| p.member == me) else { return 0 };

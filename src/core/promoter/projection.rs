@@ -1,4 +1,4 @@
-//! The promoter's shape, and what answers it waits for.
+//! The promoter's shape, and the responses that it waits for. The model checker uses both.
 
 use super::Promoter;
 use super::candidate::{FreezeAnswer, Phase};
@@ -9,7 +9,7 @@ use crate::events::{LeaseAsk, MemberId, Refusal, Term};
 use crate::prelude::*;
 
 impl Promoter {
-    /// Returns the term for which it waits for freezes.
+    /// Returns the term for which the promoter waits for freezes.
     pub fn freezing_for(&self) -> Option<Term> {
         match &self.candidate.phase {
             Phase::Freezing { term, .. } => Some(*term),
@@ -17,7 +17,7 @@ impl Promoter {
         }
     }
 
-    /// Returns the request whose votes it waits for.
+    /// Returns the request for which the promoter waits for votes.
     pub fn standing_with(&self) -> Option<&LeaseAsk> {
         match &self.candidate.phase {
             Phase::Standing { ask, .. } => Some(ask),
@@ -25,12 +25,12 @@ impl Promoter {
         }
     }
 
-    /// Returns whether it waits for the answers to a pre-vote.
+    /// Returns whether the promoter waits for pre-vote responses.
     pub fn is_asking(&self) -> bool {
         matches!(self.candidate.phase, Phase::Asking { .. })
     }
 
-    /// Returns when it is to stand, and in which term it would now.
+    /// Returns when the promoter plans to run for election, and the term that it would use now.
     pub fn plan_of(&self) -> Option<(BootNanos, Term)> {
         match &self.candidate.phase {
             Phase::Planned { at, .. } => Some((*at, self.next_term())),
@@ -38,17 +38,17 @@ impl Promoter {
         }
     }
 
-    /// Returns whether nothing of an election is under way.
+    /// Returns whether no election step is in progress.
     pub fn is_idle(&self) -> bool {
         matches!(self.candidate.phase, Phase::Idle)
     }
 
-    /// Returns whether a grant that echoes this request holds no lease any more.
+    /// Returns whether a grant for this request would already have expired.
     pub fn is_over(&self, echo: &LeaseAsk) -> bool {
         counts_until(echo) <= self.now()
     }
 
-    /// Takes its shape, the view's aside.
+    /// Adds the promoter's state, without the view, to the shape.
     pub fn project(&self, s: &mut Shape<'_>) {
         self.project_phase(s);
         s.instant("retry_at", self.candidate.retry_at);
@@ -66,9 +66,9 @@ impl Promoter {
                 self.departure.leaving,
             ),
         );
-        // As with the view, no interval of a heartbeat ever ends.
+        // As in the view's shape, a heartbeat interval never elapses in the model.
         s.put("unattached", (self.follower.unattached_since.is_some(), self.follower.doubt_since.is_some()));
-        // It stands once in a term: what it opened matters while nothing else is as high.
+        // A member runs only once per term. The term that it opened matters only while no other known term is as high.
         let known = self.view.term_seen().max(self.view.released);
         s.put("opened", self.candidate.opened.filter(|t| *t > known));
         s.put("asked_in", self.candidate.asked_in);
@@ -159,7 +159,7 @@ impl Promoter {
         s.maybe("phase_ends", ends);
     }
 
-    /// These refusals also say which member is better placed.
+    /// These refusals also show which member is better placed.
     fn matters(why: &Refusal) -> Option<Refusal> {
         matches!(why, Refusal::PositionBehind { .. } | Refusal::CatchingUp | Refusal::MoreWalElsewhere { .. })
             .then_some(*why)

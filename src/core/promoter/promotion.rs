@@ -1,4 +1,4 @@
-//! From a won election to the announcement (E8), and candidates that are primaries already (E9, E10).
+//! The steps from a won election to the announcement (E8), and candidates that are already primaries (E9, E10).
 
 use super::candidate::Phase;
 use super::roster::commit;
@@ -17,7 +17,7 @@ impl Promoter {
         self.request_votes(term, kind, position, roster, out);
     }
 
-    /// M1: the incarnations that all members told.
+    /// M1: returns the roster of the incarnations that all members reported.
     pub(super) fn first_roster(&self) -> Roster {
         let incarnations = self
             .settings()
@@ -33,8 +33,8 @@ impl Promoter {
         Roster { number: 1, incarnations, vote_floor: vec![Term(0); self.settings().members.len()] }
     }
 
-    /// E10: all registered members answer, none has a history, and exactly one PostgreSQL is not in
-    /// recovery: the one beside this daemon.
+    /// E10: adopts the first primary if all registered members respond, none has a history, and the local PostgreSQL instance
+    /// is the only one that is not in recovery.
     pub(super) fn adopt_first(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         if self.candidate.phase != Phase::Idle
@@ -58,7 +58,7 @@ impl Promoter {
             })
         });
         if all_agree {
-            // Term 1, unless a first attempt was lost on the way.
+            // This is term 1, unless an earlier attempt was lost in transit.
             self.open_candidacy(self.next_term(), CandidacyKind::FirstAdoption, out);
         }
     }
@@ -71,8 +71,8 @@ impl Promoter {
         if self.candidate.phase != Phase::Idle || self.view.tenure.is_some() || self.orders.fencing {
             return;
         }
-        // Where nobody can be elected by the rules, for instance because the only member with the newest line
-        // of history is lost, the operator's word decides: who sees the primary and who promised it still refuses.
+        // The operator's choice decides when the rules can elect no member, for example because the only member with the
+        // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
         let l = &self.view;
         if l.answer().is_some() && (l.is_writable() || l.announced().is_none() || l.verdict.is_down()) {
             self.open_candidacy(self.next_term(), kind, out);
@@ -81,13 +81,13 @@ impl Promoter {
         }
     }
 
-    /// E9: a lease holder that learns of a higher voted term stands above it, keeping its lease.
+    /// E9: a lease holder that learns of a higher voted term runs for election in a still higher term, and keeps its lease.
     pub(super) fn stand_above(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let Some(tenure) = l.tenure.filter(|t| *t == l.announced_term()) else { return };
         let heard = l.term_heard();
-        // M3: its own pause, which a quorum agreed to, protects it as a lease does. Back within it, it may get none: who
-        // voted above it refuses.
+        // M3: its own pause, which a quorum agreed to, protects it as a lease does. When it returns during the pause it may
+        // get no lease, because members that voted in a higher term refuse.
         let paused = l.pause_protects() && !self.departure.leaving;
         if self.candidate.phase != Phase::Idle || self.now() < self.candidate.retry_at || heard <= tenure {
             return;
@@ -95,14 +95,14 @@ impl Promoter {
         if !l.lease_stands() && !paused {
             return;
         }
-        // O1, O3: only the operator's own election announces such a primary.
+        // O1, O3: only the election that the operator requested may announce such a primary.
         if l.adoption.sole_survivor || l.adoption.changed.is_some() {
             return;
         }
         if planted(Plant::NoIncumbent) {
             return;
         }
-        // A primary without a vote needs those of the others only.
+        // A primary that is not a voter needs only the other members' votes.
         let able = l.ability_but(|why| *why == Refusal::NoVoter || paused && *why == Refusal::Paused).is_ok();
         if !l.is_writable() || !able || l.verdict.is_down() || l.is_unshown() {
             return;
@@ -119,8 +119,8 @@ impl Promoter {
         }
     }
 
-    /// M1: the first winner names the logs that count. One whose role failed on its win does so before it is announced: with a
-    /// primary, and no log that counts, nobody could ever be elected again.
+    /// M1: the first winner commits the first roster. If its role failed on the win, it commits the roster before it is
+    /// announced. With a primary but no registered log, no member could ever be elected again.
     fn commit_first_roster(&self, out: &mut Vec<Event>) {
         if self.view.roster.number == 0 {
             let roster =
@@ -129,7 +129,7 @@ impl Promoter {
         }
     }
 
-    /// Only with planted bugs: what a process before this one had begun goes on (E6, E11).
+    /// Only with planted bugs: continues an operation that a previous process began (E6, E11).
     pub(super) fn go_on_as_before(&self, out: &mut Vec<Event>) {
         match &self.candidate.phase {
             Phase::Standing { ask, kind, .. }
@@ -158,11 +158,11 @@ impl Promoter {
         }
     }
 
-    /// A running primary announces itself; anybody else is promoted first.
+    /// A running primary announces itself. Any other winner is promoted first.
     pub(super) fn act_on_win(&self, term: Term, out: &mut Vec<Event>) {
         self.commit_first_roster(out);
-        // E11: a process that was just started has not looked yet, and what it finds may be a running primary,
-        // whose former fork an order to promote would tell anew.
+        // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
+        // promote would then report that primary's old fork as a new one.
         let Some(answer) = self.view.answer() else { return };
         if answer.in_recovery || self.view.promotion_ordered == Some(term) {
             return self.order_promotion(term, out);
@@ -181,8 +181,8 @@ impl Promoter {
         }));
     }
 
-    /// The order may be carried out late: a daemon that was stopped finds PostgreSQL fenced meanwhile and started
-    /// anew, as a standby that no lease of this term covers. So it names the postmaster that is meant.
+    /// The order may be carried out late. A daemon that was suspended may find that PostgreSQL was fenced and restarted in the
+    /// meantime, as a standby that no lease of this term covers. So the order names the intended postmaster.
     pub(super) fn order_promotion(&self, term: Term, out: &mut Vec<Event>) {
         let postmaster_started = self.view.local.last_started;
         out.push(decided(Decision::PromotionOrderedOf { term, postmaster_started }));
@@ -193,14 +193,15 @@ impl Promoter {
         if self.view.tenure != Some(term) || self.orders.fencing || !self.view.lease_stands() {
             return;
         }
-        // I2: the member lost sight of its PostgreSQL during the promotion, and cannot lead with it.
+        // I2: the PostgreSQL instance became unidentified during the promotion, so this member cannot be the primary with it.
         if self.view.is_unshown() {
             return self.fence(term, FenceReason::PromotionUnknown, out);
         }
         let me = self.view.me();
         let own = |line: &Lineage| self.view.history.iter().any(|a| a.lineage == *line && a.primary == me);
         let (lineage, forked) = match self.view.lineage.filter(|l| l.timeline == *timeline && own(l)) {
-            // A primary before this order, too: no fork was made. By the number alone another's line is not meant (E3).
+            // PostgreSQL was already a primary before this order, so there is no new fork. The same number alone does not
+            // identify another member's timeline history (E3).
             Some(same) => (same, None),
             None => {
                 let parent = self.parent_line(term).unwrap_or_else(|| self.unknown_parent(term, *timeline));
@@ -216,20 +217,22 @@ impl Promoter {
         }));
     }
 
-    /// The line that was promoted.
+    /// Returns the timeline history from which the member was promoted.
     fn parent_line(&self, term: Term) -> Option<Lineage> {
         let frozen = self.view.frozen_position(term);
         frozen.map(|p| p.lineage).or(self.view.lineage)
     }
 
-    /// E3: promoted by name where its line was not known, it forked off all the same: who is on the same timeline
-    /// number already did not get it from here. Only the first primary's parent was opened in term 0.
+    /// E3: a member that the operator named may be promoted with an unknown timeline history. It still forked, so a member that
+    /// is already on the same timeline number did not get that timeline from here. Only the first primary's parent was opened
+    /// in term 0.
     fn unknown_parent(&self, term: Term, made: Timeline) -> Lineage {
         let opened = if self.view.history.is_empty() { Term(0) } else { term };
         Lineage { opened, timeline: Timeline(made.0.saturating_sub(1)) }
     }
 
-    /// A winner without a guard would hold its lease, and keep the others from standing, until one is back.
+    /// A winner without a guard would hold its lease, and keep the other members from running for election, until a guard is
+    /// back.
     pub(super) fn give_up_unguarded(&self, out: &mut Vec<Event>) {
         if let Phase::Promoting { term, armed: false, .. } = &self.candidate.phase
             && self.view.is_unguarded()
@@ -238,9 +241,9 @@ impl Promoter {
         }
     }
 
-    /// A winner that can't be guarded must not promote: the term ends here.
+    /// A winner that cannot be guarded must not promote, so its tenure ends here.
     pub(super) fn guard_refused(&self, term: Term, out: &mut Vec<Event>) {
-        // A running primary asks the guard again with the next renewal; its old deadline stands meanwhile.
+        // A running primary asks the guard again with the next renewal. Its old deadline applies in the meantime.
         if let Phase::Promoting { term: t, ordered: false, .. } = &self.candidate.phase
             && *t == term
             && !self.view.is_writable()
@@ -250,11 +253,14 @@ impl Promoter {
     }
 }
 
-/// Why the operator's word is not taken, if it is not.
+/// Returns the reason to refuse the member that the operator named, if there is one.
 ///
-/// M3: a paused primary need not fence, and with its daemon away nobody tells what is left of it: a backend
-/// outlives its postmaster. The word ends a pause only if he vouches for that, too. E10: where nobody was ever
-/// announced, no lease bounds a PostgreSQL that accepts writes; and a member that is not heard may remember who was.
+/// M3: a paused primary need not fence. While its daemon is away, no member can report which of its processes are left, and a
+/// backend can outlive its postmaster. So naming a member ends a pause only if the operator also confirms that no process is
+/// left.
+///
+/// E10: if no primary was ever announced, no lease bounds a PostgreSQL instance that accepts writes. Also, an unreachable
+/// member may remember an announced primary.
 pub(super) fn naming_forbidden(l: &MemberView, vouched: bool) -> Option<Refusal> {
     if !vouched && l.paused.is_some() && !planted(Plant::NamedWhilePaused) {
         return Some(Refusal::Paused);

@@ -7,7 +7,8 @@ use crate::events::{Decision, Event, Message, Observation};
 use crate::prelude::*;
 
 impl Promoter {
-    /// R1: the operator spoke of a member that was to follow the primary of his term. By now it may have won.
+    /// R1: the operator's request was for a member that should follow the primary of the request's term. That member may have
+    /// won an election since.
     pub(super) fn decide_rejoin(&self, observation: &Observation, out: &mut Vec<Event>) {
         if let Observation::DivergenceMeasured { run, found, limit: Some(limit) } = observation {
             let verdict = self.view.discard_verdict(found, *limit);

@@ -1,5 +1,5 @@
-//! Starting the local PostgreSQL anew because the operator wants it: for settings that take effect only so. That it comes back is
-//! the business of `starting`.
+//! Restarting the local PostgreSQL instance at the operator's request, for settings that require a restart. `starting` is
+//! responsible for bringing it back up.
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
@@ -23,7 +23,7 @@ impl Promoter {
         }
     }
 
-    /// A standby that nobody needs for an election, or a primary that the operator has paused the cluster for.
+    /// Restarts a standby that no election needs, or a primary for which the operator has paused the cluster.
     fn restart(&self, postmaster_started: i64, out: &mut Vec<Event>) {
         let l = &self.view;
         let named = |a: &&Answer| a.postmaster_started == postmaster_started && !l.is_unshown();

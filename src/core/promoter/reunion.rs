@@ -1,24 +1,24 @@
-//! After an outage of the network or of all hosts: who may still come back, and is waited for (E5).
+//! After an outage of the network or of all hosts, the election waits for members that may still come back (E5).
 
 use super::Promoter;
 use super::candidate::Answers;
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
 use crate::events::{Decision, MemberId, Observation, ProbeReport, Refusal, Testimony, Unelectable, Verdict};
 
-/// After an outage that was waited for, the next one is for so many leases not.
+/// After waiting for members in one outage, a candidate does not wait again for this many leases.
 const REUNIONS_APART_LEASES: u64 = 8;
-/// So long after an outage a member that is missing may still come. It may hold all that was written last, and nobody could
-/// write anyway.
+/// A missing member may still come back for this many leases after an outage. It may hold the latest writes, and no client
+/// could write anyway.
 pub(super) const REUNION_LEASES: u64 = 2;
-/// A daemon has looked by then where the WAL of a PostgreSQL ends that does not run.
+/// Within this time, a daemon has read where the WAL of its stopped PostgreSQL instance ends.
 const LOOKED_AFTER: Nanos = Nanos::from_millis(1_000);
 
 /// When this member was last without a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reunion {
-    /// Since when this member hears no quorum: its start, at first.
+    /// Since when this member has reached no quorum. Initially this is the process start.
     pub(super) apart_since: Option<BootNanos>,
-    /// When it heard one again, after longer than a heartbeat.
+    /// When this member reached a quorum again, after more than a heartbeat without one.
     pub(super) reunited_at: Option<BootNanos>,
 }
 
@@ -27,7 +27,7 @@ impl Reunion {
         if !matches!(observation, Observation::PeerConnected { .. } | Observation::PeerDisconnected { .. }) {
             return;
         }
-        // A link that goes and comes would have the others wait for a lost host without end.
+        // Without this interval, a flapping link would make the other members wait for a lost host indefinitely.
         let rest = REUNIONS_APART_LEASES * l.settings.lease_duration.0;
         if !l.hears_quorum() {
             self.apart_since = self.apart_since.or(Some(l.now));
@@ -40,7 +40,7 @@ impl Reunion {
         }
     }
 
-    /// The outage is over with a primary that answers: whoever is lost after it is waited for no longer than usual.
+    /// The outage ends when a primary answers. A member that is lost after that gets no extra wait.
     pub(super) fn apply(&mut self, decision: &Decision) {
         if let Decision::VerdictChanged { to, evidence: Some(ProbeReport::Answered(_)), .. } = decision
             && !to.is_down()
@@ -50,15 +50,16 @@ impl Reunion {
     }
 }
 
-/// Whether this process just started, and its PostgreSQL does not run either: all hosts may have been down.
+/// Returns whether this process has just started and its PostgreSQL instance is not running either. All hosts may then have
+/// been down.
 fn was_down(l: &MemberView, since: BootNanos) -> bool {
     since == l.started_at && l.local.runs != Some(true)
 }
 
 impl Promoter {
-    /// After an outage the links are back one after the other, and so are hosts: the first few that hear each other would pass
-    /// over who is a moment later, or has not looked yet what it holds. Whoever was there all the time waits for nobody: a host
-    /// was lost, and the others go on.
+    /// After an outage, links and hosts come back one at a time. The first members that reach each other would pass over a
+    /// member that returns a moment later, or that has not read its WAL position yet. A member that was up and connected the
+    /// whole time does not wait: a host was lost, and the others continue.
     pub(super) fn not_back(&self, answers: &Answers) -> Option<MemberId> {
         let (l, lease) = (&self.view, self.settings().lease_duration.0);
         let waits =

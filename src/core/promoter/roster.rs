@@ -1,8 +1,9 @@
-//! Rosters: the lease holder registers a member's new log, once a quorum of others has flushed it (M1), and changes who the
-//! members are likewise (M6).
+//! Rosters: the lease holder registers a member's new log once a quorum of the other members has flushed it (M1). It changes
+//! the membership in the same way (M6).
 //!
-//! A change of voters takes two steps. From the first on, quorums and leases take a majority of the old voters and one of the new;
-//! from the second on, the new ones alone count. So whoever can be elected by one list meets whom the other keeps writing.
+//! A change of voters takes two steps. After the first, quorums and leases need a majority of the old voters and a majority of
+//! the new voters. After the second, only the new voters count. So any quorum that can elect a primary under one list
+//! intersects the voters that keep a primary writing under the other.
 
 use super::{Promoter, decided, heard};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, Quorum, planted};
@@ -15,19 +16,19 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
-/// So often a proposal is sent under one number.
+/// A proposal is sent this many times under one number.
 const SENT_MAX: u8 = 3;
 
 /// A change of the roster that waits for a quorum (M1, M6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Proposal {
     roster: Roster,
-    /// Whose new log it registers, if it does.
+    /// The member whose new log the proposal registers, if any.
     member: Option<MemberId>,
     accepted: BTreeMap<MemberId, Term>,
-    /// How often it was sent.
+    /// How many times the proposal was sent.
     sent: u8,
-    /// The members that come with it, unless those of the configurations count.
+    /// The members that come with the proposal, or `None` if the members in the configurations apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     list: Option<Box<MemberList>>,
 }
@@ -38,11 +39,11 @@ impl Proposal {
     }
 }
 
-/// The registrar: new logs that it knows of, and the one that it has the others agree to.
+/// The registrar's state: the new logs that it knows of, and its current proposal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Registrar {
     pub(super) proposal: Option<Proposal>,
-    /// Members whose log is not the registered one, and since when that is known (M1).
+    /// Members whose log is not the registered one, and since when that has been known (M1).
     pub(super) strangers: BTreeMap<MemberId, (Incarnation, BootNanos)>,
 }
 
@@ -52,8 +53,8 @@ impl Registrar {
             && is_stranger(l, from, h.incarnation)
             && self.strangers.get(&from).is_none_or(|(known, _)| *known != h.incarnation)
         {
-            // L6: a lease that was taken over from the process before may last longer than what this one asks for, and
-            // nobody knows any more who granted it.
+            // L6: a lease taken over from the previous process may last longer than the leases that this process requests, and
+            // it is no longer known which voters granted it.
             let owed = longest_owed(l).0;
             let ends_at = l.lease.map_or(0, |lease| lease.until.0.saturating_sub(owed));
             self.strangers.insert(from, (h.incarnation, l.now.max(BootNanos(ends_at))));
@@ -69,7 +70,8 @@ impl Registrar {
         }
     }
 
-    /// M1: an acceptance is of one content; another proposal may have borne the same number. Nobody registers itself.
+    /// M1: an acceptance applies to one specific content, because another proposal may have used the same number. A member
+    /// cannot register itself.
     fn accepted_by(&mut self, member: MemberId, roster: &Roster, list: Option<&MemberList>, voted: Term) {
         let counts = |p: &&mut Proposal| p.is(roster, list) && p.member != Some(member);
         if let Some(p) = self.proposal.as_mut().filter(counts) {
@@ -107,12 +109,13 @@ impl Registrar {
 }
 
 impl Promoter {
-    /// M1, L4: from when on a new log may be proposed. What it forgot was promised to, or voted for, with
-    /// durations that its own settings need not tell: while this lease stands no other can, so none that it
-    /// forgot outlasts the longest that was asked for here.
+    /// M1, L4: returns the earliest time at which a new log may be proposed. The promises and votes that the member forgot had
+    /// durations that may differ from its own settings. No other lease can be valid while this one is, so no forgotten promise
+    /// outlasts the longest one that was requested here.
     pub(super) fn owes_until(&self, member: MemberId, log: Incarnation) -> Option<BootNanos> {
         let (_, since) = self.registrar.strangers.get(&member).filter(|(known, _)| *known == log)?;
-        // A holder without a vote grants itself nothing: what it asked for, and counts on, is with the grants alone.
+        // A lease holder that is not a voter grants itself nothing. Only the grants record the durations that it requested and
+        // relies on.
         let counted = self.lease.grants.get(usize::from(member.0)).copied().unwrap_or_default();
         Some(since.plus_nanos(longest_owed(&self.view).0).max(counted))
     }
@@ -132,8 +135,8 @@ impl Promoter {
         }
     }
 
-    /// One member at a time; a proposal that was not accepted yet is sent again. Whoever accepted another
-    /// content under that number, from a proposer before, does not accept this one: after a while it takes a
+    /// Proposes one member at a time, and resends a proposal that has not been accepted yet. A voter that accepted other
+    /// content under that number from an earlier proposer does not accept this proposal, so after a while the proposal takes a
     /// higher number.
     fn propose_roster(&self, out: &mut Vec<Event>) {
         if !self.leads_on() || !self.view.registered() || self.view.log_stalled {
@@ -164,8 +167,8 @@ impl Promoter {
         propose(roster, list, out);
     }
 
-    /// The roster in force, for so many members, under the next number. That is never below the edition of its list, which may be
-    /// all that is left of a cluster whose logs are lost: else another list could come to the same edition.
+    /// Returns the roster in force, resized to `members`, under the next number. That number is never below the edition of its
+    /// list, which may be all that is left of a cluster whose logs are lost. Otherwise another list could get the same edition.
     fn next_roster(&self, members: usize) -> Roster {
         let mut roster = self.view.roster.clone();
         let agreed = self.view.roster_agreed.as_ref().map_or(0, |r| r.number);
@@ -175,7 +178,8 @@ impl Promoter {
         roster
     }
 
-    /// M6: the operator's wish, unless another change is under way, or the lease is about to go. He asks again.
+    /// M6: proposes the operator's change, unless another change is in progress or the lease is about to end. The operator's
+    /// command repeats the request.
     fn change_members(&self, list: &MemberList, out: &mut Vec<Event>) {
         let l = &self.view;
         if list.edition == MemberList::WITHDRAWAL {
@@ -194,9 +198,9 @@ impl Promoter {
             return;
         }
         let next_voters = list.voters();
-        // Else the lease could not be renewed any more.
+        // Otherwise the lease could no longer be renewed.
         let heard = next_voters.iter().filter(|m| **m == l.me() || l.heartbeat(**m).is_some()).count();
-        // M1: a vote of a log that is not registered yet is needed, and can't be given.
+        // M1: the change would need the vote of a log that is not registered yet, and such a log cannot vote.
         let joined = next_voters.iter().all(|m| l.has_joined(*m));
         if !joined || heard < (Quorum { voters: next_voters.len() }).blocking() {
             return;
@@ -205,7 +209,7 @@ impl Promoter {
         let voters_before = if next_voters == voters { Vec::new() } else { voters };
         let list = MemberList { edition: l.next_edition(), voters_before, ..list.clone() };
         let mut roster = self.next_roster(list.members.len());
-        // M1: who comes back has another log, or may have forgotten what it did without the others.
+        // M1: a returning member has another log, or may have forgotten what it did apart from the other members.
         let returns = l.settings.ids().find(|m| l.has_left(*m) && !list.members[usize::from(m.0)].removed);
         if let Some(slot) = returns.and_then(|m| roster.incarnations.get_mut(usize::from(m.0))) {
             *slot = None;
@@ -213,8 +217,8 @@ impl Promoter {
         propose(roster, Some(list), out);
     }
 
-    /// M9: only its proposer commits a proposal, so the pending one is void as soon as this one replaces it. Proposing the members in
-    /// force also replaces the acceptances of the voters, including those that an earlier primary left behind.
+    /// M9: only its proposer commits a proposal, so the pending proposal is void as soon as this one replaces it. Proposing the
+    /// members in force also replaces the acceptances of the voters, including those that an earlier primary left behind.
     fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) {
         let l = &self.view;
         let in_force = l.listed.as_ref().map_or(asked, |listed| &listed.list);
@@ -231,19 +235,20 @@ impl Promoter {
         propose(roster, Some(MemberList { edition: l.next_edition(), ..in_force.clone() }), out);
     }
 
-    /// M6: whether those who voted before may go. The lease that stands may rest on their promises alone, and the new voters could
-    /// elect somebody beside it.
+    /// M6: returns whether the previous voters may be dropped. The current lease may depend on their promises alone, and the
+    /// new voters could then elect a second primary.
     fn may_settle(&self) -> bool {
         let l = &self.view;
         let rests_on_both = l.lease.is_none_or(|lease| self.granted_until() >= lease.until);
         l.paused.is_none() && (!l.leases() || rests_on_both) || planted(Plant::MembersSettledEarly)
     }
 
-    /// M1: flushed by a quorum of others; the new log votes above their highest voted term.
+    /// M1: commits a proposal that a quorum of the other members has flushed. The new log votes only above their highest voted
+    /// term.
     pub(super) fn commit_roster(&self, out: &mut Vec<Event>) {
-        // M2: through the lease holder only.
+        // M2: only the lease holder commits a roster.
         let Some(p) = self.registrar.proposal.as_ref().filter(|_| self.leads_on()) else { return };
-        // The renewals would bear a number that nobody else is told before the disk goes on.
+        // The renewals would carry a roster number that no other member learns until the disk recovers.
         if self.view.log_stalled {
             return;
         }
@@ -277,7 +282,7 @@ fn propose(roster: Roster, list: Option<MemberList>, out: &mut Vec<Event>) {
     }));
 }
 
-/// Whether a member's log is another one than the registered one.
+/// Returns whether a member's log differs from the registered one.
 fn is_stranger(l: &MemberView, member: MemberId, log: Incarnation) -> bool {
     let registered = l.roster.incarnations.get(usize::from(member.0)).copied().flatten();
     registered != Some(log)

@@ -1,6 +1,6 @@
-//! Starting the local PostgreSQL again after it was fenced or died: while it is down it has no position, and an election may
-//! pass over the only copy of acknowledged writes (E5). A clean stop is not undone, unless no standby may take over (E14). Whether it may take writes is
-//! not decided here (L9).
+//! Starting the local PostgreSQL instance again after it was fenced or crashed. While it is down it has no position, and an
+//! election may pass over the only copy of acknowledged writes (E5). A clean stop is not undone, unless no standby may take
+//! over (E14). This module does not decide whether the instance may accept writes (L9).
 
 use super::{Promoter, decided};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
@@ -8,62 +8,64 @@ use crate::events::{Decision, Event, Observation, OperatorRequest, ProbeReport, 
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// The election that its end brings about goes first: it needs this member's answers, not a PostgreSQL that starts up.
+/// The election that follows PostgreSQL's exit goes first. It needs this member's responses, not an instance that is starting
+/// up.
 const CALM_HEARTBEATS: u64 = 2;
-/// A unit that starts it by itself has done so by then.
+/// A systemd unit that restarts PostgreSQL by itself has done so within this time.
 const UNIT_PATIENCE: Nanos = Nanos::from_millis(30_000);
 /// A cleanly stopped primary that no standby may replace is left alone for this long.
 const OPERATOR_PATIENCE: Nanos = Nanos::from_millis(3_000);
-/// After each start without an answer the pause is doubled, up to this.
+/// The delay doubles after each start that brings no answer, up to this limit.
 const PAUSE_MAX: Nanos = Nanos::from_millis(120_000);
-/// Who was told to end answers nobody after so many.
+/// A postmaster that was ordered to stop no longer answers after this many heartbeats.
 const ENDS_HEARTBEATS: u64 = 5;
-/// A start takes as long as crash recovery does; one of which nothing is heard for longer has ended.
+/// A start takes as long as crash recovery does. A start without a report for longer than this counts as ended.
 const START_MAX: Nanos = Nanos::from_millis(900_000);
 
-/// What is known of a PostgreSQL that does not run.
+/// The state of a PostgreSQL instance that is not running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Starting {
-    /// Since when it is down, though nobody stopped it in order.
+    /// Since when the instance has been down without a deliberate clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left_at: Option<BootNanos>,
-    /// Since when a start is under way.
+    /// When the start in progress was ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ordered_at: Option<BootNanos>,
-    /// Starts since it last answered.
+    /// The number of starts since the instance last answered.
     #[serde(default, skip_serializing_if = "is_zero")]
     tries: u32,
-    /// No start before this.
+    /// The earliest time for the next start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     again_at: Option<BootNanos>,
-    /// The daemon was told to end.
+    /// The daemon was asked to stop.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     ends: bool,
-    /// It was stopped in order for a switchover, and comes back as a standby.
+    /// The instance was stopped cleanly for a switchover, and comes back as a standby.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     returns: bool,
-    /// The postmaster that the operator wants another in place of, by its start, and since when.
+    /// The start time of the postmaster that the operator wants restarted, and the time of that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced: Option<(i64, BootNanos)>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_zero(n: &u32) -> bool {
     *n == 0
 }
 
 impl Starting {
-    /// Of the process before: what it stopped for a switchover is started again all the same.
+    /// Returns the state for the next process. An instance that the previous process stopped for a switchover is still started
+    /// again.
     pub(super) fn of_next_process(&self) -> Self {
         Self { returns: self.returns, replaced: self.replaced, ..Self::default() }
     }
 
-    /// Whether it is being stopped for a switchover, or was, and has not come back yet.
+    /// Returns whether the instance is being stopped or was stopped for a switchover, and has not come back yet.
     pub(super) fn returns(&self) -> bool {
         self.returns
     }
 
-    /// Whether PostgreSQL ends, or is down, because the operator wants it started anew.
+    /// Returns whether PostgreSQL is stopping or down because the operator requested a restart.
     pub(super) fn restarts(&self) -> bool {
         self.replaced.is_some()
     }
@@ -83,13 +85,13 @@ impl Starting {
                 if *target == l.me() =>
             {
                 (self.tries, self.again_at) = (0, None);
-                // One that still answers was not told: whoever ends it later wants it down.
+                // A postmaster that still answers did not get the order. If it is stopped later, it is meant to stay down.
                 let told = |since: BootNanos| {
                     l.now.nanos_since(since) < ENDS_HEARTBEATS * l.settings.heartbeat_interval.0
                 };
                 self.replaced =
                     self.replaced.filter(|(old, since)| *old == answer.postmaster_started && told(*since));
-                // One that is the standby by now, or the primary still, is not about to come back.
+                // An instance that is already a standby, or is still the primary, is not about to come back.
                 self.returns &= !answer.in_recovery && l.successor().is_some();
             }
             Observation::StartCompleted { outcome } => {
@@ -110,7 +112,7 @@ impl Starting {
             Decision::StartOrdered { .. } => {
                 self.ordered_at = Some(l.now);
                 self.tries = self.tries.saturating_add(1);
-                // One that runs, and dies before it answers, is not started again at once either.
+                // An instance that starts and dies before it answers is not restarted immediately either.
                 self.again_at = Some(l.after(self.pause()));
             }
             Decision::RestartOrdered { postmaster_started } => {
@@ -142,12 +144,13 @@ impl Promoter {
         // E14: an operator who restarts PostgreSQL gets to start it first.
         let needed = || Some(l.stopped_though_needed()?.plus_nanos(OPERATOR_PATIENCE.0));
         let Some(left_at) = s.left_at.or_else(needed).filter(|_| l.local.runs == Some(false)) else { return };
-        // A fence is under way, or was not complete: something of it may be left.
+        // A fence is in progress or was incomplete, so some processes may be left.
         let restarts = s.restarts();
         let fenced = self.orders.fencing || l.tenure.is_some() && !(restarts && l.hands_off());
         let rests = l.paused.is_some() && !restarts || s.ends;
         let under_way = s.ordered_at.is_some_and(|at| self.now().nanos_since(at) < START_MAX.0);
-        // Before the first primary is known, who sets the cluster up starts it; and none that would not be the one that answered.
+        // Before the first primary is known, the operator who sets up the cluster starts PostgreSQL. Also do not start an
+        // instance other than the one that answered.
         if fenced
             || l.stranger.is_some()
             || rests
@@ -166,14 +169,15 @@ impl Promoter {
         }
     }
 
-    /// How long it is left to others to start it, and to an election to go first. Who hears no quorum holds up none.
+    /// Returns how long to wait, so that the unit can start PostgreSQL or an election can go first. A member that reaches no
+    /// quorum holds up no election.
     fn start_patience(&self) -> Nanos {
         let l = &self.view;
         if l.unit.is_some() {
             return UNIT_PATIENCE;
         }
         let calm = CALM_HEARTBEATS * l.settings.heartbeat_interval.0;
-        // No election follows the stop of a standby, or of a primary within its pause, that the operator asked for; its clients wait.
+        // No election follows when the operator restarts a standby, or a primary during its pause, and clients are waiting.
         let wanted = self.starting.restarts() && (l.hands_off() || l.primary() != Some(l.me()));
         if l.hears_quorum() && !wanted { Nanos(calm) } else { Nanos(0) }
     }

@@ -1,5 +1,5 @@
-//! How the promoter is kept in a checkpoint: the state of all its machines side by side, in the order and under the names of
-//! layout 1. What a machine is made of may change; this may not, but by a field that is left out while it has its default.
+//! The promoter's layout in a checkpoint: the state of all its machines in one flat struct, with the order and the names of
+//! layout 1. The machines may change. This layout may change only by a field that is omitted while it has its default value.
 
 use super::Promoter;
 use super::candidate::{Candidate, Phase, Tries};

@@ -1,5 +1,5 @@
-//! Giving over on purpose (G1 to G5): the primary names its successor, and has its PostgreSQL stopped in order. The rest is an
-//! election as any other, but that the successor stands first.
+//! Switchover (G1 to G5): the primary names its successor and has its PostgreSQL instance stopped cleanly. The rest is an
+//! ordinary election, except that the successor runs first.
 
 use super::{Promoter, decided};
 use crate::core::view::Stop;
@@ -10,9 +10,9 @@ use crate::events::{
 };
 use crate::prelude::*;
 
-/// A checkpoint, the stop, and the election after it take less; open transactions come on top.
+/// An upper bound for the checkpoint, the shutdown and the following election. The wait for open transactions is added to it.
 const SWITCHOVER_MAX: Nanos = Nanos::from_millis(60_000);
-/// A stop takes longer where a standby lags: it is sent the rest first.
+/// The shutdown takes longer if a standby lags, because the remaining WAL is sent to it first.
 const STOP_MAX: Nanos = Nanos::from_millis(180_000);
 
 impl Promoter {
@@ -42,7 +42,8 @@ impl Promoter {
                         let why = WentOn::Failed(why.clone());
                         out.push(decided(Decision::SwitchoverGivenUp { term, why }));
                     }
-                    // G5: it may have ended its sessions already. Another takes over, or this one after it.
+                    // G5: PostgreSQL may already have ended its sessions. Another member takes over, or this member does after
+                    // the fence.
                     SwitchoverFailure::Hangs { .. } => self.fence(term, FenceReason::SwitchedOver, out),
                 }
             }
@@ -52,7 +53,7 @@ impl Promoter {
                     out.push(decided(Decision::SwitchoverTold { to: *member, switchover }));
                 }
             }
-            // Who was told to stop answers nobody.
+            // An instance that was ordered to stop would not answer.
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
                 if *target == self.view.me() && !answer.in_recovery && self.is_left_behind() =>
             {
@@ -64,7 +65,7 @@ impl Promoter {
         }
     }
 
-    /// G1: much may have changed since it was asked for.
+    /// G1: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
         let (l, term) = (&self.view, self.view.announced_term());
         let Some(to) = l.giving_over.as_ref().map(|g| g.to) else { return };
@@ -85,7 +86,8 @@ impl Promoter {
         }
     }
 
-    /// G1: only the holder of the lease gives over, and nothing else that ends its PostgreSQL is under way.
+    /// G1: only the lease holder may switch over, and only while no other operation that stops its PostgreSQL instance is in
+    /// progress.
     fn can_give_over(&self) -> Result<(), NoSwitchover> {
         let l = &self.view;
         let leads = l.tenure == Some(l.announced_term());
@@ -105,26 +107,27 @@ impl Promoter {
         Ok(())
     }
 
-    /// Whether the local PostgreSQL was told to give over, and nobody has taken that back: its reports count however late they are.
+    /// Returns whether a switchover of the local primary was ordered and has not been cancelled. Its reports count however late
+    /// they arrive.
     fn is_under_way(&self) -> bool {
         let l = &self.view;
         let goes_on = l.giving_over.as_ref().is_some_and(|g| g.given_up.is_none());
         goes_on && l.primary() == Some(l.me()) && l.tenure.is_some()
     }
 
-    /// Whether the process before had decided on the stop.
+    /// Returns whether the previous process had ordered the shutdown.
     fn is_left_behind(&self) -> bool {
         let stop = self.view.giving_over.as_ref().map(|g| g.stop);
         stop == Some(Stop::OrderedBefore) && self.is_under_way()
     }
 
-    /// Whether this member's own tenure ends by a switchover that is under way.
+    /// Returns whether a switchover is in progress that ends this member's tenure.
     pub(super) fn gives_over(&self) -> bool {
         let l = &self.view;
         l.successor().is_some() && l.tenure == Some(l.announced_term())
     }
 
-    /// Whether the operator named this member, to adopt it or to have the primary give over to it.
+    /// Returns whether the operator named this member, for an adoption or as the target of a switchover.
     pub(super) fn is_named(&self) -> bool {
         self.candidate.tries.named || self.is_successor()
     }
@@ -133,10 +136,10 @@ impl Promoter {
         self.view.successor() == Some(self.view.me())
     }
 
-    /// G4: how long this member lets the successor stand first. Then whoever is best placed takes over.
+    /// G4: returns how long this member lets the successor run first. After that, the best placed member takes over.
     pub(super) fn lets_stand_first(&self) -> Nanos {
         match self.view.successor() {
-            // It yielded, or told this member to stand.
+            // The successor yielded, or asked this member to run for election.
             _ if self.candidate.tries.preferred => Nanos(0),
             Some(to) if to != self.view.me() && !planted(Plant::SuccessorPassedOver) => {
                 self.settings().retry_interval

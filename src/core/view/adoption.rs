@@ -54,7 +54,7 @@ impl MemberView {
                 self.adoption.requested_at = Some(self.now);
             }
             Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
-                // The rest of the view must still find that the data needed the rejoin.
+                // The rest of the view must still see that the data needed the rejoin.
                 self.strayed |= self.adoption.changed.take().is_some();
             }
             _ => {}
@@ -100,7 +100,8 @@ impl MemberView {
         let elected = self.announced()?;
         let same_system = answer.system_id == elected.system_id;
         let known = self.adoption.changed.filter(|change| *change != DataChange::SystemId || !same_system);
-        // A pause for a stopped daemon may end before the first answer of a PostgreSQL that was started meanwhile.
+        // A pause for a stopped daemon may end before the first answer of a PostgreSQL instance that was started in the
+        // meantime.
         let could_change = self.pause_protects() || !self.is_writable();
         if self.tenure != Some(elected.term) || !could_change || planted(Plant::ChangedDataLeads) {
             return known;
@@ -154,8 +155,8 @@ impl MemberView {
         self.has_left(self.me()) || self.has_other_data() || unknown
     }
 
-    /// O2: returns whether the former data cannot be what streams from this winner, so that streaming proves a new base backup.
-    /// A former timeline of the same number would stream without an error (E3).
+    /// O2: returns whether the former data could not stream from this winner, so that streaming proves a new base backup. A
+    /// former timeline with the same number would stream without an error (E3).
     pub fn former_data_cannot_stream(&self, winner: &Announcement) -> bool {
         let Some(line) = self.lineage.filter(|_| self.has_former_data()) else { return false };
         let other_system = self.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
@@ -183,7 +184,7 @@ impl MemberView {
 
     /// O1: returns whether this member may become a cluster of its own.
     pub fn may_continue_alone(&self, replace_history: bool) -> Result<(), NoAdoption> {
-        // A member whose removal was under way may be all that is left.
+        // A member whose removal was in progress may be the only one left.
         self.may_force(self.settings.has_postgres() || self.has_left(self.me()))?;
         if self.hears_registered_quorum() && !planted(Plant::SurvivorBesideQuorum) {
             return Err(NoAdoption::QuorumReachable);
@@ -262,7 +263,7 @@ impl MemberView {
         }
     }
 
-    /// Returns the answer of a PostgreSQL that could be announced, once the previous primary is known to be down.
+    /// Returns the answer of a PostgreSQL instance that could be announced, once the previous primary is known to be down.
     fn ready_to_lead(&self) -> Result<&Answer, NoAdoption> {
         if self.primary().is_some_and(|p| p != self.me()) && !self.verdict.is_down() {
             return Err(NoAdoption::TooEarly);

@@ -8,7 +8,8 @@ use crate::events::{BootId, MemberId};
 const PEERS_WAIT_MAX: Nanos = Nanos::from_millis(10_000);
 
 impl MemberView {
-    /// I6: returns whether a promise to `member` is valid that was made to another boot than `boot`. That boot may still be running.
+    /// I6: returns whether `member` has a valid promise that was made to a boot other than `boot`. That other boot may still be
+    /// running.
     pub fn is_promised_to_other_boot(&self, member: MemberId, boot: BootId) -> bool {
         member != self.me()
             && self.standing_promise().is_some_and(|p| p.holder == member)
@@ -28,8 +29,8 @@ impl MemberView {
         known && self.revision >= 6 && self.leases() && !planted(Plant::RolledBackKeepsPause)
     }
 
-    /// M7: returns whether a pause allows this member's PostgreSQL to start as the primary. Only the peers can tell whether the log
-    /// was rolled back, so a quorum with registered logs must have been heard.
+    /// M7: returns whether a pause allows this member's PostgreSQL instance to start as the primary. Only the peers can detect
+    /// a rollback of the log, so heartbeats from a quorum with registered logs must have arrived.
     pub fn pause_allows_start(&self) -> bool {
         let remembers = |m: MemberId| {
             let registered =
@@ -44,7 +45,8 @@ impl MemberView {
         self.pause_protects() && self.tenure.is_some() && checked
     }
 
-    /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not been heard yet.
+    /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not sent a
+    /// heartbeat yet.
     pub fn start_awaits_peers(&self) -> bool {
         self.pause_protects()
             && self.tenure.is_some()

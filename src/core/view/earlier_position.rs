@@ -1,12 +1,12 @@
-//! Where the primary was a moment ago. Heartbeats of different members have different ages, so only a standby that lacks this
-//! earlier position is really behind. `pgfo status` uses it; no role decides by it.
+//! The primary's position a moment ago. Heartbeats of different members have different ages, so only a standby that lacks this
+//! earlier position is really behind. `pgfo status` uses it; no decision depends on it.
 
 use super::MemberView;
 use crate::core::BootNanos;
 use crate::events::{Lsn, Term};
 use serde::{Deserialize, Serialize};
 
-/// A sample is taken every so many heartbeat intervals. A standby's position is up to two intervals old when it is heard.
+/// The number of heartbeat intervals between samples. A standby's position is up to two intervals old when it arrives.
 const SAMPLE_INTERVALS: u64 = 3;
 
 /// The last two samples of the primary's position.

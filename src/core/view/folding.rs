@@ -13,7 +13,7 @@ use pgfo_replay::Seq;
 impl MemberView {
     /// Folds one record.
     pub fn evolve(&mut self, record: &Record) {
-        // A heartbeat is due in each interval.
+        // A heartbeat is due in each interval, so a longer gap between records means that the process stalled.
         if record.boot.nanos_since(self.now) > 2 * self.settings.heartbeat_interval.0 {
             self.awake_since = record.boot;
         }
@@ -21,7 +21,7 @@ impl MemberView {
         self.fold_losses(record);
         self.just_frozen = matches!(record.event, Event::Observed(Observation::FreezeCompleted { .. }));
         if let Event::Observed(Observation::ProcessStarted(_)) = &record.event {
-            // What was read back from the disk is durable.
+            // Records that were read back from disk are durable.
             self.flushed = Seq(record.seq.0.saturating_sub(1));
         }
         if let Event::Decided(Decision::LeaseGranted { first: true, .. } | Decision::VoteGranted { .. }) =
@@ -65,7 +65,7 @@ impl MemberView {
                 self.local.started_since_fence |= self.local.runs == Some(false);
                 self.local.runs = Some(true);
                 self.local.sealed = *sealed;
-                // E4: another run of it has to settle anew.
+                // E4: the position of a new postmaster has to settle again.
                 self.local.receiver_ran_in = None;
             }
             Observation::PostmasterGone { sealed } => {
@@ -78,7 +78,7 @@ impl MemberView {
                 self.local.sender = None;
             }
             Observation::ReceiverEnded => {
-                // One that was ended by no freeze is forgotten with the next promise to freeze.
+                // If no freeze stopped this receiver, the next freeze promise clears this time.
                 if self.now.nanos_since(self.awake_since) >= self.settings.heartbeat_interval.0 {
                     self.streamed_until_frozen = Some(self.now);
                 }
@@ -129,7 +129,8 @@ impl MemberView {
             }
             Observation::FenceCompleted(outcome) => {
                 self.local.sealed |= outcome.sealed;
-                // Not taken back by it: the guard tells one fence more than once.
+                // A fence report does not mark a newer postmaster as stopped, because the guard reports one fence more than
+                // once.
                 let another = self.local.started_since_fence;
                 if outcome.nothing_left && !another && self.sees_its_postgres() {
                     self.unserved = None;
@@ -143,7 +144,7 @@ impl MemberView {
                 if outcome.frozen().is_some_and(|f| f.received == Some(false)) {
                     self.local.receiver_ran_in = None;
                 }
-                // E4: the receiver ran since the postmaster started, so what it flushed is known.
+                // E4: the WAL receiver has run since the postmaster started, so its flushed position is known.
                 let ran = self.local.receiver_ran_in == Some(self.local.last_started);
                 if ran || planted(Plant::UnsettledCounts) {
                     outcome.settle();
@@ -159,7 +160,7 @@ impl MemberView {
                         self.local.sealed = false;
                         if let Some(a) = &mut self.local.answer {
                             a.in_recovery = false;
-                            // Re-elected before it answers again, it announces that line (E9).
+                            // If the member is re-elected before PostgreSQL answers again, it announces this timeline (E9).
                             a.timeline = Some(*timeline);
                         }
                     }
@@ -169,13 +170,14 @@ impl MemberView {
                     }
                     PromotionOutcome::Failed { .. } | PromotionOutcome::Vetoed { .. } => {
                         self.promotion_failed_at = Some(self.now);
-                        // It certainly did not happen: the data is where it was.
+                        // The promotion certainly did not happen, so the data is unchanged.
                         if self.promotion_ordered == Some(*term) {
                             self.promotion_ordered = None;
                         }
                     }
                     PromotionOutcome::Unknown { .. } => self.promotion_failed_at = Some(self.now),
-                    // Nothing was done, and nothing speaks against the one that runs now: it may stand again.
+                    // Nothing was done, and there is no evidence against the current postmaster, so the member may run for
+                    // election again.
                     PromotionOutcome::Refused { found, .. } => {
                         self.promotion_ordered = self.promotion_ordered.filter(|t| t != term);
                         self.local.answer = self.local.answer.filter(|a| a.postmaster_started == *found);
@@ -189,7 +191,7 @@ impl MemberView {
             Observation::FollowCompleted { outcome: FollowOutcome::Diverged { .. }, .. } => {
                 self.strayed = true
             }
-            // R3: the rejoin has compared the histories themselves. Which line it is, is told as with a new log.
+            // R3: the rejoin has compared the actual histories. The member now learns its timeline history as a new log does.
             Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
                 self.forget_line();
             }
@@ -205,7 +207,7 @@ impl MemberView {
     fn restart(&mut self, start: &crate::events::ProcessStart) {
         let same_boot = self.process.boot_id == start.process.boot_id;
         self.settings = start.settings.clone();
-        // Before there is a roster, each process is told anew.
+        // Until a roster exists, each process is given the list of members again.
         self.listed = self.listed.take().filter(|_| self.roster.number > 0);
         self.kept_edition = None;
         self.keep_members();
@@ -236,7 +238,7 @@ impl MemberView {
         self.primary_samples = None;
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
-        // L4: grants are not flushed, so the log may not know the last one.
+        // L4: grants are not flushed, so the last one may be missing from the log.
         self.revision = start.core_revision;
         self.silent_until = self.now.plus_nanos(self.promise_longest.max(self.silence_owed).0);
         if planted(Plant::VotesAfterRestart) {
@@ -249,7 +251,7 @@ impl MemberView {
         if let Some(p) = &mut self.promise {
             p.until = self.silent_until;
         }
-        // A freeze is observed anew; the promise stands.
+        // The freeze must be observed again. The promise remains.
         if let Some(f) = &mut self.freeze {
             f.outcome = None;
         }
@@ -263,12 +265,12 @@ impl MemberView {
     }
 
     fn see_local(&mut self, report: ProbeReport) {
-        // I3: nothing was seen of it.
+        // I3: the probe was not made, so it gives no information.
         if report == ProbeReport::Failed(ProbeFailure::NotAsked) {
             return;
         }
         if let ProbeReport::Answered(answer) = report {
-            // An orphan's answer that arrives after its postmaster's end shows no life.
+            // An orphaned backend's answer that arrives after its postmaster's exit is not a sign of life.
             let own = self.stranger.is_none();
             if own && self.local.runs == Some(false) && answer.postmaster_started == self.local.last_started {
                 return;
@@ -284,11 +286,11 @@ impl MemberView {
             if answer.receiver {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
             } else if answer.in_recovery && answer.received.is_none() {
-                // E4: a backend crashed, and shared memory was made anew under the same postmaster: replay climbs
-                // again from the last restart point.
+                // E4: a backend crashed, and the same postmaster reinitialized shared memory. Replay starts again from the
+                // last restartpoint.
                 self.local.receiver_ran_in = None;
             }
-            // E4: one that was started anew tells less than it has, until it has settled.
+            // E4: a restarted standby reports less WAL than it has, until it has settled.
             let climbs = answer.in_recovery && !self.settled();
             let same_data =
                 |had: &Answer| had.system_id == answer.system_id && had.timeline == answer.timeline;
@@ -309,7 +311,7 @@ impl MemberView {
 
     fn hear(&mut self, from: MemberId, message: &Message) {
         let Some(peer) = self.peers.get_mut(usize::from(from.0)) else { return };
-        // A role that failed on the news of the connection was rebuilt without it.
+        // A role that failed on the record of the connection was rebuilt without that record.
         peer.connected = true;
         match message {
             Message::Heartbeat(h) => {
@@ -331,7 +333,7 @@ impl MemberView {
                 peer.heard_at = self.now;
                 peer.verdict = Some((t.about, t.verdict));
             }
-            // I5: a voter has accepted this very process as the member, so an earlier refusal is out of date.
+            // I5: a voter has accepted this process as the member, so an earlier refusal is out of date.
             Message::LeaseGranted(echo) | Message::VoteGranted(echo) if echo.process == self.process => {
                 self.duplicate = false;
             }
@@ -342,14 +344,14 @@ impl MemberView {
         }
     }
 
-    /// I6: another boot can't know that the holder has stopped writing.
+    /// I6: another boot cannot know that the holder has stopped writing.
     fn hear_release(&mut self, from: MemberId, term: Term, last_number: u64) {
         if !self.may_be_clone(from) {
             self.release(from, term, last_number);
         }
     }
 
-    /// L8: only a promise of that term, with no later number, is cleared.
+    /// L8: clears a promise only if it is for that term and has no later request number.
     fn release(&mut self, holder: MemberId, term: Term, last_number: u64) {
         self.released = self.released.max(term);
         let any = planted(Plant::ReleaseClearsAny);
@@ -361,10 +363,10 @@ impl MemberView {
         }
     }
 
-    /// As L8, for a candidate that did not win: only the promise that came with the vote for that very
-    /// process is cleared, in that term or below: who stands in a term stands in none before it, and may not have been
-    /// free to say so (E9). A candidacy dies with its process, so no vote of it counts any more. The nonce is that process's
-    /// alone, so that it names the candidate, too.
+    /// Like L8, for a candidate that did not win. Clears only the promise that came with a vote for that exact process, in that
+    /// term or a lower one. A candidate in one term has left all earlier terms, and may not have been free to report that (E9).
+    /// A candidacy ends with its process, so none of its votes counts any more. The nonce is unique to that process, so it also
+    /// identifies the candidate.
     fn close_candidacy(&mut self, candidate: MemberId, term: Term, nonce: u64) {
         let over = |voted: Term| voted <= term;
         let Some(vote) = self.voted.filter(|v| over(v.ask.term)) else { return };
@@ -394,23 +396,24 @@ impl MemberView {
                 self.promise_longest = self.promise_longest.max(ask.duration);
             }
             Decision::FreezePromised { term, candidate, nonce } => {
-                // One that was seen long ago may be gone, and its upstream rebuilt; its end may yet be told.
+                // A receiver that was seen long ago may have exited, and its upstream may have been rebuilt. The report of its
+                // exit may still be on its way.
                 let seen_before = self.now.nanos_since(self.answered_at);
                 let streams =
                     self.sender().is_some() && seen_before <= 2 * self.settings.heartbeat_interval.0;
-                // Another's freeze may just have ended it.
+                // A freeze for another candidate may have just stopped the receiver.
                 let under_way = self.freeze.as_ref().is_some_and(|f| f.outcome.is_none());
                 let before = self.streamed_until_frozen.filter(|_| under_way);
                 self.streamed_until_frozen = if streams { Some(self.now) } else { before };
                 self.term_frozen = self.term_frozen.max(*term);
                 let outcome = self.freeze.take().and_then(|f| f.outcome);
                 self.freeze = Some(Freeze { term: *term, candidate: *candidate, nonce: *nonce, outcome });
-                // Already frozen for a lower term: the position still stands, but it is looked at again.
+                // If the standby is already frozen for a lower term, its position is unchanged, but it is checked again.
                 if let Some(f) = &mut self.freeze {
                     f.outcome = None;
                 }
             }
-            // E2: the receiver runs again, so where it stood still counts no more.
+            // E2: the WAL receiver runs again, so the frozen position no longer counts.
             Decision::CatchUpOrdered { .. } => {
                 self.attached = None;
                 if let Some(f) = self.freeze.as_mut() {
@@ -437,7 +440,7 @@ impl MemberView {
                 self.planned_pause = Some(Arc::clone(planned));
                 self.planned_at = self.now;
             }
-            // By the time an own pause is given up, another's may be planned.
+            // By the time this member's own pause is abandoned, another member's pause may be planned.
             Decision::PauseOver(pause) | Decision::PauseNotAgreed { pause, .. } => {
                 self.forget_planned(|planned| planned == *pause);
             }
@@ -459,7 +462,7 @@ impl MemberView {
                 // M7: its data may have been restored with the log, and written to since. Its position does not show that.
                 self.strayed |= self.revision >= 6 && self.is_writable();
             }
-            // A member whose own vote alone wins extends the lease of the tenure before behind that win.
+            // A member that wins with its own vote alone records an extension of its previous tenure's lease after that win.
             Decision::LeaseExtended { term, until } if self.revision < 5 || self.tenure == Some(*term) => {
                 self.lease = Some(Lease { term: *term, until: *until });
             }
@@ -470,8 +473,9 @@ impl MemberView {
                     self.cut_off_at = Some(self.now);
                 }
                 let another = self.announced().is_some_and(|a| a.primary != self.me());
-                // It wrote, and this log does not know as whose primary, or it is another's time: promoted by hand, it
-                // has a line of history of its own, whose timeline number may be the winner's (E3).
+                // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
+                // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
+                // the winner's (E3).
                 if *why == FenceReason::NoLease && (self.lineage.is_none() || another) {
                     self.strayed = true;
                 }
@@ -500,7 +504,7 @@ impl MemberView {
             Decision::AnnouncementAdopted(a) => self.learn(a),
             Decision::FollowOrdered { term, .. } => {
                 self.attached = Some(*term);
-                // Attaching to a winner of its term or above ends a freeze promise (E2).
+                // Attaching to a winner of the promised term or a later one ends a freeze promise (E2).
                 if self.freeze.as_ref().is_some_and(|f| f.term <= *term) {
                     self.freeze = None;
                 }
@@ -532,7 +536,7 @@ impl MemberView {
 
     fn adopt_roster(&mut self, roster: &Roster, listed: Option<&Arc<ListedRoster>>) {
         let me = usize::from(self.me().0);
-        // Roster 1 comes with the first primary, before which nobody had voted.
+        // Roster 1 comes with the first primary, and no member had voted before that.
         let newly_mine = roster.incarnations.get(me).copied().flatten() == Some(self.process.incarnation)
             && roster.number > 1
             && self.roster.incarnations.get(me) != roster.incarnations.get(me);
@@ -541,10 +545,10 @@ impl MemberView {
         self.adopt_members(listed);
         if newly_mine {
             self.forgetful = false;
-            // M1: it votes above the others' highest voted term, after the longest promise.
+            // M1: the member votes only above the others' highest voted term, and only after the longest promise has expired.
             let floor = roster.vote_floor.get(me).copied().unwrap_or(Term(0));
             self.term_frozen = self.term_frozen.max(floor);
-            // A vote that it forgot may still be counted as long as a candidacy lasts.
+            // A forgotten vote may still be counted for as long as a candidacy lasts.
             let longest =
                 self.promise_longest.max(self.settings.lease_duration).max(self.settings.freeze_timeout);
             self.silence_owed = self.silence_owed.max(longest);
@@ -553,7 +557,7 @@ impl MemberView {
     }
 
     fn learn(&mut self, winner: &Announcement) {
-        // A log that was rolled back within its own win may tell that twice.
+        // A log that was rolled back during its own win may report that win twice.
         if self.history.iter().any(|a| a.term == winner.term) {
             return;
         }
@@ -570,11 +574,11 @@ impl MemberView {
             self.evidence = None;
             self.promotion_failed_at = None;
             self.keep_successor(before, winner);
-            // A pause is about one primary in one term; a quorum has gone on since.
+            // A pause applies to one primary in one term, and a quorum has since moved to a later term.
             if self.paused.is_some_and(|p| p.term < winner.term) {
                 self.paused = None;
             }
-            // M5: a primary that is elected again asks for the rest of it.
+            // M5: a primary that is re-elected requests the remainder of the pause.
             self.forget_planned(|planned| planned.term < winner.term && planned.primary != winner.primary);
             if winner.primary != self.me()
                 && self.tenure.is_some_and(|t| t < winner.term)
@@ -583,12 +587,14 @@ impl MemberView {
                 self.tenure = None;
                 self.lease = None;
             }
-            // A winner above any promise: whoever held it can't renew (L3), but it stands until it ends.
+            // The winner's term may be above that of a promise. The promise's holder cannot renew it (L3), but it stays valid
+            // until it expires.
         }
     }
 
-    /// Which winner is forgotten when there are too many: the first of those who went on with the line of the one
-    /// before, for what is asked of history is where lines forked off (E3). The newest is kept.
+    /// Returns the index of the winner to drop when there are too many. That is the first winner that continued its
+    /// predecessor's timeline history, because the history is needed only to find the forks (E3). The newest winner is always
+    /// kept.
     fn least_worth(&self) -> usize {
         let pairs = self.history.iter().zip(self.history.iter().skip(1));
         let repeats = |(before, next): (&Announcement, &Announcement)| before.lineage == next.lineage;

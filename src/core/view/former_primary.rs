@@ -1,5 +1,6 @@
-//! E14: a standby does not take over while a reachable old primary has far more WAL. The old primary's member announces in its
-//! heartbeats where its WAL ends, for as long as its PostgreSQL can be expected back; the others compare.
+//! E14: a standby does not take over while a reachable old primary has far more WAL. The old primary's daemon announces the end
+//! of its WAL in its heartbeats, for as long as its PostgreSQL instance is expected to come back. The other members compare
+//! their positions with it.
 
 use super::MemberView;
 use crate::core::{BootNanos, Nanos, Plant, planted};
@@ -18,7 +19,7 @@ const RECOVERY_WAIT: Nanos = Nanos::from_millis(900_000);
 /// The outage of the announced primary, as its own member knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outage {
-    /// When the outage began, or when the pause ended that it began in.
+    /// When the outage began. If it began during a pause, this is the end of that pause.
     since: BootNanos,
     wal: Wal,
     /// When PostgreSQL was found cleanly stopped, if it has not been started or modified since.
@@ -104,7 +105,7 @@ impl MemberView {
         }
     }
 
-    /// Returns what heartbeats say about this member's promotion.
+    /// Returns this member's electability as its heartbeats report it.
     pub fn electable_in_heartbeat(&self) -> Result<(), Unelectable> {
         match self.returning_wal_end() {
             Some(wal_end) => Err(Unelectable::Restarting { wal_end }),
@@ -129,7 +130,7 @@ impl MemberView {
     /// Returns the old primary and the end of its WAL, if it is another member, runs as a standby, and is far ahead of `lsn`.
     pub fn standby_far_ahead(&self, lsn: Lsn) -> Option<(MemberId, Lsn)> {
         let (winner, heartbeat) = self.announced().zip(self.old_primary_heartbeat())?;
-        // Any other reason says that its data is not the cluster's, or may not be.
+        // Any other reason means that its data is not, or may not be, the cluster's.
         let usable = matches!(
             heartbeat.electable,
             Ok(())
@@ -171,8 +172,8 @@ impl MemberView {
         })
     }
 
-    /// E12: returns a member that has reconnected within the last lease, can be promoted, and has more WAL than the candidate.
-    /// The candidate may not hear that member yet.
+    /// E12: returns a member that has reconnected within the last lease, is electable, and has more WAL than the candidate. The
+    /// candidate may not reach that member yet.
     pub fn returned_ahead(&self, candidate: MemberId, position: Position) -> Option<(MemberId, Lsn)> {
         let recent = |at: BootNanos| at.0 > 0 && self.now.nanos_since(at) < self.settings.lease_duration.0;
         let ahead = |member: MemberId| {

@@ -1,5 +1,6 @@
-//! Which PostgreSQL it is that answers here (I1), and what is not said of one that was not shown to be the one that would be
-//! fenced (I2). The actor looks at each before it tells its first answer, so that silence means: nothing speaks against it.
+//! The identity of the locally answering PostgreSQL instance (I1), and the facts that are withheld about an instance that was
+//! not verified to be the one that would be fenced (I2). The actor checks each instance before it reports that instance's first
+//! answer, so the absence of a report means that the check found no problem.
 
 use super::MemberView;
 use crate::core::{Plant, planted};
@@ -8,29 +9,31 @@ use crate::events::{
 };
 
 impl MemberView {
-    /// Returns what the PostgreSQL that answers here is, if it was not shown to be the one that would be fenced.
+    /// Returns the identity of the locally answering PostgreSQL instance, if it was not verified to be the instance that would
+    /// be fenced.
     pub fn stranger(&self) -> Option<&PostgresIdentity> {
         self.stranger.as_ref().filter(|_| !planted(Plant::StrangerLeads))
     }
 
-    /// I2: whether this member neither leads, nor stands, nor tells a position.
+    /// I2: returns whether the local instance is unidentified. The member then does not act as the primary, run for election,
+    /// or report a position.
     pub fn is_unshown(&self) -> bool {
         self.stranger().is_some()
     }
 
-    /// L7: whether a fence left nothing that could write.
+    /// L7: returns whether a fence left nothing that could write.
     pub fn is_complete(&self, outcome: &FenceOutcome) -> bool {
         outcome.nothing_left && (outcome.sealed || !self.leases()) && self.sees_its_postgres()
     }
 
-    /// I2: a scan that finds nothing says nothing of a PostgreSQL that no scan can find.
+    /// I2: an empty scan proves nothing about a PostgreSQL instance that no scan can find.
     pub fn sees_its_postgres(&self) -> bool {
         let hidden = matches!(self.stranger, Some(PostgresIdentity::OutOfSight { .. }));
         !hidden || planted(Plant::EmptyScanTellsAll)
     }
 
-    /// Returns the announced primary, if the daemon beside it says that it could not fence what answers there. Its lease
-    /// may be over, and it may only hang: nobody is elected beside it while that is said.
+    /// Returns the announced primary, if its daemon reports that it could not fence the instance that answers there. The lease
+    /// may have expired while that instance merely hangs, so no other member is elected as long as the daemon reports this.
     pub fn unshown_primary(&self) -> Option<MemberId> {
         let primary = self.primary()?;
         let unshown = match primary == self.me() {
@@ -40,8 +43,8 @@ impl MemberView {
         (unshown && !planted(Plant::EmptyScanTellsAll)).then_some(primary)
     }
 
-    /// Whether the PostgreSQL that answered here was one that a fence finds, and nobody listens there any more: what is left
-    /// of it can be looked for.
+    /// Returns whether the unidentified instance was one that a fence can find, and its port now refuses connections. A fence
+    /// can then scan for its remaining processes.
     pub fn stranger_is_gone(&self) -> bool {
         let refused = self.local.report == Some(ProbeReport::Failed(ProbeFailure::Refused));
         self.is_unshown() && self.sees_its_postgres() && refused
@@ -56,13 +59,14 @@ impl MemberView {
                     self.shown_at = self.now;
                 }
             }
-            // What could not be looked at has ended: it says nothing of the next one.
+            // The postmaster that could not be inspected has exited. That says nothing about the next postmaster.
             Observation::PostmasterGone { .. }
                 if matches!(self.stranger, Some(PostgresIdentity::Unknown { .. })) =>
             {
                 self.stranger = None;
             }
-            // The actor ends a stranger that it sees where that one works, and looks whether anybody answers still.
+            // The actor stops a visible unidentified instance in the directory where it runs, and checks whether any instance
+            // still answers.
             Observation::FenceCompleted(outcome) if self.is_complete(outcome) => {
                 self.stranger = None;
             }

@@ -1,5 +1,5 @@
-//! Where the local data stands: its line of history, its positions, and whether it left the announced
-//! history (E2 to E5). A timeline's number alone never says whose line it is.
+//! The state of the local data: its timeline history, its positions, and whether it has diverged from the announced history (E2
+//! to E5). A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
 use crate::core::{BootNanos, Plant, planted};
@@ -16,8 +16,8 @@ impl MemberView {
         }
     }
 
-    /// Returns whether the local position counts (E4): its receiver ran since the postmaster
-    /// started, or replay has reached the end of local WAL.
+    /// Returns whether the local position counts (E4): the WAL receiver has run since the postmaster started, or replay has
+    /// reached the end of local WAL.
     pub fn settled(&self) -> bool {
         if planted(Plant::UnsettledCounts) {
             return self.answer().is_some();
@@ -26,7 +26,7 @@ impl MemberView {
             .is_some_and(|a| self.local.receiver_ran_in == Some(a.postmaster_started) || a.waits_for_wal)
     }
 
-    /// Returns the rough position: it only orders candidates (E1).
+    /// Returns the approximate position, which is used only to rank candidates (E1).
     pub fn rough_position(&self) -> Option<Position> {
         if self.diverged() || self.is_unshown() {
             return None;
@@ -35,15 +35,15 @@ impl MemberView {
         Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: answer.lsn()? })
     }
 
-    /// Returns where the local standby stood when it last answered this process, though nothing of it may run.
+    /// Returns the local standby's position when it last answered this process, even if it is no longer running.
     pub fn last_position(&self) -> Option<Position> {
         let answer = self.last_answer.filter(|_| !self.diverged() && !self.is_unshown())?;
         Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: answer.lsn()? })
     }
 
-    /// Returns the position that a testimony tells: the rough one, or where a standby stood that was started anew and has
-    /// not settled, for that WAL is on its disk (E4, E5). Others wait for it: not for one that was stopped long ago, nor for
-    /// one whose promotion just failed.
+    /// Returns the position for a pre-vote response. This is the approximate position, or the earlier position of a restarted
+    /// standby that has not settled, because that WAL is on its disk (E4, E5). The other members wait for such a standby. They
+    /// do not wait for one that was stopped long ago, or whose promotion has just failed.
     pub fn position_told(&self) -> Option<Position> {
         let rough = self.rough_position().max(self.written_position());
         let lately = self.now.nanos_since(self.answered_at) <= self.settings.lease_duration.0;
@@ -54,12 +54,13 @@ impl MemberView {
         rough.max(self.last_position())
     }
 
-    /// Where a PostgreSQL stood that is about to start, or starts (E12): all that it wrote or received is on its disk. Not one
-    /// that is down for longer than others wait, nor a primary that died while they heard it: they elect at once.
+    /// Returns the last position of a PostgreSQL instance that is starting or about to start (E12). All WAL that it wrote or
+    /// received is on its disk. This excludes an instance that has been down for longer than the other members wait. It also
+    /// excludes a primary that died while they could reach it, because they then elect immediately.
     fn written_position(&self) -> Option<Position> {
         let lineage = self.lineage.filter(|_| self.tenure.is_none())?;
         let was = self.announced().filter(|a| a.primary == self.me());
-        // What it said last is a heartbeat old.
+        // The last reported position is a heartbeat old.
         let said = self.primary_lsn.filter(|(term, _)| was.is_some_and(|a| a.term == *term));
         let lsn = said.map(|(_, lsn)| lsn).max(self.left_at)?;
         let lately = |at: BootNanos| self.now.nanos_since(at) <= self.settings.lease_duration.0;
@@ -86,14 +87,14 @@ impl MemberView {
         }
     }
 
-    /// Returns where a freeze that stands was observed to have stopped (E2).
+    /// Returns the observed position at which the current freeze stopped the standby (E2).
     pub fn frozen_at(&self) -> Option<Frozen> {
         self.freeze.as_ref()?.outcome.as_ref()?.frozen()
     }
 
-    /// E3: the line of history of local data that was seen on a timeline. PostgreSQL may have switched
-    /// to a winner's before the daemon confirmed it; but a number says which line only of data that came
-    /// from that winner: another member may have been promoted to the same number and never announced.
+    /// E3: returns the timeline history of local data that was seen on a timeline. PostgreSQL may have switched to a winner's
+    /// timeline before the daemon confirmed it. But a timeline number identifies a history only for data that came from that
+    /// winner, because another member may have been promoted to the same number and never announced.
     fn lineage_on(&self, seen: Option<Timeline>) -> Option<Lineage> {
         let mine = self.lineage?;
         let Some(timeline) = seen.filter(|t| *t > mine.timeline) else { return Some(mine) };
@@ -104,7 +105,7 @@ impl MemberView {
         sources.find_map(|w| self.line_under(w.lineage, timeline)).filter(|l| l.opened > mine.opened)
     }
 
-    /// Returns the line of a timeline number among a line and those it came off.
+    /// Returns the lineage with this timeline number among `tip` and its ancestors.
     fn line_under(&self, tip: Lineage, timeline: Timeline) -> Option<Lineage> {
         let mut line = tip;
         for winner in self.history.iter().rev() {
@@ -120,13 +121,13 @@ impl MemberView {
         (line.timeline == timeline).then_some(line)
     }
 
-    /// Whom the local WAL receiver streams from, while there is one.
+    /// Returns the member from which the local WAL receiver streams, while there is a receiver.
     pub fn sender(&self) -> Option<MemberId> {
         self.answer().filter(|a| a.receiver).and(self.local.sender)
     }
 
-    /// The last win that is known of whom the local PostgreSQL streams from, or did until it was frozen just now: then its
-    /// receiver has ended, and later it may be another's data that this sender has (E3).
+    /// Returns the last known win of the member from which the local instance streams, or streamed until the freeze that has
+    /// just completed. After a freeze the receiver has exited, and later that sender may hold another member's data (E3).
     fn sent_by(&self) -> Option<&Announcement> {
         let lately = |at: BootNanos| self.now.nanos_since(at) <= 2 * self.settings.freeze_timeout.0;
         let until_frozen = self.just_frozen && self.streamed_until_frozen.is_some_and(lately);
@@ -134,8 +135,9 @@ impl MemberView {
         self.history.iter().rev().find(|a| a.primary == sender)
     }
 
-    /// Returns whether the local PostgreSQL streams on the line of this winner, and what it streams is known to
-    /// be that line, whatever its data was before: told to follow it, or set up so by the operator (E3).
+    /// Returns whether the local instance streams on this winner's timeline and the streamed WAL is known to be the winner's
+    /// history, whatever the data was before. The instance was ordered to follow the winner, or the operator set it up that way
+    /// (E3).
     pub fn streams_line_of(&self, winner: &Announcement) -> bool {
         let Some(answer) = self.answer().filter(|a| a.streaming) else { return false };
         answer.timeline == Some(winner.lineage.timeline)
@@ -143,14 +145,15 @@ impl MemberView {
                 || !self.diverged() && self.lineage_on(answer.timeline) == Some(winner.lineage))
     }
 
-    /// The first primary: it went on as it was, or it was promoted by name where no line was known.
+    /// Returns the first primary. It either was already a primary, or was named by the operator and promoted when no timeline
+    /// history was known.
     fn first_winner(&self) -> Option<&Announcement> {
         let begins = |a: &&Announcement| a.forked.is_none_or(|(parent, _)| parent.opened == Term(0));
         self.history.first().filter(begins).filter(|a| a.lineage.opened == a.term)
     }
 
-    /// Returns whether winners are known, but not all that opened a line which the newest came off: who was away hears
-    /// of the newest first (E3). Winners who went on with a line that there was may be missing.
+    /// Returns whether some winners are known, but not all of those that opened an ancestor of the newest timeline. A member
+    /// that was away learns of the newest winner first (E3). Winners that continued an existing timeline may be missing.
     pub fn misses_winners(&self) -> bool {
         let Some(newest) = self.history.last().filter(|_| self.history.len() < HISTORY_MAX) else {
             return false;
@@ -160,7 +163,7 @@ impl MemberView {
             let opened = self.history.iter().find(|a| a.lineage == line && a.term == line.opened);
             let Some(winner) = opened else { return true };
             match winner.forked {
-                // A parent of its own term is one that nobody knew.
+                // A parent that was opened in the winner's own term stands for an unknown parent.
                 Some((parent, _)) if parent.opened < line.opened => line = parent,
                 Some(_) | None => return false,
             }
@@ -168,11 +171,11 @@ impl MemberView {
         false
     }
 
-    /// Returns whether the local data is on a timeline that no promotion under pgfo can have made twice.
+    /// Returns whether the local data is on a timeline whose number no promotion under pgfo can have used a second time.
     pub fn before_any_fork(&self) -> bool {
         let frozen = self.frozen_at().and_then(|f| f.timeline);
         let seen = self.answer().and_then(|a| a.timeline).max(frozen);
-        // Where the first primary was promoted, it made its timeline's number itself.
+        // If the first primary was promoted, it created its timeline number itself.
         let earlier = |seen: Timeline, first: &Announcement| match first.forked {
             Some(_) => seen < first.lineage.timeline,
             None => seen <= first.lineage.timeline,
@@ -180,14 +183,14 @@ impl MemberView {
         seen.zip(self.first_winner()).is_some_and(|(seen, first)| earlier(seen, first))
     }
 
-    /// Returns whether its line can't be told from what is known, though more may be heard: winners are missing, or one
-    /// was not announced yet whose WAL came first (E3).
+    /// Returns whether the timeline history of the local data cannot be determined yet, although more information may arrive.
+    /// Either winners are missing, or a winner's WAL arrived before its announcement (E3).
     pub fn in_doubt(&self) -> bool {
         !self.left_history()
             && (self.misses_winners() || self.on_unknown_timeline() || self.has_former_data())
     }
 
-    /// E3: the standby was seen on a timeline that nobody announced.
+    /// E3: returns whether the standby was seen on a timeline that no winner announced.
     fn on_unknown_timeline(&self) -> bool {
         if self.lineage.is_none() {
             return false;
@@ -197,7 +200,8 @@ impl MemberView {
         self.lineage_on(seen).is_none()
     }
 
-    /// Returns whether the data has left the announced history, or is on a timeline that no winner announced (E3, E13).
+    /// Returns whether the data has diverged from the announced history, or is on a timeline that no winner announced (E3,
+    /// E13).
     pub fn diverged(&self) -> bool {
         if planted(Plant::DivergedFollows) {
             return false;
@@ -205,16 +209,16 @@ impl MemberView {
         self.left_history() || self.on_unknown_timeline() || self.has_other_data()
     }
 
-    /// R3: whether nothing but a rejoin can tell that the data is on the announced history again.
+    /// R3: returns whether only a rejoin can establish that the data is on the announced history again.
     pub fn needs_rejoin(&self) -> bool {
-        // The lines that the newest came off have lower numbers.
+        // The ancestors of the newest timeline have lower numbers.
         let beside = |(mine, newest): (Lineage, &Announcement)| {
             mine != newest.lineage && mine.timeline >= newest.lineage.timeline
         };
         let left = self.left_history()
             || self.has_other_data()
             || self.lineage.zip(self.announced()).is_some_and(beside);
-        // Only the winner's own stream tells the line afterwards.
+        // Afterwards, only streaming directly from the winner identifies the timeline history.
         let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
         left && direct && self.tenure.is_none() && !planted(Plant::RejoinForgotten)
     }
@@ -227,15 +231,16 @@ impl MemberView {
         }
     }
 
-    /// R3: the data was replaced, so its line is learned again as with a new log.
+    /// R3: the data was replaced, so its timeline history is learned again, as with a new log.
     pub(super) fn forget_line(&mut self) {
         (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
         self.foreign_history = None;
     }
 
-    /// Returns whether the data is known to be off the announced history, whatever its timeline's number.
+    /// Returns whether the data is known to have diverged from the announced history, whatever its timeline number.
     pub fn left_history(&self) -> bool {
-        // The line that it opened tells as well that it was announced: that winner may be forgotten since (E9).
+        // A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the
+        // history since (E9).
         let opened = |term| self.lineage.is_some_and(|line| line.opened == term);
         let announced =
             |term| opened(term) || self.history.iter().any(|a| a.term == term && a.primary == self.me());
@@ -243,26 +248,26 @@ impl MemberView {
         self.strayed || self.foreign_history.is_some() || ordered.is_some_and(|term| !announced(term))
     }
 
-    /// Returns the bytes the last heard primary position is ahead of this member.
+    /// Returns how many bytes this member is behind the primary's last reported position.
     pub fn behind_bytes(&self) -> Option<u64> {
         let (term, heard) = self.primary_lsn?;
         if term != self.announced_term() {
             return None;
         }
-        // A freeze is later than the last probe.
+        // A frozen position is more recent than the last probe.
         let frozen = self.frozen_at().and_then(|f| f.lsn).filter(|_| self.revision >= 6);
         Some(heard.bytes_since(self.answer()?.lsn().max(frozen)?))
     }
 
-    /// Returns where local data left the announced history, in bytes past the fork; 0 if the
-    /// announced primary can be followed as it is.
+    /// Returns how many bytes the local data extends past the fork from the announced history. It is 0 if the standby can
+    /// follow the announced primary as it is.
     pub fn past_fork_bytes(&self) -> Option<u64> {
         if self.diverged() {
-            // E3: its data may be on a line that nobody announced, though under a number that looks right.
+            // E3: the data may be on a timeline that no winner announced, even if the timeline number looks right.
             return None;
         }
         let newest = self.announced()?;
-        // What a freeze observed is later than the last probe, and stands still (E2).
+        // A frozen position is more recent than the last probe, and does not advance (E2).
         let frozen = self.frozen_at();
         let lsn = self.answer()?.lsn().max(frozen.and_then(|f| f.lsn))?;
         let mine = self.lineage_on(self.answer()?.timeline.max(frozen.and_then(|f| f.timeline)))?;

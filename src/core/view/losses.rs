@@ -70,7 +70,7 @@ impl MemberView {
             Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
                 self.estimate_loss(winner);
             }
-            // A standby that was merely away for long has no WAL in common with the primary either.
+            // A standby that was merely away for a long time has no WAL in common with the primary either.
             Event::Observed(Observation::DivergenceMeasured { found, .. })
                 if found.fork == UNKNOWN_FORK && !self.diverged() => {}
             Event::Observed(Observation::DivergenceMeasured { found, .. }) => self.merge_loss(LostCommits {

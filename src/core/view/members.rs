@@ -1,5 +1,5 @@
-//! Who the members are, and whose votes make a quorum (M6). While a change of voters is under way, those before it count as well:
-//! a quorum is a majority of each list.
+//! The membership, and the votes that make a quorum (M6). During a change of voters, the previous voters count as well: a
+//! quorum is a majority of each list.
 
 use super::{MemberView, Peer};
 use crate::core::{Plant, planted};
@@ -8,12 +8,12 @@ use crate::prelude::*;
 use alloc::sync::Arc;
 
 impl MemberView {
-    /// Returns whose votes counted before the change that is under way; nobody's, if none is.
+    /// Returns the voters from before the change in progress. The list is empty if no change is in progress.
     pub fn voters_before(&self) -> &[MemberId] {
         if planted(Plant::VotersBeforeIgnored) { &[] } else { self.listed_before() }
     }
 
-    /// As [`Self::voters_before`], by what is in force.
+    /// Like [`Self::voters_before`], but always as in the list in force, regardless of planted bugs.
     pub fn listed_before(&self) -> &[MemberId] {
         self.listed.as_ref().map_or(&[], |listed| &listed.list.voters_before)
     }
@@ -30,8 +30,9 @@ impl MemberView {
             && is_majority_of(self.voters_before(), of)
     }
 
-    /// Returns whether this member, which holds the lease, can bring a roster into force with these: a quorum of those who could
-    /// elect somebody without it. Who is about to get a vote may not even run. `registered` has a new log.
+    /// Returns whether this member, which holds the lease, can commit a roster with the acceptances in `of`. They must be a
+    /// quorum of the voters that could elect another primary without this member. A member that is about to become a voter may
+    /// not even be running. `registered` is the member with a new log.
     pub(in crate::core) fn may_commit(
         &self,
         of: impl Fn(MemberId) -> bool,
@@ -41,8 +42,8 @@ impl MemberView {
             [] => self.settings.ids().filter(|m| self.settings.votes(*m)).collect(),
             before => before.to_vec(),
         };
-        // M1: of two, neither is elected without the other. So one that is gone, or has lost its log, is not waited for: it could
-        // not agree.
+        // M1: with two voters, neither is elected without the other. So the holder does not wait for a voter that is
+        // unreachable or has lost its log, because that voter could not agree.
         let me = self.me();
         let of_two = voters.len() == 2 && voters.contains(&me);
         let is_mute = |m| registered == Some(m) || !self.has_joined(m) || self.heartbeat(m).is_none();
@@ -50,15 +51,15 @@ impl MemberView {
         is_majority_of(&voters, |m| of(m) || spared(m))
     }
 
-    /// Returns the edition of the list that follows the one in force, also of one that settles it. Whoever has another list in force
-    /// comes to another: each came with a roster's number of its own.
+    /// Returns the edition of the list that follows the one in force, including a list that settles it. A member with another
+    /// list in force computes another edition, because each list came with its own roster number.
     pub(in crate::core) fn next_edition(&self) -> u32 {
         let now = self.listed.as_ref().map_or(0, |listed| listed.list.edition);
         now.max(self.roster.number).saturating_add(1)
     }
 
-    /// Returns the list to ask the primary for, so that these are the members. `configured` is the digest of the members that
-    /// the configuration names.
+    /// Returns the list to request from the primary so that `members` become the members. `configured` is the digest of the
+    /// members that the configuration names.
     pub fn wish_for(&self, members: Vec<ListedMember>, configured: [u8; 32]) -> MemberList {
         let now = self.listed.as_ref().map(|listed| &listed.list);
         MemberList {
@@ -70,7 +71,8 @@ impl MemberView {
         }
     }
 
-    /// Returns the list that this member has accepted to follow the one in force. Its proposer may have committed it or not (M9).
+    /// Returns the list that this member has accepted as the successor of the one in force. Its proposer may or may not have
+    /// committed it (M9).
     pub fn pending_list(&self) -> Option<&MemberList> {
         self.listed_agreed
             .as_ref()
@@ -90,8 +92,8 @@ impl MemberView {
         listed.is_some_and(|m| m.removed)
     }
 
-    /// Returns whether the log that a member has is registered: before that, it has no vote, whatever the list says. Who is not heard
-    /// has the one that it had.
+    /// Returns whether a member's current log is registered. Until then the member has no vote, whatever the list says. An
+    /// unreachable member is assumed to still have its previous log.
     pub fn has_joined(&self, member: MemberId) -> bool {
         let registered = self.roster.incarnations.get(usize::from(member.0)).copied().flatten();
         let has = match member == self.me() {
@@ -121,7 +123,8 @@ impl MemberView {
         self.kept_edition.is_none_or(|kept| edition >= kept) || leads || planted(Plant::OlderListAdopted)
     }
 
-    /// Whoever lost his log, alone or with all others, still counts by the members that were in force: the first roster comes with them.
+    /// A member that lost its log, alone or together with all others, still uses the members that were in force. The first
+    /// roster comes with those members.
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
         self.kept_edition =
             Some(list.edition).filter(|_| self.revision >= 6 && list.voters_before.is_empty());
@@ -139,7 +142,7 @@ impl MemberView {
                 self.listed = Some(Arc::clone(listed));
                 self.keep_members();
             }
-            // The change was lost with its proposer: the others went on without it.
+            // The change was lost with its proposer, and the other members continued without it.
             (None, Some(lost)) => self.settings.members = lost.list.first.clone(),
             (None, None) => {}
         }
@@ -147,7 +150,7 @@ impl MemberView {
         self.peers.resize(members, Peer::default());
     }
 
-    /// M6: what is in force counts, whatever a configuration says by now.
+    /// M6: the list in force applies, whatever the configuration says now.
     pub(super) fn keep_members(&mut self) {
         if let Some(listed) = &self.listed {
             listed.list.put_into(&mut self.settings);

@@ -1,6 +1,6 @@
-//! What of a view tells things apart. Its hash is for identity: left out are the settings, which do not
-//! change within a run, and what only dates or explains. Its shape is for the future: also left out are
-//! numbers that only name, and instants that have passed are all the same.
+//! The parts of a view that distinguish states. The hash establishes identity. It omits the settings, which do not change
+//! within a run, and fields that only date or explain something. The shape determines future behavior. It also omits numbers
+//! that are only identifiers, and treats all past instants as equal.
 
 use super::{FAILED_PROMOTION_RETRIES, MemberView, Peer};
 use crate::core::{Shape, request};
@@ -46,14 +46,14 @@ impl Hash for Peer {
 }
 
 impl MemberView {
-    /// What is known not to be flushed yet: a binding grant, a winner, an own announcement.
+    /// Returns which of these records are not flushed yet: a binding grant, a winner, and this member's own announcement.
     pub fn unflushed(&self) -> (bool, bool, bool) {
         let not = |at| at > self.flushed;
         (not(self.bound_at), not(self.winner_at), not(self.announced_at))
     }
 
-    /// Takes its shape, for one that has a history (before the first primary, heartbeats tell more), and in
-    /// which every heartbeat that was heard counts as fresh.
+    /// Adds the view to the shape. The view must have a history, because heartbeats carry more relevant information before the
+    /// first primary. Every received heartbeat is treated as fresh.
     pub fn project(&self, s: &mut Shape<'_>) {
         s.put("process", self.process);
         s.put("unflushed", self.unflushed());
@@ -73,7 +73,7 @@ impl MemberView {
             s.put("freeze", (f.term, outcome));
         }
         if let Some(p) = &self.promise {
-            // A candidacy that ends takes back the promise of its vote, not a later one.
+            // The end of a candidacy clears the promise that came with its vote, but not a later promise.
             let of_vote = self.voted.is_some_and(|v| v.ask.number == p.number);
             s.put("promise", (p.holder, p.term, of_vote, self.may_be_clone(p.holder)));
         }
@@ -95,7 +95,7 @@ impl MemberView {
         let signs = matches!(l.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_)));
         s.put("local", (l.runs, l.sealed, l.report.is_some(), signs, l.started_since_fence));
         s.put("answer", (l.answer, l.receiver_ran_in, l.last_started, l.sender));
-        // That an answer is old matters after some heartbeats, which no interval of ever ends there.
+        // The age of an answer matters only after several heartbeats, and no heartbeat interval elapses in the model.
         s.put("last_answer", self.last_answer);
         let evidence = 2 * self.settings.freeze_timeout.0 + 1;
         s.maybe("last_answer", self.streamed_until_frozen.map(|at| at.plus_nanos(evidence)));
@@ -112,7 +112,7 @@ impl MemberView {
     }
 
     fn project_peer(&self, p: &Peer, s: &mut Shape<'_>) {
-        // What is said of an older primary counts for nothing, and the newest one's term only grows.
+        // A verdict about an older primary is irrelevant, and the newest primary's term only increases.
         let verdict = p.verdict.filter(|v| v.0 >= self.announced_term());
         s.put("peer_verdict", (p.connected, verdict.map(|(term, v)| (term, v.is_down()))));
         let h = p.heartbeat.as_ref();
@@ -126,7 +126,7 @@ impl MemberView {
             s.put("peer_returned", standby.map(|p| (p.timeline, p.received.max(p.replayed))));
             s.instant("peer_returned", until);
         }
-        // Only a primary asks who could take over from it, and who holds its pause.
+        // Only a primary checks which members could take over from it, and which hold its pause.
         let h = h.filter(|_| self.tenure.is_some());
         let streams = h.and_then(|h| h.postgres).map(|p| p.streaming);
         s.put("peer_offers", (streams, h.map(|h| (h.electable.is_ok(), h.able.is_ok(), h.paused))));

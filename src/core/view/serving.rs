@@ -1,30 +1,30 @@
-//! Whether the local PostgreSQL serves as the primary, and whether somebody else could (I4). One that lives and does not
-//! serve has failed; it must never be stopped where nobody takes over.
+//! Whether the local PostgreSQL instance serves as the primary, and whether another member could (I4). An instance that is
+//! alive but does not serve has failed. It must never be stopped if no other member can take over.
 
 use super::MemberView;
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife, Unelectable};
 use serde::{Deserialize, Serialize};
 
-/// A PostgreSQL that lives without serving.
+/// A PostgreSQL instance that is alive but does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Unserved {
     pub since: BootNanos,
-    /// How it was seen last.
+    /// The last observed state.
     pub service: Service,
-    /// How long that may go on.
+    /// How long that state may last.
     pub allowed: Nanos,
-    /// When it had started up within that time, and how long it was allowed to take.
+    /// When the instance finished starting up during this period, and how long the startup was allowed to take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<(BootNanos, Nanos)>,
 }
 
 impl Unserved {
-    /// Returns when it counts as failed.
+    /// Returns when the instance counts as failed.
     pub fn ends(&self) -> BootNanos {
         match self.started {
-            // What recovery took is no part of the time that it may fail for afterwards; together they are bounded, or one that
-            // crashes again and again would go on for ever.
+            // Recovery time does not count against the time allowed for a later failure. The total is still bounded, because
+            // an instance that crashes repeatedly would otherwise never be replaced.
             Some((at, whole)) if !self.service.starts_up() => {
                 at.plus_nanos(self.allowed.0).min(self.since.plus_nanos(whole.0.max(self.allowed.0)))
             }
@@ -44,7 +44,8 @@ impl MemberView {
         self.unserved = (service != Service::Given).then_some(Unserved { since, service, allowed, started });
     }
 
-    /// What another's primary says instead of an answer: for people, since only the daemon beside it can tell more.
+    /// Records the sign of life that another member's primary gave instead of an answer. This is only for display, because only
+    /// that primary's own daemon can determine more.
     pub(super) fn see_primary(&mut self, report: ProbeReport) {
         match report {
             ProbeReport::Alive(
@@ -55,7 +56,7 @@ impl MemberView {
         }
     }
 
-    /// What decisions depend on.
+    /// Returns the unserved state that decisions depend on, which is that of this member's own primary.
     pub(super) fn own_unserved(&self) -> Option<Unserved> {
         self.unserved.filter(|_| self.tenure.is_some())
     }
@@ -65,7 +66,8 @@ impl MemberView {
         self.own_unserved().is_some_and(|u| u.since == self.now)
     }
 
-    /// As [`Self::electable`]; a primary adds whether its PostgreSQL serves, which only its own daemon can tell.
+    /// Like [`Self::electable`], but a primary also reports whether its PostgreSQL instance serves, which only its own daemon
+    /// can determine.
     pub(super) fn electable_or_not_serving(&self) -> Result<(), Unelectable> {
         match self.electable() {
             Err(Unelectable::Primary) if self.own_unserved().is_some() => Err(Unelectable::PrimaryNotServing),
@@ -73,8 +75,8 @@ impl MemberView {
         }
     }
 
-    /// Returns whether the announced primary is this member's PostgreSQL, which lives, has not served for longer than it may,
-    /// and can be replaced.
+    /// Returns whether the local instance is the announced primary, is alive, has not served for longer than allowed, and can
+    /// be replaced.
     pub fn fails_to_serve(&self) -> bool {
         self.own_unserved().is_some_and(|u| self.now >= u.ends())
             && self.tenure.is_some_and(|term| term == self.announced_term())
@@ -82,20 +84,21 @@ impl MemberView {
             && !planted(Plant::AliveIsServing)
     }
 
-    /// Returns whether the other members would elect one of them if this one's PostgreSQL ended: a standby that stands by
-    /// itself, and a quorum that can vote. In manual mode, within a pause and without either, PostgreSQL is left alone.
+    /// Returns whether the other members would elect a new primary if the local instance stopped. That needs a standby that
+    /// runs for election automatically, and a quorum that can vote. PostgreSQL is left alone in manual mode, during a pause,
+    /// and if either is missing.
     pub fn can_be_replaced(&self) -> bool {
         let stands = |m| self.heard_in_term(m).is_some_and(|h| h.electable.is_ok());
-        // What the others told last may be from before the pause.
+        // The other members' last heartbeats may be from before the pause.
         self.paused.is_none() && self.settings.others().any(stands) && self.is_quorum(|m| self.is_able(m))
     }
 
-    /// Returns how many could vote now, as far as this member knows.
+    /// Returns how many voters could vote now, as far as this member knows.
     pub fn able_voters(&self) -> usize {
         self.settings.ids().filter(|m| self.votes(*m) && self.is_able(*m)).count()
     }
 
-    /// Returns whether a member could vote now, as far as this one knows.
+    /// Returns whether `member` could vote now, as far as this member knows.
     pub fn is_able(&self, member: MemberId) -> bool {
         if member == self.me() {
             self.ability().is_ok()
@@ -104,7 +107,7 @@ impl MemberView {
         }
     }
 
-    /// Returns what a member says that knows the newest primary.
+    /// Returns a member's heartbeat, if that member knows the newest primary.
     fn heard_in_term(&self, member: MemberId) -> Option<&Heartbeat> {
         self.heartbeat(member).filter(|h| h.announced.map(|a| a.term) == Some(self.announced_term()))
     }

@@ -1,5 +1,5 @@
-//! Whether this member may vote and could be promoted, and how many it takes (L3, L4, M1, E5). Every
-//! reason against has a name; none of them hides another.
+//! Whether this member may vote and could be promoted, and how many votes are needed (L3, L4, M1, E5). Every reason against has
+//! a name, and no reason hides another.
 
 use super::{FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView, Promise};
 use crate::core::{Nanos, Plant, Quorum, planted};
@@ -18,12 +18,12 @@ impl MemberView {
         quorum
     }
 
-    /// Returns whether this member hears a quorum of voters, itself included.
+    /// Returns whether this member reaches a quorum of voters, including itself.
     pub fn hears_quorum(&self) -> bool {
         self.is_quorum(|m| self.reaches(m))
     }
 
-    /// Returns the voters known to hold the announced primary down, this member included (L3, E1).
+    /// Returns the voters that are known to consider the announced primary down, including this member (L3, E1).
     pub fn holders_of_down(&self) -> Vec<MemberId> {
         let term = self.announced_term();
         let fresh = HEARTBEAT_FRESH_INTERVALS * self.settings.heartbeat_interval.0;
@@ -43,23 +43,24 @@ impl MemberView {
             .collect()
     }
 
-    /// Returns whether a quorum is known to hold the announced primary down.
+    /// Returns whether a quorum is known to consider the announced primary down.
     pub fn quorum_holds_down(&self) -> bool {
         let holders = self.holders_of_down();
         self.is_quorum(|m| holders.contains(&m))
     }
 
-    /// Returns whether nobody is registered because nobody ever led. A member that knows a winner, but
-    /// not the roster that came with it, has missed it: then nobody counts as registered.
+    /// Returns whether no log is registered because there has never been a primary. A member that knows a winner but not its
+    /// roster has missed that roster, and then treats no log as registered.
     pub fn before_rosters(&self) -> bool {
         self.roster.number == 0 && self.history.is_empty()
     }
 
-    /// S8, E10: a log without a roster may be a new one or one that took the place of a lost one: nothing tells them
-    /// apart. So it takes part in an adoption only if every member is heard, could vote and knows of no history: then
-    /// nobody is left who remembers one, nor anybody whom a forgotten promise binds. The operator's word can't take
-    /// the place of a member that is not heard: he would have to know what its log holds.
-    /// It is asked only [before](Self::before_rosters) there are rosters.
+    /// S8, E10: a log without a roster may be new or may have replaced a lost log, and the two cannot be distinguished. So the
+    /// member takes part in an adoption only if every member is reachable, could vote, and knows of no history. Then no member
+    /// is left that remembers a history, or that a forgotten promise binds. The operator cannot answer for an unreachable
+    /// member, because the operator would have to know the contents of that member's log.
+    ///
+    /// This is called only [before](Self::before_rosters) there are rosters.
     pub fn nobody_remembers(&self) -> Result<(), Refusal> {
         if self.forgetful {
             return Err(Refusal::NotRegistered);
@@ -76,20 +77,20 @@ impl MemberView {
         Ok(())
     }
 
-    /// Returns whether this member knows of no primary, and its log can't have forgotten one that it noticed.
+    /// Returns whether this member knows of no primary, and its log is not known to have been lost or rolled back.
     pub fn knows_no_primary(&self) -> bool {
         self.announced().is_none() && self.tenure.is_none() && !self.forgetful
     }
 
-    /// L9: returns whether all members say that there is no primary of any term yet. An empty log may be a lost one: it
-    /// is not believed alone.
+    /// L9: returns whether all members report that there has not been a primary in any term. An empty log may have replaced a
+    /// lost one, so it is not trusted by itself.
     pub fn nobody_knows_a_primary(&self) -> bool {
         let neither = |m| self.heartbeat(m).is_some_and(|h| h.announced.is_none());
         self.knows_no_primary() && self.settings.others().filter(|m| !self.has_left(*m)).all(neither)
     }
 
-    /// Returns whether this member's log is the registered one (M1). Before the first winner there is
-    /// nothing to be registered in.
+    /// Returns whether this member's log is the registered one (M1). Before the first winner there is no roster, so every log
+    /// counts as registered.
     pub fn registered(&self) -> bool {
         if planted(Plant::ForgetfulVotes) {
             return true;
@@ -108,7 +109,7 @@ impl MemberView {
                 == Some(process.incarnation)
     }
 
-    /// Returns the time left of the silence after a restart (L4).
+    /// Returns the remaining time of the silence after a restart (L4).
     pub fn silence_left(&self) -> Nanos {
         Nanos(self.silent_until.nanos_since(self.now))
     }
@@ -117,12 +118,12 @@ impl MemberView {
         self.promise.as_ref().filter(|p| self.now < p.until)
     }
 
-    /// Returns whether this member could vote, the verdict and promises aside.
+    /// Returns whether this member could vote, apart from its verdict and its promises.
     pub fn ability(&self) -> Ability {
         self.ability_but(|_| false)
     }
 
-    /// As [`MemberView::ability`], some reasons waived: each hides none that comes behind it.
+    /// Like [`MemberView::ability`], but with some reasons waived. A waived reason does not hide the reasons after it.
     pub fn ability_but(&self, waived: impl Fn(&Refusal) -> bool) -> Ability {
         let silent = self.silence_left() > Nanos(0);
         let unshown = self.unshown_primary();
@@ -192,7 +193,7 @@ impl MemberView {
         {
             return Err(Unelectable::Lagging { behind_bytes });
         }
-        // Last, because the operator's word outweighs these: neither may hide another reason.
+        // These two come last because the operator can override them, so neither may hide another reason.
         if self.settings.priority == 0 {
             return Err(Unelectable::PriorityZero);
         }
@@ -202,7 +203,7 @@ impl MemberView {
         Ok(())
     }
 
-    /// L6: nobody is promoted before a guard is armed for it. One that is restarted is back within a heartbeat.
+    /// L6: no member is promoted before a guard is armed for it. A guard that is restarted is back within a heartbeat.
     pub fn is_unguarded(&self) -> bool {
         let patience = self.settings.heartbeat_interval.0;
         self.unguarded_since.is_some_and(|since| self.now.nanos_since(since) >= patience)

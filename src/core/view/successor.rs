@@ -1,4 +1,4 @@
-//! Who is to take over from the primary on purpose, and whether that can be (G1, G4).
+//! The successor in a switchover, and whether it can take over (G1, G4).
 
 use super::MemberView;
 use crate::core::{BootNanos, Nanos};
@@ -15,26 +15,26 @@ pub struct GivingOver {
     pub term: Term,
     pub to: MemberId,
     pub begun: BootNanos,
-    /// It counts no more after this: what ended it may not have been heard.
+    /// The switchover expires at this time, because the message that ended it may have been lost.
     pub until: BootNanos,
-    /// Why its primary went on.
+    /// Why the primary abandoned the switchover.
     pub given_up: Option<WentOn>,
     #[serde(default)]
     pub stop: Stop,
 }
 
-/// How far the primary's own member got, as it knows.
+/// How far the primary's shutdown has progressed, as its own daemon knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Stop {
     #[default]
     NotYet,
-    /// Its PostgreSQL is told to stop.
+    /// PostgreSQL has been ordered to stop.
     Ordered,
-    /// The process before ordered it, and may have died before it was done.
+    /// The previous process ordered the shutdown, and may have died before performing it.
     OrderedBefore,
 }
 
-/// A switchover that an operator asked this member for, and that did not begin.
+/// A switchover that an operator requested at this member, and that did not begin.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NotGivenOver {
     pub at: BootNanos,
@@ -55,7 +55,8 @@ impl MemberView {
         }
     }
 
-    /// A successor whose daemon restarts is still to take over, and so is that of a PostgreSQL that was told to stop.
+    /// A switchover survives a restart of the successor's daemon. It survives a restart of the primary's daemon if PostgreSQL
+    /// was already ordered to stop.
     pub(super) fn restart_switchover(&mut self, same_boot: bool) {
         let leads = self.primary() == Some(self.me());
         self.giving_over =
@@ -66,19 +67,21 @@ impl MemberView {
         self.not_given_over = None;
     }
 
-    /// What the primary said last may have been lost with the session, or the process: it says once more that it gives over.
+    /// The primary's last message may have been lost with the connection or the process. If the switchover continues, the
+    /// primary announces it again.
     pub(super) fn meet_anew(&mut self, member: MemberId) {
         self.giving_over = self.giving_over.take().filter(|_| self.primary() != Some(member));
     }
 
-    /// Returns the switchover that this member began as the primary, and that goes on.
+    /// Returns the switchover that this member began as the primary, if it is still in progress.
     pub(in crate::core) fn gives_over(&self) -> Option<Switchover> {
         let leads = self.primary() == Some(self.me()) && self.successor().is_some();
         let g = self.giving_over.as_ref().filter(|_| leads)?;
         Some(Switchover { term: g.term, to: g.to, length_max: Nanos(g.until.nanos_since(self.now)) })
     }
 
-    /// E9: who goes on with its own line is the primary that it was, and still gives over.
+    /// E9: a re-elected primary that continues its own timeline history is still the same primary, and its switchover
+    /// continues.
     pub(super) fn keep_successor(&mut self, before: Option<Announcement>, winner: &Announcement) {
         let same = before.is_some_and(|b| b.primary == winner.primary && b.lineage == winner.lineage);
         self.giving_over = self.giving_over.take().filter(|_| same);
@@ -89,7 +92,7 @@ impl MemberView {
 
     pub(super) fn see_switchover(&mut self, observation: &Observation) {
         if let Observation::SwitchoverFailed(SwitchoverFailure::Hangs { .. }) = observation {
-            // What it did not get rid of may be on its disk alone (E5).
+            // WAL that the primary could not send may exist only on its disk (E5).
             self.cut_off_at = Some(self.now);
         }
         let Observation::MessageReceived { from, message, .. } = observation else { return };
@@ -126,16 +129,17 @@ impl MemberView {
         }
     }
 
-    /// G4: returns whom the newest primary named to take over from it, until another leads.
+    /// G4: returns the successor that the newest primary named, until another member is the primary.
     pub fn successor(&self) -> Option<MemberId> {
         let g = self.giving_over.as_ref()?;
         (g.given_up.is_none() && g.term == self.announced_term() && self.now < g.until).then_some(g.to)
     }
 
-    /// Returns who would take over from the primary: the named one, or the best placed.
+    /// Returns the member that would take over from the primary: the named member, or else the eligible member with the highest
+    /// priority.
     ///
     /// # Errors
-    /// Why that can't be now, as far as this member knows.
+    /// Returns the reason why a switchover is not possible now, as far as this member knows.
     pub fn successor_for(&self, named: Option<MemberId>) -> Result<MemberId, NoSwitchover> {
         if self.paused.is_some() {
             return Err(NoSwitchover::Paused);
@@ -161,7 +165,8 @@ impl MemberView {
         self.heartbeat(member).map_or(0, |h| h.priority)
     }
 
-    /// The operator's word outweighs what a member may not do by itself.
+    /// Checks whether `member` can take over. A member that the operator named may do so even if it is not elected
+    /// automatically.
     pub(in crate::core) fn can_take_over(&self, member: MemberId, named: bool) -> Result<(), NoSwitchover> {
         if self.primary() == Some(member) {
             return Err(NoSwitchover::IsPrimary);

@@ -1,4 +1,4 @@
-//! Ballots: what a request for a vote comes to (E6, E7, E9, E10). It changes nothing of the voter.
+//! Ballots: the outcome of a vote request (E6, E7, E9, E10). This module does not change the voter's state.
 
 use super::{CastOn, Voter};
 use crate::core::{Freeze, Plant, planted};
@@ -8,16 +8,16 @@ use crate::events::{
 };
 use crate::prelude::*;
 
-/// What a vote request comes to.
+/// The outcome of a vote request.
 enum Ballot {
     Grant {
         own: Option<Position>,
         loss_bytes: u64,
     },
     Refuse(Refusal),
-    /// Freeze first (E2); the vote follows when it is observed.
+    /// Freeze first (E2). The vote follows once the freeze is observed.
     Freeze,
-    /// The freeze is under way.
+    /// The freeze is in progress.
     Wait,
 }
 
@@ -46,14 +46,14 @@ impl Voter {
         }
     }
 
-    /// E6.
+    /// E6: decides on a vote request.
     fn ballot(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
         if l.voted.is_some_and(|v| v.candidate == from && v.ask == ask.ask) {
             return self.ballot_again(from, ask);
         }
         let adoption = ask.kind == CandidacyKind::FirstAdoption || ask.kind.is_by_name();
-        // It brings the first roster along.
+        // An adoption brings the first roster with it.
         let unsafe_adoption = adoption && l.before_rosters() && l.nobody_remembers().is_err();
         if unsafe_adoption || !l.peer_registered(from, &ask.ask.process) {
             return Ballot::Refuse(Refusal::NotRegistered);
@@ -63,7 +63,7 @@ impl Voter {
         }
         let waived = |why: &Refusal| match why {
             Refusal::Paused => self.ends_pause(from, ask.kind),
-            // I2: the operator has looked where its daemon can't.
+            // I2: the operator has verified what the primary's daemon cannot.
             Refusal::PostgresNotShown { .. } => ask.kind == CandidacyKind::OperatorVouched,
             _ => false,
         };
@@ -71,7 +71,7 @@ impl Voter {
             return Ballot::Refuse(why);
         }
         match ask.kind {
-            // It is asked for under no roster: who has one, or knows a winner, has refused it above.
+            // This request has no roster. A voter that has a roster or knows a winner has already refused it above.
             CandidacyKind::FirstAdoption => Ballot::Grant { own: None, loss_bytes: 0 },
             CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched | CandidacyKind::NewHistory => {
                 self.ballot_for_named(from, ask)
@@ -81,9 +81,9 @@ impl Voter {
         }
     }
 
-    /// M3: the operator's word ends a pause whose primary can't end it, if he vouches that nothing is left of that one.
-    /// So does the paused primary itself, which is back and stands above what was
-    /// opened meanwhile (E9): it is whom the pause protects.
+    /// M3: the operator can end a pause whose primary cannot end it, by confirming that no process of that primary is left. The
+    /// paused primary itself also ends the pause when it returns and runs for election above a term that was opened in the
+    /// meantime (E9), because it is the member that the pause protects.
     fn ends_pause(&self, candidate: MemberId, kind: CandidacyKind) -> bool {
         let alone = planted(Plant::NamedWhilePaused);
         let itself = matches!(kind, CandidacyKind::Incumbent | CandidacyKind::NewHistory)
@@ -91,8 +91,9 @@ impl Voter {
         kind == CandidacyKind::OperatorVouched || alone && kind.is_by_name() || itself
     }
 
-    /// The reply was lost: the same vote again, with the loss that it recorded (E7), unless the promise went to a later holder since, or ended with
-    /// its candidacy or tenure (L8), or this member binds itself to nobody by now.
+    /// The reply was lost, so the same vote is repeated, with the loss that it recorded (E7). It is not repeated if the promise
+    /// has since gone to a later holder, if the promise ended with its candidacy or tenure (L8), or if this member now makes no
+    /// promises at all.
     fn ballot_again(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
         let stops = |why: &Refusal| {
@@ -114,7 +115,7 @@ impl Voter {
         Ballot::Refuse(Refusal::VotedInTerm { term: ask.ask.term, candidate: from })
     }
 
-    /// E10: the operator's word replaces the comparison of positions, not the veto of who sees.
+    /// E10: the operator's choice replaces the comparison of positions, but not the veto of a voter that sees the primary.
     fn ballot_for_named(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
         let other = l.primary().is_some_and(|p| p != from);
@@ -161,7 +162,7 @@ impl Voter {
         {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
-        // E12, E14: the candidate may not hear that member.
+        // E12, E14: the candidate may not reach that member.
         let far_ahead = l.restarting_far_ahead(position.lsn).or_else(|| l.standby_far_ahead(position.lsn));
         let far_ahead = far_ahead.filter(|(member, _)| *member != from);
         if let Some((member, lsn)) = far_ahead.or_else(|| l.returned_ahead(from, position)) {
@@ -170,7 +171,7 @@ impl Voter {
         if planted(Plant::FreezeLeftOut) {
             return self.compare(position, ask.accepts_loss, l.rough_position());
         }
-        // I2: of a PostgreSQL that was not shown to be its own, it knows no position.
+        // I2: a member with an unidentified PostgreSQL instance knows no position.
         if !l.settings.has_postgres() || l.is_unshown() {
             return Ballot::Grant { own: None, loss_bytes: 0 };
         }
@@ -179,15 +180,15 @@ impl Voter {
         }
         match l.freeze.as_ref().filter(|f| f.term == ask.ask.term) {
             None => Ballot::Freeze,
-            // This process did not order it since the daemon was restarted, or since it began to stream what
-            // it lacks (E7): that ends with the next freeze.
+            // This process has not ordered the freeze since the daemon restarted, or since it began to stream missing WAL
+            // (E7). The next freeze ends that streaming.
             Some(f) if f.outcome.is_none() && !self.freezing => Ballot::Freeze,
             Some(f) => match &f.outcome {
                 None | Some(FreezeOutcome::NotObserved { .. }) if planted(Plant::FreezeNotObserved) => {
                     self.compare(position, ask.accepts_loss, l.rough_position())
                 }
                 None => Ballot::Wait,
-                // E7: nobody can stream from what does not run, and it may not come back.
+                // E7: no member can stream from an instance that is not running, and the instance may not come back.
                 Some(FreezeOutcome::NothingRuns) => {
                     let had = l.last_position().filter(|own| *own > position);
                     let loss_bytes = had.map_or(0, |own| own.lsn.bytes_since(position.lsn));
@@ -200,10 +201,9 @@ impl Voter {
                     let foreign = l.system_id().is_some_and(|id| id != frozen.system_id);
                     match frozen.lsn.filter(|_| frozen.settled) {
                         None => Ballot::Refuse(Refusal::Unsettled),
-                        // A foreign PostgreSQL holds nothing of this cluster.
+                        // An instance with another system identifier holds no data of this cluster.
                         _ if foreign => Ballot::Grant { own: None, loss_bytes: 0 },
-                        // E3: its data is off the announced history; nobody may stream it, so it counts for
-                        // nothing.
+                        // E3: the data has diverged from the announced history. No member may stream it, so it does not count.
                         Some(_) if l.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
                         Some(lsn) => match l.frozen_position(ask.ask.term) {
                             Some(own) => self.compare(position, ask.accepts_loss, Some(own)),
@@ -215,7 +215,7 @@ impl Voter {
         }
     }
 
-    /// E6, E7: the candidate's position is at least this member's own.
+    /// E6, E7: checks that the candidate's position is at least this member's own.
     fn compare(&self, candidate: Position, accepts_loss: bool, own: Option<Position>) -> Ballot {
         let better = |own: &Position| {
             if planted(Plant::TimelineIgnored) { own.lsn > candidate.lsn } else { *own > candidate }
@@ -239,10 +239,10 @@ impl Voter {
         Ballot::Refuse(Refusal::PositionBehind { own: own_position, electable: electable.is_ok() })
     }
 
-    /// Without a known line of history the bytes alone are compared: never nothing. But they are of no line that
-    /// the candidate could stream (E3), so nobody could be elected for ever while this vote is needed: a candidate that
-    /// heard of them once accepts their loss (E7). On an older timeline number they are not on the candidate's line, which
-    /// is the newest that is known here, and count for nothing.
+    /// Without a known timeline history, only the byte positions are compared; the comparison is never skipped. But the
+    /// candidate cannot stream those bytes (E3), so no member could ever be elected while this vote is needed. Therefore a
+    /// candidate that has been refused for them once accepts their loss (E7). Bytes on an older timeline number do not count,
+    /// because they are not on the candidate's timeline, which is the newest known here.
     fn compare_bytes(&self, candidate: Position, accepts_loss: bool, lsn: Lsn, freeze: &Freeze) -> Ballot {
         let own = Position { lineage: Lineage::UNKNOWN, lsn };
         let ahead = lsn > candidate.lsn && !planted(Plant::PositionNotCompared);

@@ -1,5 +1,5 @@
-//! Freezes: the promise to attach to nobody but a winner of a term, and what was observed of it (E2). It changes nothing of
-//! the voter.
+//! Freezes: the promise to attach only to a winner of a given term or a later one, and its observed outcome (E2). This module
+//! does not change the voter's state.
 
 use super::Voter;
 use super::grants::left;
@@ -15,28 +15,28 @@ impl Voter {
         term: Term,
         roster_number: u32,
     ) -> Option<Refusal> {
-        // A freeze needs no vote: a member without one may stand, and its WAL counts. What it may have forgotten
-        // bound nobody.
+        // A freeze needs no vote: a non-voter may run for election, and its WAL counts. Nothing that a non-voter may have
+        // forgotten was binding.
         let without_vote = !self.view.votes(self.view.me());
         let of_votes = |why: &Refusal| {
             let forgot = matches!(why, Refusal::NotRegistered | Refusal::SilentAfterRestart { .. });
             without_vote && (forgot || *why == Refusal::NoVoter)
         };
         let l = &self.view;
-        // M6: its PostgreSQL is the cluster's no more.
+        // M6: its PostgreSQL instance no longer belongs to the cluster.
         if l.has_left(l.me()) {
             return Some(Refusal::NoVoter);
         }
         if l.is_being_removed(candidate) {
             return Some(Refusal::CandidateBeingRemoved);
         }
-        // It has promised nobody anything, itself included, though it may have won: a freeze would end its promotion,
-        // of which nobody would hear (E8).
+        // A non-voter has made no promise, not even to itself, although it may have won. A freeze would end its promotion, and
+        // no other member would learn of that promotion (E8).
         let leads = without_vote && l.lease_stands();
         if let Some(lease) = l.lease.filter(|_| leads) {
             return Some(Refusal::PromiseStands { holder: l.me(), left: left(lease.until, l.now) });
         }
-        // Visibility is a veto of the voter who sees (E1).
+        // A voter that sees the primary has a veto (E1).
         self.refuses_term(candidate, term, roster_number, of_votes).or_else(|| {
             let sees = !self.view.verdict.is_down() && !planted(Plant::VotesWhileSeeing);
             let sees = sees.then_some(Refusal::SeesPrimary(self.view.verdict));
@@ -44,9 +44,9 @@ impl Voter {
         })
     }
 
-    /// E7: who streams what it lacks is not frozen for a candidate that comes after it: each of those would end the
-    /// stream, which would neither get anywhere nor fail, and nobody would ever be elected. Bounded as the stream is, and
-    /// by the life of whom it streams from.
+    /// E7: a member that is streaming missing WAL does not freeze for a candidate that ranks after it. Each such freeze would
+    /// interrupt the stream, which would then neither complete nor fail, and no member would ever be elected. The refusal lasts
+    /// only as long as the stream may, and only while the source is alive.
     pub(super) fn goes_on_streaming(&self, candidate: MemberId) -> Option<Refusal> {
         let l = &self.view;
         let lives =
@@ -81,7 +81,8 @@ impl Voter {
         }
     }
 
-    /// What stood against a freeze is gone a moment later: the candidate need not lose this member's WAL.
+    /// Freezes after all if the reason for a refusal disappears a moment later, so that the candidate need not lose this
+    /// member's WAL.
     pub(super) fn freeze_after_all(&self, out: &mut Vec<Event>) {
         let Some(ask) = self.refused_freeze else { return };
         if self.refuses_freeze(ask.from, ask.term, ask.roster_number).is_none() {
@@ -89,14 +90,15 @@ impl Voter {
         }
     }
 
-    /// E2: the promise stands, but what was observed no longer does: PostgreSQL was started since, a receiver
-    /// runs, or the freeze was never seen to end. It is made and observed again.
+    /// E2: the promise remains, but the observed freeze no longer holds: PostgreSQL has been started since, a WAL receiver is
+    /// running, or the freeze was never seen to complete. The freeze is ordered and observed again.
     pub(super) fn freeze_again(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let rests = self.freezing || self.catching_up || l.has_left(l.me());
         let Some(freeze) = l.freeze.as_ref().filter(|_| !rests) else { return };
         let Some(answer) = l.answer().filter(|a| a.in_recovery && l.tenure.is_none()) else { return };
-        // It may be attached to a winner of that term or above, and is: by the operator, who set it up anew.
+        // The standby may attach to a winner of that term or a later one, and it is attached to one because the operator set
+        // it up again.
         let follows = |a: &&crate::events::Announcement| a.term >= freeze.term && a.primary != l.me();
         let winner = l.announced().filter(|a| !l.verdict.is_down() && follows(a));
         if winner.is_some_and(|w| !answer.receiver || l.sender() == Some(w.primary)) {
@@ -106,7 +108,7 @@ impl Voter {
             && self.frozen_in == Some(answer.postmaster_started)
             && !answer.receiver;
         if !still {
-            // On its own behalf: whoever asked has its answer.
+            // The member freezes on its own behalf, because the candidate already has its response.
             let nonce = l.process.nonce;
             let promised = Decision::FreezePromised { term: freeze.term, candidate: l.me(), nonce };
             out.push(Event::Decided(promised));
@@ -118,7 +120,7 @@ impl Voter {
         Event::Decided(Decision::FreezeReported { to, nonce, term, position, electable })
     }
 
-    /// A freeze was observed: tell who asked, and answer the vote request that waited for it.
+    /// A freeze was observed. Reports it to the candidate, and answers the vote request that waited for it.
     pub(super) fn after_freeze(&self, term: Term, out: &mut Vec<Event>) {
         let Some(freeze) = self.view.freeze.as_ref().filter(|f| f.term == term) else { return };
         if freeze.candidate != self.view.me() {

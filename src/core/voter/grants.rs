@@ -1,5 +1,5 @@
-//! Grants: what a voter promises to a primary, and why not (L1 to L5), and what forbids its vote in a term (E6). It changes
-//! nothing of the voter.
+//! Grants: the promises that a voter makes to a primary, the reasons to refuse them (L1 to L5), and the reasons against a vote
+//! in a term (E6). This module does not change the voter's state.
 
 use super::Voter;
 use crate::core::{BootNanos, Plant, Vote, planted};
@@ -7,7 +7,8 @@ use crate::events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
 use crate::prelude::*;
 
 impl Voter {
-    /// Whatever the own `fencing.mode` is: that is changed on one member after the other, and the primary may need its lease still.
+    /// Grants or refuses regardless of this member's `fencing.mode`. That setting is changed on one member at a time, and the
+    /// primary may still need its lease.
     pub(super) fn grant_or_refuse(
         &self,
         from: MemberId,
@@ -26,8 +27,8 @@ impl Voter {
         }));
     }
 
-    /// L1: a shorter request never shortens a promise that stands: its holder still counts on it. That holder is who
-    /// asks: any other request was refused.
+    /// L1: a shorter request never shortens a valid promise, because its holder still relies on it. The holder is the
+    /// requester, because any other request was refused.
     pub(super) fn promised_until(&self, ask: &LeaseAsk) -> BootNanos {
         let duration = if planted(Plant::OwnDurationPromised) {
             self.view.settings.lease_duration
@@ -41,8 +42,9 @@ impl Voter {
         self.view.standing_promise().map_or(asked, |p| p.until.max(asked))
     }
 
-    /// L4, L5: the first grant of a term, the first to another boot (I6) and a longer one than ever are flushed, and so is every grant
-    /// until that is known to be done, and until the winner's line of history is flushed.
+    /// L4, L5: returns whether a grant must be flushed. That applies to the first grant of a term, the first grant to another
+    /// boot (I6), and a grant longer than any before. It also applies to every grant until that flush is known to be complete,
+    /// and until the winner's timeline history is flushed.
     pub(super) fn is_first(&self, from: MemberId, ask: &LeaseAsk) -> bool {
         if planted(Plant::FirstGrantUnflushed) {
             return false;
@@ -54,7 +56,7 @@ impl Voter {
             || !self.view.promise.is_some_and(|p| p.holder == from && p.term == ask.term)
     }
 
-    /// L3: the reasons against a grant, in the order in which they are told.
+    /// L3: the reasons against a grant, in the order in which they are reported.
     pub(super) fn refuses_lease(&self, from: MemberId, ask: &LeaseAsk, announced: bool) -> Option<Refusal> {
         let l = &self.view;
         if !l.votes(l.me()) {
@@ -72,7 +74,7 @@ impl Voter {
         if ask.term <= l.released && !planted(Plant::TenureOutlivesRelease) {
             return Some(Refusal::Released(l.released));
         }
-        // Voted, not merely seen: a failed candidacy must not kill a healthy lease.
+        // Only a vote counts, not a term that was merely seen, because a failed candidacy must not end a healthy lease.
         if let Some(v) = l.voted.filter(|v| v.ask.term > ask.term && v.candidate != from)
             && !planted(Plant::GrantsAfterVote)
         {
@@ -86,8 +88,9 @@ impl Voter {
         {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
         }
-        // L5: who keeps a primary writing must know, after a crash too, which history it writes: it must not
-        // vote for a candidate that lacks it. Who asks in a term that another won was refused above.
+        // L5: a voter that keeps a primary writing must know which history that primary writes, even after a crash, because it
+        // must not vote for a candidate that lacks that history. A request in a term that another member won was refused
+        // above.
         if announced && !l.history.iter().any(|a| a.term == ask.term) {
             return Some(Refusal::WinnerUnknown);
         }
@@ -112,12 +115,12 @@ impl Voter {
         None
     }
 
-    /// L3: the later term in which this member is bound to the asker by a request that was made after this one. One that
-    /// comes so late would take the place of that promise, and the release of the old term would end it. A holder may keep
-    /// its lease while it stands above it (E9): what it asks then was made after its candidacy.
+    /// L3: returns the later term in which a newer request has bound this member to the requester. Granting the delayed request
+    /// would replace that promise, and the release of the old term would then end it. A holder may keep its lease while it runs
+    /// for election in a higher term (E9); its lease requests are then newer than its vote request.
     fn overtaken(&self, from: MemberId, ask: &LeaseAsk) -> Option<Term> {
         let l = &self.view;
-        // A log that was begun anew counts its requests anew.
+        // A new log restarts the numbering of its requests.
         let of_its_log =
             |v: &Vote| v.candidate == from && v.ask.process.incarnation == ask.process.incarnation;
         let voted = l.voted.filter(of_its_log).map(|v| (v.ask.term, v.ask.number));
@@ -127,8 +130,7 @@ impl Voter {
         voted.into_iter().chain(promised).filter(|_| heeds).find(later).map(|(term, _)| term)
     }
 
-    /// The reasons against freezing or voting for somebody in a term that hold whatever its
-    /// position.
+    /// The reasons against freezing or voting for a candidate in a term that apply regardless of the candidate's position.
     pub(super) fn refuses_term(
         &self,
         candidate: MemberId,
@@ -163,7 +165,7 @@ impl Voter {
         if let Some(a) = l.history.iter().find(|a| a.term >= term) {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
         }
-        // L3: it stood above that term meanwhile, and this member is bound to it there.
+        // L3: the candidate has since run in a higher term, and this member is bound to it in that term.
         if let Some(p) = l.standing_promise().filter(|p| p.holder == candidate && p.term > term)
             && !planted(Plant::LateRequestGranted)
         {
@@ -178,7 +180,7 @@ impl Voter {
     }
 }
 
-/// The time that is left until then.
+/// Returns the time remaining until `until`.
 pub(super) fn left(until: BootNanos, now: BootNanos) -> crate::core::Nanos {
     crate::core::Nanos(until.nanos_since(now))
 }

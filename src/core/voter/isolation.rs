@@ -1,7 +1,7 @@
 //! Detects a rolled-back log that has grown past its former end while no peer was connected (M7).
 //!
-//! A peer remembers the last flushed position that it heard. A position that this log passed in isolation was never sent, so a peer
-//! that remembers such a position heard it from the log as it was before a rollback.
+//! A peer remembers the last flushed position that it received. A position that this log passed in isolation was never sent, so
+//! a peer that remembers such a position received it from the log as it was before a rollback.
 
 use crate::core::MemberView;
 use crate::events::{Event, Observation, Record};
@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 /// The last period in which no peer was connected, as flushed positions of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Isolation {
-    /// The position at its beginning.
+    /// The position at the beginning of the period.
     from: Seq,
-    /// The position at its last heartbeat but one. The last one may have left on a connection that was recorded just after it.
+    /// The position at the period's second-to-last heartbeat. The last heartbeat may have been sent over a connection that was
+    /// recorded just after it.
     until: Seq,
     last: Seq,
     is_over: bool,

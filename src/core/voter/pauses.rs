@@ -1,4 +1,4 @@
-//! Pauses: no votes while a primary's daemon is away, and nothing that outlasts its reason (M3).
+//! Pauses: no votes are cast while a primary's daemon is away, and no pause outlasts its reason (M3).
 
 use super::Voter;
 use crate::core::{Plant, planted};
@@ -7,20 +7,21 @@ use crate::prelude::*;
 use alloc::sync::Arc;
 
 impl Voter {
-    /// M3: only where a lease of that term could be granted as well: who voted for another must not
+    /// M3: agrees only if a lease for that term could be granted as well. A member that voted for another candidate must not
     /// let the guard stand down.
     pub(super) fn agree_to_pause(&self, from: MemberId, pause: PauseId, out: &mut Vec<Event>) {
         let l = &self.view;
         let from_primary =
             pause.primary == from && l.primary() == Some(from) && l.announced_term() == pause.term;
-        // A primary without a vote counts for nothing in the quorum, but its own pause must outlive its daemon.
+        // A primary that is not a voter does not count toward the quorum, but its own pause must outlive its daemon.
         let mine = from == l.me();
         let able = (mine || l.votes(l.me())) && l.registered() && !l.log_stalled;
         let voted_on = l.voted.is_some_and(|v| v.ask.term > pause.term && v.candidate != from);
         let promised_on = l.standing_promise().is_some_and(|p| p.holder != from);
-        // One that comes late comes after what would have ended it.
+        // A delayed request may arrive after the event that would have ended the pause.
         let down = l.verdict == Verdict::ConfirmedDown && l.paused != Some(pause);
-        // So does one that was asked for before the pause that it holds: what ends it would end that one, too.
+        // A request for an older pause than the one that this member holds is late too. The event that ends the older pause
+        // would then also end the newer one.
         let older = l.paused.is_some_and(|p| p > pause) && !planted(Plant::OlderPauseAgreed);
         let over = down || older || pause.term <= l.released || l.resumed.is_some_and(|r| r >= pause);
         if from_primary && able && !voted_on && !promised_on && !over {
@@ -28,7 +29,7 @@ impl Voter {
         }
     }
 
-    /// M3: kept also by who was not paused itself: it can tell who missed it.
+    /// M3: a member that was not paused itself also records the end, so that it can inform members that missed it.
     pub(super) fn hear_resumed(&self, upto: PauseId, out: &mut Vec<Event>) {
         if self.view.resumed < Some(upto) {
             out.push(Event::Decided(Decision::PauseEnded(upto)));
@@ -37,7 +38,7 @@ impl Voter {
         }
     }
 
-    /// M5: told before the pause itself is asked for, and again where it is prolonged.
+    /// M5: the primary sends the plan before it requests the pause itself, and again when the pause is extended.
     pub(super) fn note_planned(&self, from: MemberId, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
         let l = &self.view;
         let pause = planned.pause;
@@ -47,14 +48,14 @@ impl Voter {
         }
     }
 
-    /// M3: the operator's word ends it, and others are told.
+    /// M3: the operator's confirmation ends the pause, and the other members are notified.
     pub(super) fn vouch_pause_over(&self, out: &mut Vec<Event>) {
         if let Some(pause) = self.view.pause_known().filter(|p| p.primary != self.view.me()) {
             out.push(Event::Decided(Decision::PauseVouchedOver(pause)));
         }
     }
 
-    /// M3: its primary, if it hears this, lives, and ends the pause itself.
+    /// M3: if the pause's primary receives this message, it is alive, and ends the pause itself.
     pub(super) fn hear_pause_vouched_over(&self, pause: PauseId, out: &mut Vec<Event>) {
         if pause.primary != self.view.me() {
             self.hear_resumed(pause, out);
@@ -67,9 +68,9 @@ impl Voter {
         }
     }
 
-    /// M3: who knows that the pause is over had it from its primary, or saw what ends it, and passes it on: the
-    /// primary may have lost its log since, or its tenure. Its own heartbeat is no answer: it overtakes the flush,
-    /// and a crash would leave the primary paused alone.
+    /// M3: a member that knows the pause is over learned that from its primary or saw the event that ends it. It passes the
+    /// fact on, because the primary may have lost its log or its tenure since. The primary's own heartbeat does not count: it
+    /// overtakes the flush, and a crash would leave the primary as the only paused member.
     pub(super) fn hear_of_pauses(&self, from: MemberId, over: Option<PauseId>, out: &mut Vec<Event>) {
         if let (Some(over), Some(paused)) = (over, self.view.paused)
             && over.primary == paused.primary
@@ -79,12 +80,13 @@ impl Voter {
         }
     }
 
-    /// M3: the primary's own flushed answer, or its being confirmed down. A pause is agreed to with the announced primary only.
+    /// M3: ends the pause on the primary's own flushed answer, or when the primary is confirmed down. A member agrees to a
+    /// pause only with the announced primary.
     pub(super) fn end_held_pause(&self, out: &mut Vec<Event>) {
         out.extend(self.view.paused.map(|p| Event::Decided(Decision::PauseEnded(p))));
     }
 
-    /// M3: without leases no guard is armed that would tell that this primary's daemon is back, and stays.
+    /// M3: without leases, no guard is armed whose report would show that this primary's daemon is back and keeps running.
     pub(super) fn end_pause_without_leases(&self, out: &mut Vec<Event>) {
         let back = !self.view.leases() && !self.stopping && !self.view.holds_planned_pause();
         let own = self.view.paused.is_some_and(|p| p.primary == self.view.me());
@@ -93,15 +95,16 @@ impl Voter {
         }
     }
 
-    /// M3: who released a tenure, flushed, has nothing left of it that a pause could protect.
+    /// M3: after a flushed release, nothing of that tenure is left that a pause could protect.
     pub(super) fn end_pause_of_released(&self, primary: MemberId, term: Term, out: &mut Vec<Event>) {
         if self.view.paused.is_some_and(|p| p.primary == primary && p.term <= term) {
             self.end_held_pause(out);
         }
     }
 
-    /// M3: somebody waits for this primary within a pause that it does not hold: it refused it, forgot it, or it
-    /// came late. It answers, flushed, once nothing of that tenure runs unguarded.
+    /// M3: another member waits for this primary in a pause that the primary does not hold, because the primary refused or
+    /// forgot the pause, or the request arrived late. The primary ends the pause, with a flush, once nothing of that tenure
+    /// runs unguarded.
     pub(super) fn answer_pause(&self, heard: Option<PauseId>, out: &mut Vec<Event>) {
         let l = &self.view;
         let unknown = |p: &PauseId| p.primary == l.me() && l.paused != Some(*p) && l.resumed < Some(*p);

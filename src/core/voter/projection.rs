@@ -1,17 +1,17 @@
-//! The voter's shape.
+//! The voter's shape, for the model checker.
 
 use super::Voter;
 use crate::core::{Shape, request};
 
 impl Voter {
-    /// Takes its shape, the view's aside.
+    /// Adds the voter's state, without the view, to the shape.
     pub fn project(&self, s: &mut Shape<'_>) {
         let pending = self.pending.as_ref().map(|(from, v)| {
             (*from, v.kind, request(&v.ask), v.position, v.system_id, &v.roster, v.accepts_loss)
         });
         s.put("pending", pending);
         s.put("refused_freeze", self.refused_freeze);
-        // Who asked is told once: when the freeze is observed that this process ordered.
+        // The candidate is notified once, when the freeze that this process ordered is observed.
         let asked = self.view.freeze.as_ref().filter(|f| self.freezing && f.outcome.is_none());
         s.put("freezing", asked.map(|f| (f.candidate, f.nonce)));
         let source = self.caught_up_from.filter(|_| self.catching_up);

@@ -1,5 +1,5 @@
-//! Rosters: whose logs count, and who the members are, as the primary asks and a quorum accepts (M1, M6). It changes nothing of
-//! the voter.
+//! Rosters: the registered logs and the membership, which the primary proposes and a quorum accepts (M1, M6). This module does
+//! not change the voter's state.
 
 use super::Voter;
 use crate::core::{Plant, planted};
@@ -8,18 +8,20 @@ use crate::prelude::*;
 use alloc::sync::Arc;
 
 impl Voter {
-    /// M1: only those that are registered register others, and only at the holder's request.
+    /// M1: only registered members register others, and only at the lease holder's request.
     pub(super) fn accept_roster(&self, from: MemberId, roster: &Roster, out: &mut Vec<Event>) {
         let l = &self.view;
-        // M6: who has not heard of other members yet asks for none. The others, who have not either, are enough.
+        // M6: a proposer that has not learned of a changed membership proposes no list. The other members that have not
+        // learned of it either are sufficient.
         if self.may_accept(from, roster, None) && l.listed.is_none() {
             let voted = l.term_seen();
             out.push(Event::Decided(Decision::RosterAccepted { to: from, roster: roster.clone(), voted }));
         }
     }
 
-    /// M6: whoever leads made the next list of the one that it has in force, or leaves that as it is for a member's new log. Only those
-    /// who have the same one agree: another may not know whose votes counted before, and votes by members who are to go.
+    /// M6: the primary derived the next list from the one that it has in force, or leaves that list unchanged to register a
+    /// member's new log. Only members with the same list in force agree. Any other member may not know whose votes counted
+    /// before, and would count the votes of members that are to be removed.
     pub(super) fn accept_members(&self, from: MemberId, listed: &Arc<ListedRoster>, out: &mut Vec<Event>) {
         let l = &self.view;
         let stays = l.listed.as_ref().is_some_and(|own| own.list == listed.list);
@@ -32,8 +34,8 @@ impl Voter {
 
     fn may_accept(&self, from: MemberId, roster: &Roster, listed: Option<&Arc<ListedRoster>>) -> bool {
         let l = &self.view;
-        // M2: at most one member's log differs from the roster in force, and it is not this one's; no floor
-        // is lowered.
+        // M2: at most one member's log differs from the roster in force, it is not this member's log, and no vote floor is
+        // lowered.
         let changed: Vec<MemberId> = l
             .settings
             .ids()
@@ -44,10 +46,10 @@ impl Voter {
             .collect();
         let floor = |r: &Roster, m: MemberId| r.vote_floor.get(usize::from(m.0)).copied().unwrap_or_default();
         let floors_hold = l.settings.ids().all(|m| floor(roster, m) >= floor(&l.roster, m));
-        // M1: one content a number. A later proposer takes a higher one.
+        // M1: each number has only one content. A later proposer takes a higher number.
         let same = |r: &Roster| r == roster && l.listed_agreed.as_ref() == listed;
         let new = l.roster_agreed.as_ref().is_none_or(|r| r.number < roster.number || same(r));
-        // L3: whoever stood later may win with this vote, by the members of before.
+        // L3: a candidate in a later term may still win with this member's vote, under the previous membership.
         let bound = l.voted.is_some_and(|v| v.candidate != from && v.ask.term > l.announced_term());
         l.primary() == Some(from)
             && (!bound || planted(Plant::SettlesThoughVoted))

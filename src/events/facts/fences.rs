@@ -1,4 +1,4 @@
-//! Why a PostgreSQL is fenced, and what came of it.
+//! The reasons for a fence, and its outcome.
 
 use crate::events::Term;
 use crate::prelude::*;
@@ -6,15 +6,15 @@ use pgfo_replay::BootNanos;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// Why this node's PostgreSQL is fenced.
+/// Why this member's PostgreSQL instance is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FenceReason {
     LeaseExpired,
-    /// The postmaster's process ended; what is left of it is swept.
+    /// The postmaster exited. Any remaining processes are killed.
     PostmasterGone,
-    /// It does not answer, and a quorum holds it down.
+    /// The instance does not respond, and a quorum reports it as down.
     HungAndQuorumAgrees,
-    /// It runs as a primary without a standing lease of this boot (L9).
+    /// The instance runs as a primary without a valid lease from the current boot (L9).
     NoLease,
     PromotionFailed,
     /// A promotion's outcome is unknown.
@@ -23,15 +23,15 @@ pub enum FenceReason {
     Superseded {
         term: Term,
     },
-    /// The guard fenced by itself.
+    /// The guard fenced the instance without an order from the daemon.
     GuardDecided,
     /// The postmaster was already gone when the daemon started.
     FoundDown,
-    /// It lives, but does not serve, and another member can (I4).
+    /// The instance is running but not serving clients, and another member can take over (I4).
     NotServing,
-    /// It was stopped for a switchover; what is left of it is swept (G3).
+    /// The instance was shut down for a switchover. Any remaining processes are killed (G3).
     SwitchedOver,
-    /// It accepts writes with data that the cluster did not elect, or has replaced (O1, O3).
+    /// The instance accepts writes with data that the cluster did not elect, or has replaced (O1, O3).
     DataNotElected,
 }
 
@@ -48,12 +48,12 @@ pub struct FenceOutcome {
     pub trouble: Option<String>,
 }
 
-/// When a fence was that the guard had made while its daemon could not hear it.
+/// The time of a fence that the guard performed while it could not notify its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FenceDate {
     pub began: BootNanos,
     pub took: Nanos,
-    /// Sealed, and nothing was left.
+    /// Whether the instance was sealed and no process was left.
     pub complete: bool,
 }
 

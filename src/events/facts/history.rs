@@ -1,39 +1,39 @@
-//! Where data stands: lines of history, positions on them, and who opened them.
+//! Timelines, WAL positions on them, and the primaries that created them.
 
 use crate::events::{Lsn, MemberId, SystemId, Term, Timeline};
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// A timeline with the term that opened it. Timeline numbers collide, terms do not (E3).
+/// A timeline, with the term that created it. Two promotions can produce the same timeline ID, but never the same term (E3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lineage {
-    /// The term whose promotion opened the timeline.
+    /// The term whose promotion created the timeline.
     pub opened: Term,
     pub timeline: Timeline,
 }
 
 impl Lineage {
-    /// Stands for the line of data of which nobody knows how it got there (E3): before every other, equal to none.
+    /// The lineage of data whose origin is unknown (E3). It sorts before every other lineage and equals none of them.
     pub const UNKNOWN: Self = Self { opened: Term(0), timeline: Timeline(0) };
 }
 
-/// How far a member's WAL goes, ordered as elections order it: lineage first (E3).
+/// The end of a member's WAL. Positions are ordered as in elections: by lineage first (E3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
-    /// The line of history this position is on.
+    /// The timeline that this position is on.
     pub lineage: Lineage,
-    /// max(received, replayed).
+    /// The greater of the received and the replayed position.
     pub lsn: Lsn,
 }
 
-/// "This member is the primary of this term": what others follow, and what is probed.
+/// The statement that a member is the primary of a term. The other members follow and probe that member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Announcement {
     pub term: Term,
     pub primary: MemberId,
-    /// The line of history it writes.
+    /// The timeline that the primary writes.
     pub lineage: Lineage,
-    /// The line it forked off, and where; `None` when the timeline went on unchanged.
+    /// The parent timeline and the fork position; `None` if the timeline continued unchanged.
     pub forked: Option<(Lineage, Lsn)>,
     pub system_id: SystemId,
 }
@@ -50,7 +50,7 @@ pub enum HistoryCheck {
 }
 
 impl Announcement {
-    /// The value of `forked` for a primary that the operator forced: its line descends from no earlier one (O2).
+    /// The value of `forked` for a primary that the operator forced. Its timeline has no parent (O2).
     pub const NO_PARENT: (Lineage, Lsn) = (Lineage::UNKNOWN, Lsn(0));
 
     /// Returns whether this primary's data replaced the cluster's history.
@@ -58,7 +58,7 @@ impl Announcement {
         self.forked == Some(Self::NO_PARENT)
     }
 
-    /// Returns the earlier line that it forked off, and where, if there is one.
+    /// Returns the parent timeline and the fork position, if there is a parent.
     pub fn fork(&self) -> Option<(Lineage, Lsn)> {
         self.forked.filter(|_| !self.replaces_history())
     }

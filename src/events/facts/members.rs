@@ -1,30 +1,31 @@
-//! The cluster's own list of members, once a command has changed what the configurations say (M6).
+//! The cluster's own list of members, which replaces the list in the configuration files after a membership change (M6).
 
 use super::processes::Roster;
 use crate::events::{MemberId, MemberSettings, Settings};
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// One member, as the list has it. No secrets.
+/// One entry in the list of members. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ListedMember {
     pub name: String,
-    /// Where its daemon listens, `host:port`.
+    /// The address that the member's daemon listens on, as `host:port`.
     pub address: String,
-    /// What leads to its PostgreSQL, without a password; `None`: a witness.
+    /// The connection string of the member's PostgreSQL, without a password; `None` for a witness.
     pub conninfo: Option<String>,
     pub location: String,
     pub votes: bool,
-    /// What counts instead of its own configuration's priority.
+    /// A priority that overrides the one in the member's own configuration.
     pub priority: Option<u32>,
-    /// The standby from which it streams, if it is one itself; `None`: the primary.
+    /// The standby that this member streams from while it is a standby; `None` for the primary.
     pub upstream: Option<String>,
-    /// It left. Its number stays: logs know it by that.
+    /// Whether the member was removed. It keeps its number, because logs identify members by number.
     pub removed: bool,
 }
 
 impl ListedMember {
-    /// Returns what decisions depend on. One that left is a witness without a vote: it does nothing.
+    /// Returns the settings that decisions depend on. A removed member is treated as a witness without a vote, so it is
+    /// inactive.
     pub fn settings(&self) -> MemberSettings {
         MemberSettings {
             name: self.name.clone(),
@@ -34,17 +35,17 @@ impl ListedMember {
     }
 }
 
-/// The members by number. A list only grows, and a number never names another member.
+/// The members by number. The list only grows, and a number is never reused for another member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberList {
-    /// Grows with each change; a wish is for the one after that in force.
+    /// Increases with each change. A request names the edition that follows the one in force.
     pub edition: u32,
-    /// The digest of what the configurations said before the first change: who began with other members is refused.
+    /// The digest of the configured members before the first change. A peer that started with other members is rejected.
     pub origin: [u8; 32],
-    /// Whom they named.
+    /// The configured members before the first change.
     pub first: Vec<MemberSettings>,
     pub members: Vec<ListedMember>,
-    /// Whose votes counted before, while a change of voters is under way; else empty.
+    /// The previous voters while a change of voters is in progress; otherwise empty.
     pub voters_before: Vec<MemberId>,
 }
 
@@ -52,24 +53,25 @@ impl MemberList {
     /// The edition of a request that withdraws a pending change (M9). Such a request names the members in force.
     pub const WITHDRAWAL: u32 = 0;
 
-    /// Returns the members as decisions know them.
+    /// Returns the members in the form that decisions use.
     pub fn settings(&self) -> Vec<MemberSettings> {
         self.members.iter().map(ListedMember::settings).collect()
     }
 
-    /// Has settings name these members. What else it says of one, its daemon takes into its configuration.
+    /// Replaces the members in `settings` with these members. The daemon applies the other fields of each entry to its
+    /// configuration.
     pub fn put_into(&self, settings: &mut Settings) {
         settings.members = self.settings();
     }
 
-    /// Returns whose votes count.
+    /// Returns the members whose votes count.
     pub fn voters(&self) -> Vec<MemberId> {
         let numbers = (0..=u8::MAX).map(MemberId).zip(&self.members);
         numbers.filter(|(_, m)| m.votes && !m.removed).map(|(number, _)| number).collect()
     }
 
-    /// Returns whether this can be the next list for `holder`, who leads under `settings`: nobody changes his number, the holder
-    /// stays a member with PostgreSQL, and somebody votes.
+    /// Returns whether this can be the next list for `holder`, the primary under `settings`. No member may change its number,
+    /// the holder must remain a data member, and there must be at least one voter.
     pub fn may_follow(&self, settings: &Settings, holder: MemberId) -> bool {
         let same = |(now, before): (&ListedMember, &MemberSettings)| now.name == before.name;
         let leads = self.members.get(usize::from(holder.0)).is_some_and(|m| !m.settings().witness);
@@ -80,7 +82,7 @@ impl MemberList {
     }
 }
 
-/// A roster, and the list of members that counts with it (M6).
+/// A roster, and the list of members that takes effect with it (M6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ListedRoster {
     pub roster: Roster,

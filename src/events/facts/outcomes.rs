@@ -1,40 +1,40 @@
-//! How an operation on the local PostgreSQL ended, as it was observed.
+//! The observed outcomes of operations on the local PostgreSQL instance.
 
 use crate::events::{Lsn, SystemId, Timeline};
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// What was observed of a freeze (E2).
+/// The observed outcome of a freeze (E2).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FreezeOutcome {
-    /// No receiver, none to come: the position stands still.
+    /// No WAL receiver is running and none will start, so the position is fixed.
     Frozen {
-        /// max(received, replayed).
+        /// The greater of the received and the replayed position.
         lsn: Option<Lsn>,
-        /// Whether the position counts (E4).
+        /// Whether the position is reliable (E4).
         settled: bool,
         system_id: SystemId,
     },
-    /// There is no PostgreSQL process: nothing can be received.
+    /// No PostgreSQL process is running, so no WAL can be received.
     NothingRuns,
-    /// It could not be observed.
+    /// The freeze could not be verified.
     NotObserved { why: String },
-    /// As [`FreezeOutcome::Frozen`], with the timeline that the position is on: PostgreSQL may have
-    /// switched to a newer one than the daemon has confirmed (E3).
+    /// Like [`FreezeOutcome::Frozen`], with the timeline of the position. PostgreSQL may have switched to a newer timeline than
+    /// the daemon has confirmed (E3).
     FrozenOn {
-        /// max(received, replayed).
+        /// The greater of the received and the replayed position.
         lsn: Option<Lsn>,
-        /// Whether the position counts (E4).
+        /// Whether the position is reliable (E4).
         settled: bool,
         system_id: SystemId,
         /// The highest timeline that any WAL was received or replayed on.
         timeline: Timeline,
     },
-    /// As [`FreezeOutcome::FrozenOn`], with whether PostgreSQL still knows how far it received: after a crash of a
-    /// backend it does not, though its postmaster lives on (E4).
+    /// Like [`FreezeOutcome::FrozenOn`], with a flag for whether PostgreSQL still knows its receive position. It loses that
+    /// position after a backend crash, although the postmaster keeps running (E4).
     FrozenAt {
-        /// max(received, replayed).
+        /// The greater of the received and the replayed position.
         lsn: Option<Lsn>,
         /// Whether a receive position is known.
         received: bool,
@@ -46,22 +46,22 @@ pub enum FreezeOutcome {
     },
 }
 
-/// What a complete freeze tells, in whichever format it was recorded.
+/// The result of a completed freeze, independent of the format that it was recorded in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frozen {
-    /// max(received, replayed).
+    /// The greater of the received and the replayed position.
     pub lsn: Option<Lsn>,
-    /// Whether the position counts (E4).
+    /// Whether the position is reliable (E4).
     pub settled: bool,
     pub system_id: SystemId,
-    /// The timeline; `None`: recorded before timelines were.
+    /// The timeline; `None` in older records, which did not contain it.
     pub timeline: Option<Timeline>,
-    /// Whether a receive position was known; `None`: recorded before that was.
+    /// Whether a receive position was known; `None` in older records, which did not contain this flag.
     pub received: Option<bool>,
 }
 
 impl FreezeOutcome {
-    /// Says that all of the local WAL is replayed, where it was frozen.
+    /// Marks a completed freeze as having replayed all of the local WAL.
     pub const fn settle(&mut self) {
         match self {
             Self::Frozen { settled, .. }
@@ -90,82 +90,85 @@ impl FreezeOutcome {
     }
 }
 
-/// What was observed of a promotion (E8).
+/// The observed outcome of a promotion (E8).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PromotionOutcome {
-    /// It left recovery and writes a new timeline.
+    /// PostgreSQL left recovery and writes a new timeline.
     Promoted { timeline: Timeline, switched_at: Lsn, system_id: SystemId },
-    /// It certainly did not happen.
+    /// The promotion certainly did not happen.
     Failed { why: String },
-    /// It may have happened or may yet happen.
+    /// The promotion may have happened, or may still happen.
     Unknown { why: String },
-    /// Something spoke against it before anything was done: `validation_command`, or a recovery target in its settings.
+    /// The promotion was vetoed before anything was changed, by `validation_command` or by a recovery target in PostgreSQL's
+    /// settings.
     Vetoed { why: String },
-    /// It was refused, and nothing was done: another postmaster runs than the one that was asked for (E8).
+    /// The promotion was refused and nothing was changed, because the running postmaster is not the one that the order named
+    /// (E8).
     Refused {
-        /// When the one that was asked for started, microseconds since 1970; 0: none was known.
+        /// The start time of the postmaster that the order named, in microseconds since 1970; 0 if none was known.
         asked: i64,
-        /// When the one that was found started.
+        /// The start time of the running postmaster.
         found: i64,
     },
 }
 
-/// What was observed of following a new primary.
+/// The observed outcome of an attempt to follow a new primary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FollowOutcome {
-    /// The receiver streams on the announced timeline, and replay moves or has caught up.
+    /// The WAL receiver streams on the announced timeline, and replay makes progress or has caught up.
     Streaming {
         timeline: Timeline,
         lsn: Option<Lsn>,
     },
-    /// It can't follow without a rewind.
+    /// The standby cannot follow the primary without a rewind.
     Diverged {
         why: String,
     },
     Failed {
         why: String,
     },
-    /// It is not known whether it follows.
+    /// It is not known whether the standby follows the primary.
     Unknown {
         why: String,
     },
 }
 
-/// How a start of the local PostgreSQL ended.
+/// The outcome of an attempt to start the local PostgreSQL instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StartOutcome {
-    /// It runs: started by this, or by somebody else meanwhile.
+    /// PostgreSQL is running. It was started by this attempt, or by something else in the meantime.
     Runs,
-    /// Nothing was done: its data was changed since it ended, and whoever did that starts it.
+    /// PostgreSQL was not started, because its data was changed after it stopped. The operator who changed the data has to
+    /// start it.
     Touched { why: String },
     Failed {
-        /// Why, in PostgreSQL's or the command's words.
+        /// The error message of PostgreSQL or of the start command.
         why: String,
     },
 }
 
-/// A command that an operator's configuration named, and how it ended.
+/// A command from the operator's configuration, and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CommandRun {
-    /// Which one: `promote_command`, `follow_command`, `validation_command`.
+    /// The configuration key: `promote_command`, `follow_command` or `validation_command`.
     pub name: String,
-    /// Exit code; `None`: killed by a signal or by the deadline.
+    /// The exit code; `None` if the command was killed by a signal or timed out.
     pub exit_code: Option<i32>,
-    /// The signal that killed it.
+    /// The signal that killed the command.
     pub signal: Option<i32>,
     pub timed_out: bool,
     pub took: Nanos,
-    /// The end of its output, bounded, without control characters.
+    /// The end of the command's output, limited in length and without control characters.
     pub output: String,
 }
 
-/// How a rejoin ended that the daemon began.
+/// The outcome of a rejoin that the daemon started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RejoinEnd {
     Streams {
-        /// Committed ones that only this member had.
+        /// The number of committed transactions that only this member had.
         lost_transactions: u64,
-        /// Where what is left of the old data lies.
+        /// The location of the saved part of the old data.
         kept: Option<String>,
     },
     Failed {

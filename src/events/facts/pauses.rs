@@ -1,38 +1,38 @@
-//! Pauses: which one, and what an operator asked for.
+//! Pauses: their identity, and the operator's request.
 
 use crate::events::{MemberId, Term};
 use crate::prelude::*;
 use pgfo_replay::{Nanos, WallNanos};
 use serde::{Deserialize, Serialize};
 
-/// A pause, named by the term and request of who asked for it (M3).
+/// A pause, identified by the term and the request number of the member that requested it (M3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PauseId {
-    /// The term it was asked in.
+    /// The term in which the pause was requested.
     pub term: Term,
-    /// A number that grows within the asker's log.
+    /// A number that increases within the requesting member's log.
     pub number: u64,
-    /// Who asked, and whose answer ends it.
+    /// The primary that requested the pause, and whose response ends it.
     pub primary: MemberId,
 }
 
-/// What an operator wants paused.
+/// An operator's request for a pause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PauseWish {
     pub lasts: Nanos,
-    /// Who asked.
+    /// The operator who made the request.
     pub by: String,
-    /// The reason, in the operator's words; may be empty.
+    /// The reason that the operator gave. It may be empty.
     pub why: String,
 }
 
-/// A pause that an operator asked for (M5).
+/// A pause that an operator requested (M5).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PlannedPause {
     pub pause: PauseId,
-    /// When it was asked for, by the primary's wall clock.
+    /// When the pause was requested, by the primary's wall clock.
     pub since: WallNanos,
-    /// When the primary ends it, by the same clock.
+    /// When the primary ends the pause, by the same clock.
     pub until: WallNanos,
     pub by: String,
     pub why: String,

@@ -1,42 +1,42 @@
-//! What became of a connection pooler, which no decision depends on.
+//! The state changes of a connection pooler. No decision depends on them.
 
 use crate::events::foresight::bounded;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// What was done to one pooler, or found.
+/// An action on one pooler, or an observation of it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PoolerReport {
-    /// Its address.
+    /// The pooler's address.
     pub pooler: String,
     pub deed: PoolerDeed,
     pub took: Nanos,
 }
 
-/// What became of it.
+/// What happened to the pooler.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PoolerDeed {
-    /// Its clients wait for a switchover.
+    /// The pooler paused its clients for a switchover.
     Paused {
-        /// Whether every transaction had ended in time.
+        /// Whether every transaction finished in time.
         all: bool,
     },
-    /// It was passed over: its clients don't wait for a switchover.
+    /// The pooler was skipped, so its clients are not paused for the switchover.
     NotPaused { why: String },
-    /// It was led to this member.
+    /// The pooler was redirected to this member.
     Led {
-        /// Whether its clients had waited.
+        /// Whether its clients had been paused.
         resumed: bool,
     },
-    /// It does not lead to this member, or nobody can tell.
+    /// The pooler does not point to this member, or its target could not be determined.
     Lost { why: String },
-    /// It leads to this member again, by itself.
+    /// The pooler points to this member again, without any action by pgfo.
     Found,
 }
 
 impl PoolerReport {
-    /// Returns a report within bounds; it holds no line breaks.
+    /// Returns a report whose text is limited in length and contains no line breaks.
     pub fn new(pooler: &str, deed: PoolerDeed, took: Nanos) -> Self {
         let deed = match deed {
             PoolerDeed::NotPaused { why } => PoolerDeed::NotPaused { why: bounded(&why) },

@@ -1,4 +1,4 @@
-//! Who speaks: a member's process and log, and what it asked for or was registered with.
+//! The identities of a member's process and log, and the requests and registrations that contain them.
 
 use crate::events::{BootId, Incarnation, Term};
 use crate::prelude::*;
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 /// The registered incarnations of all members, under a number that only grows (M1, M2).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Roster {
-    /// Configuration number; 0: nobody is registered yet.
+    /// The number of the roster; 0 if no log is registered yet.
     pub number: u32,
-    /// One incarnation a member, in membership order; `None`: not registered.
+    /// One incarnation for each member, in membership order; `None` if the member's log is not registered.
     pub incarnations: Vec<Option<Incarnation>>,
-    /// A member registered anew votes only above this term, in membership order.
+    /// For each member in membership order, the term above which it may vote after its log was registered again.
     pub vote_floor: Vec<Term>,
 }
 
@@ -22,22 +22,22 @@ pub struct Roster {
 pub struct ProcessIdentity {
     pub incarnation: Incarnation,
     pub boot_id: BootId,
-    /// Drawn anew by each process.
+    /// A random number that each process generates.
     pub nonce: u64,
 }
 
-/// A primary's request for a lease, in the parts that a grant echoes (L1).
+/// The fields of a primary's lease request that a grant repeats (L1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseAsk {
     pub term: Term,
-    /// Number of the request, growing within a process.
+    /// The number of the request, which increases within a process.
     pub number: u64,
     pub duration: Nanos,
-    /// The asker's boot-time clock at sending.
+    /// The requester's boot-time clock when it sent the request.
     pub sent_at: BootNanos,
-    /// Boot, log and process of the asker.
+    /// The requester's boot, log and process.
     pub process: ProcessIdentity,
-    /// Number of the asker's roster (M2).
+    /// The number of the requester's roster (M2).
     pub roster_number: u32,
 }
 
@@ -45,6 +45,6 @@ pub struct LeaseAsk {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FlushedMark {
     pub incarnation: Incarnation,
-    /// Its highest flushed number that was heard.
+    /// The highest flushed record number that the member has reported.
     pub seq: Seq,
 }

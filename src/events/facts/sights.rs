@@ -1,22 +1,22 @@
-//! What is seen of a PostgreSQL, from outside and from beside it.
+//! Observations of a PostgreSQL instance, by remote members and by the local daemon.
 
 use crate::events::{Lsn, SystemId, Timeline};
 use crate::planted::{Plant, planted};
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// What one member holds about the primary of a term (D1).
+/// One member's verdict about the primary of a term (D1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Verdict {
     /// Nothing is known yet.
     #[default]
     Unknown,
-    /// Answered, with the right system identifier, and not in recovery.
+    /// The primary responded, has the right system identifier, and is not in recovery.
     Reachable,
-    /// A heartbeat failed; massages are under way.
+    /// A probe failed, and heart massages are in progress.
     Suspect,
     Unreachable,
-    /// The daemon beside it found no process left (D3).
+    /// The primary's local daemon found no process left (D3).
     ConfirmedDown,
 }
 
@@ -27,92 +27,95 @@ impl Verdict {
     }
 }
 
-/// Why a probe got no answer (D2: each counts as a failure).
+/// Why a probe got no response. Each of these counts as a failure (D2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ProbeFailure {
     Refused,
     /// The connection was reset or closed.
     Reset,
-    /// No answer within the deadline.
+    /// There was no response before the timeout.
     TimedOut,
-    /// Its host can't be reached.
+    /// The host is unreachable.
     Unreachable,
-    /// The PostgreSQL there belongs to another cluster.
+    /// The instance belongs to another cluster.
     OtherSystem(SystemId),
-    /// The PostgreSQL there is in recovery: down as a primary (D1).
+    /// The instance is in recovery, so it is down as a primary (D1).
     InRecovery,
     /// The standby's WAL receiver lost its connection.
     ReceiverLost,
     PostmasterGone,
-    /// An error that is no sign of life either.
+    /// Another error that is not a sign of life.
     Other,
-    /// This member could not ask, as for want of the other's address: nothing was seen of it (I3).
+    /// This member could not send the probe, for example because it could not resolve the address. This is no evidence about
+    /// the target (I3).
     NotAsked,
-    /// It lives, but does not serve (I4).
+    /// The instance is running but not serving clients (I4).
     NotServing,
 }
 
-/// Answers that are no answer, but show that somebody lives there (D2).
+/// Errors that fail a probe but show that PostgreSQL is running (D2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SignOfLife {
     TooManyClients,
-    /// Wrong password, no entry in pg_hba.conf.
+    /// The password is wrong, or pg_hba.conf has no matching entry.
     AuthenticationFailed,
     /// "The database system is starting up".
     StartingUp,
     /// "The database system is shutting down".
     ShuttingDown,
-    /// TLS could not be agreed.
+    /// The TLS handshake failed.
     TlsFailed,
-    /// Another error from a server that runs; its SQLSTATE.
+    /// Another error from a running server, with its SQLSTATE.
     ServerError([u8; 5]),
 }
 
-/// Whether the local PostgreSQL serves as a primary, which is more than to live (I4).
+/// Whether the local PostgreSQL instance serves clients as a primary, which requires more than a running process (I4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Service {
-    /// It lets clients in, and a commit reaches its disk.
+    /// The instance accepts connections, and a commit reaches its disk.
     Given,
-    /// It lets nobody in, or commits nothing, and says why.
+    /// The instance rejects connections or commits with this error.
     Refused(SignOfLife),
-    /// A commit does not end.
+    /// A commit does not complete.
     NoCommit,
-    /// It was stopped in order, and its shutdown checkpoint is written and sent: what is left of it can't write.
+    /// The instance is shutting down cleanly, and its shutdown checkpoint is written and sent. The remaining processes cannot
+    /// write.
     Stopped,
 }
 
 impl Service {
-    /// Returns whether it starts up, or recovers.
+    /// Returns whether the instance is starting up or in crash recovery.
     pub fn starts_up(self) -> bool {
         self == Self::Refused(SignOfLife::StartingUp)
     }
 }
 
-/// What a PostgreSQL said of itself.
+/// A PostgreSQL instance's response to a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Answer {
     pub system_id: SystemId,
     pub in_recovery: bool,
-    /// The timeline it writes, or that its WAL receiver receives; `None`: not known.
+    /// The timeline that the instance writes, or that its WAL receiver receives; `None` if unknown.
     pub timeline: Option<Timeline>,
-    /// The position it wrote (primary) or received and flushed (standby), up to the end of its last whole record.
+    /// The position that the instance wrote (primary) or received and flushed (standby), up to the end of its last complete
+    /// record.
     pub received: Option<Lsn>,
     pub replayed: Option<Lsn>,
-    /// Whether its WAL receiver streams.
+    /// Whether the WAL receiver is streaming.
     pub streaming: bool,
     /// Whether a WAL receiver exists.
     pub receiver: bool,
     /// Whether replay has read all local WAL and waits for more (E4).
     pub waits_for_wal: bool,
-    /// When its postmaster started, in microseconds since 1970: tells restarts apart.
+    /// The start time of the postmaster, in microseconds since 1970. A change shows a restart.
     pub postmaster_started: i64,
 }
 
 impl Answer {
-    /// Returns max(received, replayed).
+    /// Returns the greater of the received and the replayed position.
     pub fn lsn(&self) -> Option<Lsn> {
         if planted(Plant::ReceiveAlone) && self.in_recovery {
-            // Without a receiver since the start, PostgreSQL tells the segment's beginning, or nothing.
+            // If no WAL receiver has run since the start, PostgreSQL reports the beginning of the segment, or nothing.
             return self.received.or(self.replayed.map(|lsn| Lsn(lsn.0 & !0xFF_FFFF)));
         }
         self.received.max(self.replayed)
@@ -123,7 +126,7 @@ impl Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ProbeReport {
     Answered(Answer),
-    /// Something lives there but does not answer.
+    /// PostgreSQL is running but rejected the probe.
     Alive(SignOfLife),
     Failed(ProbeFailure),
 }
@@ -132,19 +135,19 @@ pub enum ProbeReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ProbeKind {
     Heartbeat,
-    /// The n-th heart massage, from 1, over a fresh connection.
+    /// The n-th heart massage, from 1, over a new connection.
     Massage(u8),
 }
 
-/// Which PostgreSQL it is that answers on a member's own connection string (I1).
+/// Which PostgreSQL instance responds on a member's own connection string (I1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PostgresIdentity {
-    /// The one in the configured data directory, whose processes are seen: it is the one that would be fenced.
+    /// The instance in the configured data directory. Its processes are visible, and it is the instance that would be fenced.
     Own,
-    /// It works in another directory.
+    /// The instance runs in another data directory.
     Elsewhere { directory: String },
-    /// No process of it is seen here: it runs in another PID namespace, or on another host.
+    /// No process of the instance is visible. It runs in another PID namespace or on another host.
     OutOfSight { why: String },
-    /// It could not be looked at.
+    /// The instance could not be checked.
     Unknown { why: String },
 }

@@ -1,4 +1,4 @@
-//! Why a member can't be promoted, and why it refuses others.
+//! Why a member cannot be promoted, and why it refuses requests.
 
 use super::history::{Lineage, Position};
 use super::sights::Verdict;
@@ -6,7 +6,7 @@ use crate::events::{Lsn, MemberId, Term};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// Why a member can't be promoted now (E5).
+/// Why a member cannot be promoted now (E5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Unelectable {
     Witness,
@@ -14,41 +14,41 @@ pub enum Unelectable {
     PriorityZero,
     Manual,
     Paused,
-    /// Its PostgreSQL does not answer.
+    /// Its PostgreSQL does not respond.
     PostgresDown,
     /// Its PostgreSQL belongs to another cluster.
     OtherSystem,
-    /// Its line of history is not known.
+    /// Its timeline history is not known.
     LineageUnknown,
-    /// Its data has left the announced history, for example by a promotion that was not announced (E3, R3).
+    /// Its data has diverged from the announced history, for example through a promotion that was not announced (E3, R3).
     Diverged,
-    /// Its position is not settled since its restart (E4).
+    /// Its position has not settled since PostgreSQL was restarted (E4).
     Unsettled,
     /// It is further behind than `lag_max` allows.
     Lagging {
-        /// Bytes behind the last heard primary position.
+        /// The bytes by which it is behind the primary's last known position.
         behind_bytes: u64,
     },
-    /// Its log is not registered, or it may have forgotten (M1).
+    /// Its log is not registered, or may have lost records (M1).
     NotRegistered,
-    /// Its log can't be written.
+    /// Its log cannot be written.
     LogStalled,
     /// One of its roles is quarantined.
     Quarantined,
     Primary,
     /// Its last attempt to promote failed.
     PromotionFailed,
-    /// The PostgreSQL that answers was not shown to be the one that would be fenced (I1).
+    /// It cannot verify that the PostgreSQL instance it connects to is the one that it would fence (I1).
     PostgresNotShown,
-    /// No guard answers, which has to be armed before a promotion (L6).
+    /// Its guard does not respond. The guard must be armed before a promotion (L6).
     Unguarded,
-    /// It is the old primary, and its PostgreSQL is expected back (E14). Only heartbeats say this.
+    /// It is the former primary, and its PostgreSQL is expected to restart (E14). Only heartbeats carry this reason.
     Restarting {
         wal_end: Lsn,
     },
     /// A pending membership change removes it (M9).
     BeingRemoved,
-    /// It is the primary itself, and its PostgreSQL does not serve (I4). Only heartbeats carry this reason.
+    /// It is the primary itself, and its PostgreSQL is not serving clients (I4). Only heartbeats carry this reason.
     PrimaryNotServing,
     /// Its data was restored or upgraded while it was the paused primary (O3).
     DataChanged,
@@ -63,33 +63,33 @@ pub enum Unelectable {
 pub enum Refusal {
     /// This member does not vote in this cluster.
     NoVoter,
-    /// The primary is not down for this member: visibility is a veto.
+    /// This member does not report the primary as down. A member that can reach the primary refuses.
     SeesPrimary(Verdict),
-    /// It voted in that term or above.
+    /// This member has already voted in that term or a later one.
     VotedInTerm {
-        /// The highest term it voted in.
+        /// The highest term that this member voted in.
         term: Term,
         candidate: MemberId,
     },
-    /// A promise to another holder stands.
+    /// A promise to another lease holder is still valid.
     PromiseStands {
         holder: MemberId,
         left: Nanos,
     },
-    /// It restarted less than the longest promise ago (L4).
+    /// This member restarted less than its longest promise ago (L4).
     SilentAfterRestart {
         left: Nanos,
     },
-    /// It froze for a higher term.
+    /// This member froze for a higher term.
     FrozenForTerm(Term),
-    /// It knows another winner of a term at least as high.
+    /// This member knows another winner of the same or a higher term.
     OtherWinner {
         primary: MemberId,
         term: Term,
     },
-    /// That term was released by its holder (L8).
+    /// The holder released the lease of that term (L8).
     Released(Term),
-    /// The candidate's history is older than what this member knows.
+    /// The candidate's timeline is older than one that this member knows.
     LineageOlder {
         known: Lineage,
     },
@@ -102,53 +102,52 @@ pub enum Refusal {
     },
     /// This member's position is not settled (E4).
     Unsettled,
-    /// The freeze was ordered but could not be observed (E2).
+    /// The freeze was ordered but could not be verified (E2).
     FreezeNotObserved,
-    /// The configuration numbers differ (M2).
+    /// The roster numbers differ (M2).
     OtherConfiguration {
-        /// This member's number.
+        /// This member's roster number.
         own: u32,
     },
-    /// This member's log or the asker's is not registered (M1).
+    /// This member's log or the requester's log is not registered (M1).
     NotRegistered,
     /// The cluster is paused (M3).
     Paused,
-    /// This member's log can't be written.
+    /// This member's log cannot be written.
     LogStalled,
     Quarantined,
-    /// A quorum holds the primary down: no more renewals (L3).
+    /// A quorum reports the primary as down, so the lease is not renewed (L3).
     QuorumHoldsDown {
         holders: u8,
     },
     /// The candidate belongs to another PostgreSQL cluster.
     OtherSystem,
-    /// The cluster has a history already: a first adoption is refused.
+    /// A first adoption is refused, because the cluster has already had a primary.
     HistoryExists,
-    /// The asker's heartbeat was not heard since this process started: it may tell that this log was
-    /// rolled back (M1).
+    /// This process has not received a heartbeat from the requester yet. That heartbeat may reveal that this log was rolled
+    /// back (M1).
     NotHeardYet,
-    /// The asker is an announced primary, and this member does not know that announcement yet (L5).
+    /// The requester is an announced primary, and this member does not know that announcement yet (L5).
     WinnerUnknown,
-    /// Nobody who is heard remembers a primary, but a member that is not heard may (E10).
+    /// No reachable member remembers a primary, but this unreachable member may (E10).
     MemberUnheard {
         member: MemberId,
     },
-    /// Nobody was ever announced, and the daemon beside a PostgreSQL does not know yet whether it accepts
-    /// writes (E10).
+    /// No primary was ever announced, and this member's daemon does not know yet whether its PostgreSQL accepts writes (E10).
     PostgresUnknown {
         member: MemberId,
     },
-    /// This member streams WAL that it lacks (E7), and comes before the candidate.
+    /// This member ranks before the candidate and is streaming the WAL that it lacks (E7).
     CatchingUp,
-    /// The request comes late: this member is bound to the asker by a later one, in a later term (L3).
+    /// The request is outdated: a later request, in a later term, already binds this member to the requester (L3).
     Overtaken {
         term: Term,
     },
-    /// The PostgreSQL that answers a member was not shown to be the one that it would fence (I1).
+    /// A member cannot verify that the PostgreSQL instance it connects to is the one that it would fence (I1).
     PostgresNotShown {
         member: MemberId,
     },
-    /// The voter hears a member that has more WAL than the candidate and is about to run for election (E12, E14).
+    /// The voter can reach a member that has more WAL than the candidate and is about to run for election (E12, E14).
     MoreWalElsewhere {
         member: MemberId,
         lsn: Lsn,
@@ -157,5 +156,5 @@ pub enum Refusal {
     CandidateBeingRemoved,
 }
 
-/// What a member may say of its own ability to vote.
+/// A member's report of whether it can vote.
 pub type Ability = Result<(), Refusal>;

@@ -1,4 +1,4 @@
-//! A switchover: the primary gives over on purpose.
+//! Switchovers, in which the primary deliberately passes its role to a standby.
 
 use super::standing::Unelectable;
 use crate::events::{MemberId, Term};
@@ -6,68 +6,68 @@ use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
-/// A switchover that its primary has begun.
+/// A switchover that the primary has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Switchover {
-    /// The term that ends with it.
+    /// The term that the switchover ends.
     pub term: Term,
-    /// Who is to take over.
+    /// The member that is to take over.
     pub to: MemberId,
-    /// After that it counts no more.
+    /// The time after which the switchover expires.
     pub length_max: Nanos,
 }
 
-/// Why a switchover can't begin.
+/// Why a switchover cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NoSwitchover {
-    /// The member that was asked is not the primary, or holds no valid lease.
+    /// The member that received the request is not the primary, or has no valid lease.
     NotPrimary,
-    /// It is the primary already.
+    /// The target is already the primary.
     IsPrimary,
     UnderWay {
         to: MemberId,
     },
     /// The cluster is paused (M3).
     Paused,
-    /// The primary's PostgreSQL, or its daemon, is being stopped.
+    /// PostgreSQL or the daemon on the primary is shutting down.
     Ending,
-    /// The primary's event log can't be written: an order would be carried out at any later time.
+    /// The primary's event log cannot be written, so the order could be carried out at an unpredictable later time.
     LogStalled,
-    /// A lease may stand with fewer votes than an election needs.
+    /// Too few members can vote. A lease can be valid with fewer voters than an election needs.
     TooFewCanVote {
         able: u8,
         needed: u8,
     },
-    /// No standby could take over.
+    /// No standby can take over.
     NobodyElse,
     NotHeard {
         member: MemberId,
     },
-    /// It can't be promoted.
+    /// The target cannot be promoted.
     NotElectable {
         member: MemberId,
         why: Unelectable,
     },
-    /// It would have to fetch first what it lacks.
+    /// The target is not streaming, and would first have to fetch the WAL that it lacks.
     NotStreaming {
         member: MemberId,
     },
 }
 
-/// How a switchover failed at its primary. One that does not is told by the end of PostgreSQL.
+/// How a switchover failed on the primary. A successful switchover is recorded as the exit of PostgreSQL.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SwitchoverFailure {
-    /// PostgreSQL was not stopped: it goes on as the primary.
+    /// PostgreSQL was not stopped, and remains the primary.
     GoesOn { why: String },
-    /// PostgreSQL was told to stop, and did not in time.
+    /// PostgreSQL received the shutdown request but did not stop in time.
     Hangs { why: String },
 }
 
-/// Why a primary that was to give over goes on.
+/// Why a switchover was cancelled and the primary kept its role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WentOn {
-    /// A step failed, in the words of who took it.
+    /// A step failed with this error message.
     Failed(String),
-    /// It may not any more (G1).
+    /// The switchover is no longer allowed (G1).
     Forbidden(NoSwitchover),
 }

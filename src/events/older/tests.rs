@@ -1,13 +1,12 @@
-//! What is sent to a member of release 0.1.0 holds no variant that it does not know.
+//! Tests that a message to a member of release 0.1.0 contains no variant that this release does not know.
 
 use super::*;
 use crate::events::{FlushedMark, Incarnation, LeaseAsk, MemberId, ProcessIdentity, Term};
-use crate::prelude::*;
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::Serialize;
 
-/// Every variant since release 0.1.0, and the last one that it knows.
+/// Every variant that was added after release 0.1.0, followed by the last variant that 0.1.0 knows.
 const UNELECTABLE: [Unelectable; 7] = [
     Unelectable::PostgresNotShown,
     Unelectable::Unguarded,
@@ -22,7 +21,7 @@ const REFUSALS: [Refusal; 2] =
     [Refusal::PostgresNotShown { member: MemberId(1) }, Refusal::CandidateBeingRemoved];
 const LAST_REFUSAL: Refusal = Refusal::Overtaken { term: Term(0) };
 
-/// The number by which bincode tells a variant.
+/// Returns the number by which bincode identifies a variant.
 fn tag(of: &impl Serialize) -> u32 {
     let bytes = bincode::serialize(of).unwrap();
     u32::from_le_bytes(bytes[..4].try_into().unwrap())
@@ -40,7 +39,7 @@ fn ask() -> LeaseAsk {
     }
 }
 
-/// Every message that can carry one of the two.
+/// Returns every message that can carry an `Unelectable` or a `Refusal`.
 fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
     let (able, verdict, priority, roster_number) = (Err(why), Verdict::Unknown, 1, 1);
     let (term, nonce) = (Term(1), 1);
@@ -85,11 +84,11 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
 #[test]
 fn a_member_of_the_release_before_is_told_nothing_that_it_can_not_read() {
     for new in UNELECTABLE {
-        assert!(tag(&new) > tag(&LAST_UNELECTABLE), "{new:?} is of release 0.1.0 itself");
+        assert!(tag(&new) > tag(&LAST_UNELECTABLE), "{new:?} already exists in release 0.1.0");
         assert!(tag(&of_unelectable(new, Release::V0_1)) <= tag(&LAST_UNELECTABLE), "{new:?}");
     }
     for new in REFUSALS {
-        assert!(tag(&new) > tag(&LAST_REFUSAL), "{new:?} is of release 0.1.0 itself");
+        assert!(tag(&new) > tag(&LAST_REFUSAL), "{new:?} already exists in release 0.1.0");
         assert!(tag(&of_refusal(new, Release::V0_1)) <= tag(&LAST_REFUSAL), "{new:?}");
     }
     for electable in UNELECTABLE {

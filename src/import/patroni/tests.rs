@@ -1,4 +1,4 @@
-//! What becomes of a file of Patroni's.
+//! Tests for the import of Patroni files.
 
 use super::*;
 use crate::config::{Config, RejoinMode};
@@ -74,21 +74,23 @@ fn a_member_keeps_what_means_the_same() {
 fn what_differs_is_told_with_its_line() {
     let imported = import(FILE, &["pg_2=10.0.0.2"]).unwrap();
     for (key, says) in [
-        ("restapi", "Some(3) no counterpart"),
+        ("restapi", "Some(3) no equivalent"),
         ("etcd3", "Some(4) not needed"),
-        ("bootstrap.dcs", "Some(8) Patroni reads this once"),
+        ("bootstrap.dcs", "Some(8) Patroni reads this section only when it bootstraps"),
         ("bootstrap.dcs.ttl", "Some(8) not copied"),
-        ("postgresql.authentication.superuser.password", "Some(22) the password is left out"),
+        ("postgresql.authentication.superuser.password", "Some(22) the password was not copied"),
         ("postgresql.authentication.replication", "Some(24) not copied"),
         ("postgresql.parameters", "Some(25) not copied"),
-        ("tags.rack", "Some(29) no counterpart"),
+        ("tags.rack", "Some(29) no equivalent"),
     ] {
         assert!(imported.said(key).contains(says), "{key}: {}", imported.said(key));
     }
-    assert_eq!(imported.said("bootstrap.dcs.synchronous_mode"), "", "it is off");
+    assert_eq!(imported.said("bootstrap.dcs.synchronous_mode"), "", "the setting is off");
     assert!(!format!("{imported:?}").contains("s3cret"));
     let renamed = import(&FILE.replace("pg_1", "pg 1"), &[]).unwrap();
-    assert!(renamed.config.contains("name = \"pg-1\"") && renamed.said("name").contains("is called pg-1"));
+    assert!(
+        renamed.config.contains("name = \"pg-1\"") && renamed.said("name").contains("was renamed to pg-1")
+    );
 }
 
 #[test]
@@ -128,12 +130,17 @@ fn a_file_that_says_too_little_is_refused_with_the_remedy() {
     for (from, to, line, why) in [
         ("scope: main\n", "", None, "scope is missing"),
         ("name: pg_1", "name:", Some(2), "name is missing"),
-        ("name: pg_1", "name: \u{1f418}", Some(2), "has no letter"),
-        ("connect_address: 10.0.0.1:5433", "connect_address: 10.0.0.1:x", Some(15), "no HOST or HOST:PORT"),
+        ("name: pg_1", "name: \u{1f418}", Some(2), "contains none of the characters"),
+        (
+            "connect_address: 10.0.0.1:5433",
+            "connect_address: 10.0.0.1:x",
+            Some(15),
+            "not a valid HOST or HOST:PORT",
+        ),
         ("  data_dir: /var/lib/postgresql/15/main\n", "", None, "data_dir is missing"),
         ("sslmode: require", "sslmode: requird", None, "did you mean require?"),
-        ("1048576", "1MB", Some(9), "no number of bytes"),
-        ("failover_priority: 2", "failover_priority: high", Some(28), "no number"),
+        ("1048576", "1MB", Some(9), "not a number of bytes"),
+        ("failover_priority: 2", "failover_priority: high", Some(28), "not a number"),
     ] {
         let unfit = import(&FILE.replace(from, to), &[]).unwrap_err();
         assert!(unfit.place.line == line && unfit.why.contains(why), "{from}: {unfit:?}");

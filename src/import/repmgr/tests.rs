@@ -1,4 +1,4 @@
-//! What becomes of a repmgr.conf and its nodes.
+//! Tests for the import of a repmgr.conf and its nodes.
 
 use super::*;
 use crate::config::FailoverMode;
@@ -60,21 +60,21 @@ fn a_standby_keeps_what_means_the_same() {
 fn what_differs_is_told_with_its_line() {
     let imported = import(FILE).unwrap();
     for (key, says) in [
-        ("conninfo", "Some(3) the password is left out"),
+        ("conninfo", "Some(3) the password was not copied"),
         ("conninfo", "the database repmgr"),
-        ("priority", "Some(7) 50 is registered"),
-        ("promote_command", "Some(8) left out"),
+        ("priority", "Some(7) the registered priority 50 was used"),
+        ("promote_command", "Some(8) not copied"),
         ("reconnect_attempts", "Some(9) not copied"),
         (
             "reconnect_atempts",
-            "Some(10) repmgr 5 doesn't know it, and ignores it; was reconnect_attempts meant?",
+            "Some(10) repmgr 5 does not recognize this setting and ignores it; did you mean reconnect_attempts?",
         ),
-        ("failover_validation_command", "Some(11) %n is now"),
-        ("node node 2", "\"node 2\" is called node-2"),
-        ("node node3", "counts it as failed"),
+        ("failover_validation_command", "Some(11) %n now expands to"),
+        ("node node 2", "\"node 2\" was renamed to node-2"),
+        ("node node3", "considers this node failed"),
         ("node node3", "streams from node 2"),
-        ("node node3", "names no host"),
-        ("node w", "needs no PostgreSQL"),
+        ("node node3", "specifies no host"),
+        ("node w", "no longer needs a PostgreSQL instance"),
     ] {
         assert!(imported.said(key).contains(says), "{key}: {}", imported.said(key));
     }
@@ -128,7 +128,7 @@ fn a_file_that_says_too_little_is_refused_with_the_remedy() {
 fn a_command_with_a_password_is_not_copied() {
     let imported = import(&format!("{FILE}service_stop_command = 'PGPASSWORD=s3cret /opt/stop'\n")).unwrap();
     assert!(imported.parsed().postgres.unwrap().stop_command.is_none());
-    assert!(imported.said("service_stop_command").starts_with("Some(14) left out"));
+    assert!(imported.said("service_stop_command").starts_with("Some(14) not copied"));
     assert!(!format!("{imported:?}").contains("s3cret"));
 }
 

@@ -1,4 +1,4 @@
-//! `pgfo demo`: throw-away clusters, killed and watched.
+//! `pgfo demo`: starts temporary clusters, injects failures and shows what happens.
 
 use crate::cli::exit::Exit;
 use crate::cli::pipe;

@@ -10,19 +10,19 @@ use crate::log::{AppendRefused, Durability, EventLog, Receipt};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 
-/// Appends a batch to a log that may have to write before it takes more.
+/// Appends a batch to a log, and retries while the log's queue is full.
 fn append(log: &EventLog<Event>, mut batch: Vec<Record>, durability: Durability) -> anyhow::Result<Receipt> {
     loop {
         match log.append(batch, durability) {
             Ok(receipt) => return Ok(receipt),
             Err(AppendRefused::Full(back)) => batch = back,
-            Err(closed) => anyhow::bail!("the log takes no more: {closed}"),
+            Err(closed) => anyhow::bail!("could not append to the event log: {closed}"),
         }
         std::thread::yield_now();
     }
 }
 
-/// How far a command has come, on a terminal only.
+/// Returns a progress bar, which is shown only on a terminal.
 fn bar(length: u64, template: &str) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();

@@ -1,4 +1,4 @@
-//! `pgfo simulate`: rehearses failures in a simulated cluster, by seed or by scenario file.
+//! `pgfo simulate`: runs failure scenarios in a simulated cluster, from a seed or from a scenario file.
 
 mod campaign;
 mod coverage;
@@ -22,97 +22,94 @@ use std::time::{Duration, Instant};
 
 pub(crate) use campaign::{Campaign, Plan, Seeds, Twice, campaign};
 
-/// Shrinking ends after this time with the least it has found.
+/// Shrinking stops after this time and returns the smallest scenario found so far.
 const SHRINK_MAX: Duration = Duration::from_secs(30);
 
-/// What a script may rely on, and where more is told.
-const AFTER_HELP: &str = "\
-Exit codes:
-  0  every invariant held; with --plant: every planted bug was caught
-  1  an invariant broke, two runs differed, a campaign missed a mark that it should have reached, or a planted bug
-     was not caught
-  2  the command line, or the scenario, is wrong
+/// The exit codes that scripts can rely on, and a pointer to the documentation.
+const AFTER_HELP: &str = "Exit codes:\n  0  every invariant held; with --plant, every planted bug was caught\n  1  an invariant was violated, \
+     two runs differed, an expected coverage mark was not reached, or a planted bug\n     was not caught\n  2  the \
+     command line or the scenario is invalid\n\nA scenario file is JSON. `pgfo simulate --seed 6 --print-scenario` \
+     prints an example, and docs/scenarios.md\ndescribes every key and every kind of fault.";
 
-A scenario file is JSON; `pgfo simulate --seed 6 --print-scenario` prints one to begin with, and docs/scenarios.md
-tells every key and every kind of fault.";
-
-/// What `pgfo simulate` is asked.
+/// Arguments of `pgfo simulate`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct SimulateArgs {
-    /// Run the scenario of one seed.
+    /// Run the scenario generated from one seed.
     #[arg(long, conflicts_with_all = ["seeds", "scenario"], allow_negative_numbers = true, value_parser = seed)]
     pub seed: Option<u64>,
-    /// Run the scenarios of many seeds, such as 0..1000 (the last one is left out); with --for: from which one on,
-    /// such as 1000.. .
+    /// Run the scenarios of a range of seeds, such as 0..1000 (the end is excluded). With --for, give only the first seed, such
+    /// as "1000..".
     #[arg(long, value_name = "A..B", conflicts_with = "scenario", allow_hyphen_values = true)]
     pub seeds: Option<String>,
-    /// Run one seed after the other for this long, such as 1h, or until Ctrl-C; one in twenty is run twice.
+    /// Run consecutive seeds for this long, such as 1h, or until Ctrl-C. One seed in twenty is run twice.
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["seed", "scenario", "plant"], value_parser = humantime::parse_duration)]
     pub length: Option<Duration>,
     /// Run a scenario file.
     #[arg(long, value_name = "FILE")]
     pub scenario: Option<PathBuf>,
-    /// Tell all that the members saw and decided, and every fault; with --json: in words, and as the records have it.
+    /// Print every fault and everything that the members observed and decided. With --json, include both the text and the raw
+    /// records.
     #[arg(long, conflicts_with_all = ["seeds", "length", "print_scenario", "shrink"])]
     pub story: bool,
-    /// Print the scenario itself, as a file that `--scenario` takes, and run nothing.
+    /// Print the scenario in the format that `--scenario` reads, without running it.
     #[arg(long, conflicts_with_all = ["seeds", "length", "shrink", "out", "twice"])]
     pub print_scenario: bool,
-    /// Leave out every fault that is not needed to break the invariant, and print what is left as a
-    /// scenario file.
+    /// Remove every fault that is not needed to violate the invariant, and print the result as a scenario file.
     #[arg(long, conflicts_with_all = ["seeds", "length", "twice"])]
     pub shrink: bool,
-    /// Plant a bug in every member, or `all`: one after the other, over seeds until a check notices. With --seed or
-    /// --scenario and --story, --shrink, --out or --print-scenario: rehearse that one with the bug. Needs a build
-    /// with the feature `planted-bugs`.
+    /// Plant the named bug in every member, and run seeds until an invariant detects it. `all` tests every bug in turn. With
+    /// --seed or --scenario and --story, --shrink, --out or --print-scenario, use only that scenario with the bug. Requires a
+    /// build with the feature `planted-bugs`.
     #[arg(long, value_name = "NAME", hide = !PLANTS_BUILT_IN, conflicts_with = "require_marks")]
     pub plant: Option<String>,
-    /// Fail unless every mark is reached, however few the seeds are. Without it, a mark is asked for from so
-    /// many seeds on that chance can't explain its absence.
+    /// Fail unless every coverage mark (a rare state) is reached, however few seeds are run. By default, a mark is only
+    /// required when so many seeds are run that chance cannot explain its absence.
     #[arg(long, conflicts_with_all = ["seed", "scenario"])]
     pub require_marks: bool,
-    /// Let each seed's scenario last this many simulated minutes; else its length is drawn, too.
+    /// Length of each seed's scenario in simulated minutes. By default, the length is derived from the seed.
     #[arg(long, value_name = "N", conflicts_with = "scenario", value_parser = clap::value_parser!(u64).range(4..=1440))]
     pub minutes: Option<u64>,
-    /// Run everything twice: both runs must give the same trace.
+    /// Run every scenario twice, and check that both runs produce the same trace.
     #[arg(long, conflicts_with = "plant")]
     pub twice: bool,
-    /// Write the members' event logs into this directory, one directory a member, as `pgfo replay` takes
-    /// them; with --shrink: the scenario file.
+    /// Write the members' event logs to this directory, one subdirectory per member, for use with `pgfo replay`. With --shrink,
+    /// write the scenario file there instead.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["seeds", "length"])]
     pub out: Option<PathBuf>,
-    /// Threads for many seeds; by default as many as there are cores.
+    /// Number of threads for running many seeds. The default is the number of cores.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub threads: Option<u64>,
-    /// One JSON object a run, instead of text; for many seeds in their order, and a summary at the end.
+    /// Print one JSON object per run instead of text. For many seeds, the objects are in seed order and are followed by a
+    /// summary.
     #[arg(long)]
     pub json: bool,
 }
 
-/// Reads a seed.
+/// Parses a seed.
 fn seed(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("a seed is a whole number from 0 to {}", u64::MAX))
+    text.parse().map_err(|_| format!("a seed must be an integer from 0 to {}", u64::MAX))
 }
 
 impl SimulateArgs {
-    /// Returns how many threads run many seeds.
+    /// Returns the number of threads for running many seeds.
     fn threads(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         self.threads.and_then(|n| usize::try_from(n).ok()).unwrap_or_else(cores)
     }
 
-    /// Whether one scenario is told, written or shrunk, and a planted bug not only looked for.
+    /// Returns true if the command prints, exports or shrinks a single scenario, instead of only searching for a seed that
+    /// detects a planted bug.
     fn looks_closely(&self) -> bool {
         self.scenario.is_some() || self.story || self.shrink || self.out.is_some() || self.print_scenario
     }
 }
 
-/// Runs the command: [`Exit::Ok`] if every invariant held, [`Exit::Degraded`] if one broke, or if a campaign
-/// missed a mark that it should have reached.
+/// Runs the command. Returns [`Exit::Ok`] if every invariant held, and [`Exit::Degraded`] if an invariant was violated or a
+/// campaign missed an expected mark.
 ///
 /// # Errors
-/// A range or a file that can't be read, a scenario that can't be rehearsed.
+/// Returns an error if the range or the file cannot be read, or if the scenario cannot be run.
 pub fn run(args: &SimulateArgs) -> anyhow::Result<Exit> {
     let mut out = pipe::stdout();
     let exit = run_to(args, &mut out)?;
@@ -137,7 +134,7 @@ fn run_to(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::Result<Exi
             (scenario, play_file(path))
         }
         None => {
-            let Some(seed) = args.seed else { bail!("give --seed, --seeds, --for or --scenario") };
+            let Some(seed) = args.seed else { bail!("specify --seed, --seeds, --for or --scenario") };
             (scenario_of(args, seed), again(args, seed))
         }
     };
@@ -146,7 +143,10 @@ fn run_to(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::Result<Exi
         reproduce = format!("{reproduce} --plant {} --story", plant.name());
     }
     if let Some(plant) = scenario.planted.filter(|_| !PLANTS_BUILT_IN) {
-        bail!("the scenario plants {}: build pgfo with `--features planted-bugs`", plant.name());
+        bail!(
+            "the scenario uses the planted bug {}: build pgfo with `--features planted-bugs`",
+            plant.name()
+        );
     }
     if args.print_scenario {
         writeln!(out, "{}", serde_json::to_string_pretty(&scenario)?)?;
@@ -196,7 +196,7 @@ fn rehearse(
     Ok(if held { Exit::Ok } else { Exit::Degraded })
 }
 
-/// Returns a seed's scenario, as long as was asked.
+/// Returns the scenario of a seed, with the requested length.
 fn scenario_of(args: &SimulateArgs, seed: u64) -> Scenario {
     match args.minutes {
         Some(minutes) => swarm_lasting(seed, minutes * 60_000),
@@ -204,19 +204,19 @@ fn scenario_of(args: &SimulateArgs, seed: u64) -> Scenario {
     }
 }
 
-/// Returns the one command that runs a seed again.
+/// Returns the command that reproduces the run of a seed.
 fn again(args: &SimulateArgs, seed: u64) -> String {
     let minutes = args.minutes.map_or(String::new(), |minutes| format!(" --minutes {minutes}"));
     format!("pgfo simulate --seed {seed}{minutes}")
 }
 
-/// Returns the one command that runs a file again.
+/// Returns the command that reproduces the run of a scenario file.
 fn play_file(path: &Path) -> String {
     format!("pgfo simulate --scenario {}", shell_quote(&path.display().to_string()))
 }
 
-/// Shrinks what breaks, and tells what is left of it. Where standard output is the scenario file, that is told on standard
-/// error. The last line is the command that reproduces it.
+/// Shrinks a failing scenario and reports the result. If the scenario file goes to standard output, the report goes to standard
+/// error. The last line is the command that reproduces the failure.
 fn shrunk(
     args: &SimulateArgs,
     scenario: &Scenario,
@@ -228,7 +228,7 @@ fn shrunk(
         if args.json {
             writeln!(out, "{}", json(scenario, &run_told(scenario).0, reproduce))?;
         } else {
-            writeln!(out, "{}: all held; nothing to shrink", tell::title(scenario))?;
+            writeln!(out, "{}: all invariants held; nothing to shrink", tell::title(scenario))?;
         }
         return Ok(Exit::Ok);
     };
@@ -237,7 +237,7 @@ fn shrunk(
     let tell = |reproduce: &str, mut out: &mut dyn Write| {
         let started = Instant::now();
         tell::run(&small, &run_told(&small), started.elapsed(), false, &mut out)?;
-        writeln!(out, "{left} of {of} faults are left after {took_s:.1} s\n{reproduce}")
+        writeln!(out, "{left} of {of} faults remain after {took_s:.1} s\n{reproduce}")
     };
     let Some(dir) = &args.out else {
         writeln!(out, "{text}")?;
@@ -245,9 +245,9 @@ fn shrunk(
         tell(reproduce, &mut anstream::stderr())?;
         return Ok(Exit::Degraded);
     };
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("could not create directory {}", dir.display()))?;
     let path: &Path = &dir.join(format!("{}.json", file_name(&small.name)));
-    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    std::fs::write(path, text).with_context(|| format!("could not write {}", path.display()))?;
     if args.json {
         writeln!(out, "{}", json(&small, &run_told(&small).0, &play_file(path)))?;
     } else {
@@ -256,7 +256,7 @@ fn shrunk(
     Ok(Exit::Degraded)
 }
 
-/// A scenario's name, as far as a file may have it.
+/// Converts a scenario's name into a valid file name.
 fn file_name(name: &str) -> String {
     let name: String =
         name.chars().map(|c| if c.is_alphanumeric() || "-,.".contains(c) { c } else { '_' }).collect();

@@ -1,4 +1,5 @@
-//! Owns `pgfo sweep`: tries timings in the simulator, and sets false failovers against the time to recover.
+//! `pgfo sweep`: tests combinations of timing settings in the simulator, and compares their false failovers with their recovery
+//! times.
 
 mod found;
 mod grid;
@@ -21,39 +22,43 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use trials::{Row, Trials};
 
-/// The profile, if nobody names one, nor logs.
+/// The default profile, used when neither a profile nor logs are given.
 const PROFILE: &str = "cloud";
 
 /// Arguments of `pgfo sweep`.
 ///
-/// Exit codes: 0 done, 2 wrong usage; where logs are named that are damaged or diverged, those of `pgfo replay`.
+/// Exit codes: 0 on success, 2 for a usage error. If the given logs are damaged or diverged, the exit codes are those of `pgfo
+/// replay`.
 #[derive(Clone, Debug, Args)]
 pub struct SweepArgs {
-    /// Logs of one cluster, or a folder of them: its members, its delays, and what passed by itself in them are simulated.
+    /// Event logs of one cluster, or a directory that contains them. The simulation uses the members, network delays and
+    /// transient faults found in the logs.
     #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// What passes by itself: lan, wan, cloud, cloud-noisy; cloud by default. With logs, instead of what passed in them.
+    /// Profile of transient faults: lan, wan, cloud (the default) or cloud-noisy. If logs are given, the profile replaces the
+    /// transient faults found in them.
     #[arg(long)]
     pub profile: Option<String>,
-    /// `heartbeat.interval`: a list such as 500ms,1s or a range such as 500ms..2s/4.
+    /// Values of `heartbeat.interval` to test: a list such as 500ms,1s or a range such as 500ms..2s/4.
     #[arg(long, value_name = "LIST", default_value = "500ms,1s,2s")]
     pub heartbeat: String,
-    /// `escalation`: attempts, interval, time-out of a probe.
+    /// Values of `escalation` to test, each as ATTEMPTSxINTERVAL/TIMEOUT: the number of probe retries, their interval and the
+    /// probe timeout.
     #[arg(long, value_name = "LIST", default_value = "1x100ms/300ms,3x300ms/1s,5x500ms/1s")]
     pub escalation: String,
-    /// `lease.duration`: a list or a range.
+    /// Values of `lease.duration` to test: a list or a range.
     #[arg(long, value_name = "LIST", default_value = "3s,4s,5s,10s")]
     pub lease: String,
-    /// Failures, and stretches of noise, for each row.
+    /// Number of failures, and of periods of transient faults, to simulate per row.
     #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub seeds: u64,
-    /// Minutes of each stretch of noise.
+    /// Length of each period of transient faults, in minutes.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_440))]
     pub noise_minutes: u64,
-    /// Threads.
+    /// Number of threads.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub threads: u64,
-    /// Print JSON, for machines.
+    /// Print JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -63,7 +68,7 @@ pub fn run(args: &SweepArgs) -> anyhow::Result<Exit> {
     run_to(args, &mut pipe::stdout(), &mut anstream::stderr())
 }
 
-/// Runs `pgfo sweep`, writing to `out`, and what is wrong with the command line to `err`.
+/// Runs `pgfo sweep`, writing results to `out` and usage errors to `err`.
 pub fn run_to(args: &SweepArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
     let Plan { trials, measured, exit } = match plan(args, err) {
         Ok(planned) => planned,
@@ -104,7 +109,7 @@ fn plan(args: &SweepArgs, err: &mut impl Write) -> Result<Plan, Refusal> {
         Profile::named(name).ok_or_else(|| {
             let meant =
                 closest(name, Profile::NAMES).map_or(String::new(), |m| format!("; did you mean {m:?}?"));
-            format!("{name:?} is no profile; there are {}{meant}", Profile::NAMES.join(", "))
+            format!("unknown profile {name:?}; valid profiles: {}{meant}", Profile::NAMES.join(", "))
         })
     };
     let (mut base, mut measured, mut exit) = (Scenario::default(), None, Exit::Ok);
@@ -130,13 +135,13 @@ fn plan(args: &SweepArgs, err: &mut impl Write) -> Result<Plan, Refusal> {
     let Grid { rows, left_out, refused } = grid(&heartbeats, &escalations(&args.escalation)?, &leases);
     let why = refused.join("\n  ");
     if rows.is_empty() {
-        return Err(format!("no daemon would start with any of these timings:\n  {why}").into());
+        return Err(format!("all of these timing combinations are invalid:\n  {why}").into());
     }
     if left_out > 0 {
         let asked = rows.len() + left_out;
         writeln!(
             err,
-            "note: {left_out} of {asked} rows are left out, for no daemon would start with them:\n  {why}"
+            "note: {left_out} of {asked} rows are skipped, because the daemon would reject their settings:\n  {why}"
         )
         .map_err(|error| error.to_string())?;
     }
@@ -160,7 +165,7 @@ fn print(trials: &Trials, measured: Option<&Measured>, rows: &[Row], out: &mut i
     };
     writeln!(
         out,
-        "{} members{witnesses}, {}: {} failures and {quiet_h:.1} h of passing noise a row, simulated",
+        "{} members{witnesses}, {}: {} failures and {quiet_h:.1} h of transient faults simulated per row",
         trials.base.members.len(),
         trials.profile.name,
         trials.seeds
@@ -175,10 +180,10 @@ fn print(trials: &Trials, measured: Option<&Measured>, rows: &[Row], out: &mut i
         "lease",
         "false failovers/h",
         "lease fences/h",
-        "recovers: median",
+        "recovery: median",
         "p95",
         "max",
-        "no take-over",
+        "no failover",
     ]);
     let seconds = |ms: Option<u64>| ms.map_or("-".to_owned(), |ms| format!("{:.1} s", ms as f64 / 1e3));
     for row in rows {
@@ -197,14 +202,14 @@ fn print(trials: &Trials, measured: Option<&Measured>, rows: &[Row], out: &mut i
         ]);
     }
     writeln!(out, "{}", table.trim_fmt())?;
-    writeln!(out, "* no other row is at least as good in everything")?;
+    writeln!(out, "* marks settings that no other row beats on every measure")?;
     if rows.iter().any(|row| row.max_ms.is_some() && row.p95_ms.is_none()) {
-        writeln!(out, "p95: of 20 recoveries or more only; --seeds asks for more failures a row")?;
+        writeln!(out, "p95 requires at least 20 recoveries; use --seeds to simulate more failures per row")?;
     }
     Ok(())
 }
 
-/// A length as it is configured: whole seconds as such.
+/// Formats a duration as in the configuration: in seconds if it is a whole number of seconds, otherwise in milliseconds.
 fn length(ms: u64) -> String {
     if ms.is_multiple_of(1_000) { format!("{} s", ms / 1_000) } else { format!("{ms} ms") }
 }

@@ -1,11 +1,11 @@
-//! The rules of a scenario's faults: whom they strike, when, and how hard. It plays none.
+//! Validates the faults of a scenario: the affected members, the start times and the parameters. This module injects no fault.
 
 use super::{DAY_MS, Findings, counted, lease, timings};
 use crate::events::{Fencing, MemberId};
 use crate::simulator::{Fault, TimedFault, Trait};
 use crate::simulator::{Scenario, Timings};
 
-/// The farthest that a wall clock is set, in seconds: a year.
+/// The largest step of a wall clock, in seconds: one year.
 const WALL_STEP_S_MAX: u64 = 366 * 24 * 3600;
 
 pub(super) fn check(s: &Scenario, found: &mut Findings) {
@@ -17,23 +17,31 @@ pub(super) fn check(s: &Scenario, found: &mut Findings) {
     }
     let late = |timed: &TimedFault| timed.at_ms >= s.heal_at_ms;
     if !s.faults.is_empty() && s.faults.iter().all(late) {
-        let problem = format!("no fault begins before everything is mended, at {} ms", s.heal_at_ms);
-        found.error("heal_at_ms", problem, "mend later than the faults begin, and let it end later still");
+        let problem = format!("no fault begins before {} ms, when all faults end", s.heal_at_ms);
+        found.error(
+            "heal_at_ms",
+            problem,
+            "set heal_at_ms to a time after the faults begin, and end_at_ms to a still later time",
+        );
     }
 }
 
 fn moment(s: &Scenario, timed: &TimedFault, place: &str, found: &mut Findings) {
     let at_ms = timed.at_ms;
     if at_ms >= s.end_at_ms {
-        let problem = format!("it would begin at {at_ms} ms, and the scenario ends at {} ms", s.end_at_ms);
-        found.error(place, problem, "let it begin sooner, or raise heal_at_ms and end_at_ms");
+        let problem =
+            format!("the fault would begin at {at_ms} ms, but the scenario ends at {} ms", s.end_at_ms);
+        found.error(place, problem, "lower at_ms, or raise heal_at_ms and end_at_ms");
     } else if at_ms >= s.heal_at_ms {
-        let problem = format!("it never begins: everything is mended at {} ms, and stays so", s.heal_at_ms);
-        found.doubt(place, problem, "let it begin sooner, or raise heal_at_ms and end_at_ms");
+        let problem = format!(
+            "the fault never begins, because all faults end at {} ms and none begins later",
+            s.heal_at_ms
+        );
+        found.doubt(place, problem, "lower at_ms, or raise heal_at_ms and end_at_ms");
     }
 }
 
-/// Each field by itself: members that there are, and numbers within their bounds.
+/// Checks each field on its own: members must exist, and numbers must be within their bounds.
 fn fields(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
     for (name, value) in fault.fields() {
         let place = format!("{place}.{name}");
@@ -63,12 +71,12 @@ fn fields(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
     }
 }
 
-/// What its fields come to together, in this cluster.
+/// Checks that the combination of the fault's fields makes sense in this cluster.
 fn whole(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
     let witness = |m: &MemberId| s.members.get(usize::from(m.0)).is_some_and(|m| m.witness);
     if let Some(member) = fault.member().filter(|m| fault.is(Trait::OfPostgres) && witness(m)) {
         let problem = format!("member {} is a witness, which has no PostgreSQL", member.0);
-        found.error(&format!("{place}.member"), problem, "name a member that is no witness");
+        found.error(&format!("{place}.member"), problem, "choose a member that is not a witness");
     }
     match fault {
         Fault::Cut { from: one, to: other, .. }
@@ -76,11 +84,15 @@ fn whole(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
         | Fault::Clog { from: one, to: other, .. }
             if !one.iter().any(|a| other.iter().any(|b| a != b)) =>
         {
-            found.doubt(place, "no two members are on either side", "list members on both sides");
+            found.doubt(
+                place,
+                "the fault separates no two members",
+                "list different members on the two sides",
+            );
         }
         Fault::KillGuard { .. } | Fault::KillBoundGuard { .. } if s.fencing != Fencing::Guard => {
-            let remedy = "kill the daemon instead: KillDaemon";
-            found.doubt(place, "with this fencing the daemon is the only guard", remedy);
+            let remedy = "use KillDaemon to kill the daemon instead";
+            found.doubt(place, "this fencing mode has no guard process", remedy);
         }
         Fault::Reload { lease_ms, .. } if *lease_ms > 0 => {
             let other = Timings { lease_ms: *lease_ms, ..s.timings.clone() };
@@ -88,7 +100,7 @@ fn whole(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
             lease(&other, &place, &place, found);
         }
         Fault::ChangeVoters { voters, .. } if voters.is_empty() => {
-            found.error(place, "nobody would vote", "list at least one member");
+            found.error(place, "no member would vote", "list at least one member");
         }
         Fault::Retime { timings: other, .. } => timings(other, &format!("{place}.timings"), found),
         _ => {}

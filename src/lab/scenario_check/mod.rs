@@ -1,5 +1,5 @@
-//! Owns the rules of a scenario: which can be played at all, and which would show nothing however they end. It
-//! plays none, and must never mend one.
+//! Validates a scenario: checks that it can be run at all, and that its result would be meaningful. This module runs no
+//! scenario and must never correct one.
 
 mod faults;
 
@@ -9,28 +9,29 @@ use crate::events::Fencing;
 use crate::simulator::{Scenario, Timings};
 use std::ops::RangeInclusive;
 
-/// The longest scenario and the longest time in one, milliseconds: a day, as configuration files have it.
+/// The maximum length of a scenario and of any duration in it, in milliseconds. The limit is one day, as in configuration
+/// files.
 pub(super) const DAY_MS: u64 = DURATION_MAX.0 / 1_000_000;
 
-/// Every simulated cluster that is left alone has its primary by then.
+/// The time by which every undisturbed simulated cluster has adopted its primary.
 const ADOPTED_MS: u64 = 6_000;
 
-/// Heartbeats that members may say to each other: each is a record, and all of them are kept.
+/// The maximum number of heartbeats that members may send to each other. Each heartbeat is a record, and all records are kept.
 const HEARTBEATS_MAX: u64 = 20_000_000;
 
-/// What is wrong with, or doubtful in, a scenario.
+/// An error or a warning about a scenario.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {problem}; {remedy}")]
 pub struct ScenarioFinding {
-    /// Where, as a path from the top of the file: `faults[3].fault.Split.other[1]`. Lists count from 0.
+    /// The location, as a path from the top of the file: `faults[3].fault.Split.other[1]`. List indexes start at 0.
     pub place: String,
-    /// What was found, without a full stop.
+    /// The problem, without a final period.
     pub problem: String,
-    /// What to do about it, as an imperative.
+    /// The remedy, as an imperative.
     pub remedy: String,
 }
 
-/// All that is found in one scenario.
+/// All errors and warnings about one scenario.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     errors: Vec<ScenarioFinding>,
@@ -46,15 +47,15 @@ impl Findings {
         self.doubts.push(finding(place, problem, remedy));
     }
 
-    /// A number that must be within bounds.
+    /// Records an error if `number` is outside `bounds`.
     pub(super) fn within(&mut self, place: &str, number: u64, bounds: RangeInclusive<u64>) {
         if !bounds.contains(&number) {
             let (least, most) = (bounds.start(), bounds.end());
             let remedy = match *most {
-                u64::MAX => format!("write {least} or more"),
-                _ => format!("write a number from {least} to {most}"),
+                u64::MAX => format!("use {least} or more"),
+                _ => format!("use a number from {least} to {most}"),
             };
-            self.error(place, format!("{number} is not possible here"), remedy);
+            self.error(place, format!("{number} is out of range"), remedy);
         }
     }
 }
@@ -63,10 +64,10 @@ fn finding(place: &str, problem: impl Into<String>, remedy: impl Into<String>) -
     ScenarioFinding { place: place.to_owned(), problem: problem.into(), remedy: remedy.into() }
 }
 
-/// Returns what is doubtful in a scenario that can be played.
+/// Validates the scenario and returns its warnings if it can be run.
 ///
 /// # Errors
-/// All that is wrong with it: it could not be played, would never end, or would show nothing.
+/// Returns all errors if the scenario could not be run, would never end, or would have no meaningful result.
 pub fn check(scenario: &Scenario) -> Result<Vec<ScenarioFinding>, Vec<ScenarioFinding>> {
     let mut found = Findings::default();
     members(scenario, &mut found);
@@ -91,29 +92,28 @@ fn members(s: &Scenario, found: &mut Findings) {
         return found.error(
             "members",
             "no members",
-            "leave the key out for three, or list some: [{}, {}, {}]",
+            "omit the key to get three members, or list the members: [{}, {}, {}]",
         );
     }
     if s.members.len() > MEMBERS_MAX {
-        let problem = format!("{} members are more than {MEMBERS_MAX}", s.members.len());
+        let problem = format!("{} members exceed the maximum of {MEMBERS_MAX}", s.members.len());
         found.error("members", problem, "list fewer");
     }
     if data == 0 {
-        let remedy = "make a member {}: one that is no witness";
-        found.error("members", "no member has PostgreSQL: there is nothing to promote", remedy);
+        let remedy = "list at least one member that is not a witness, such as {}";
+        found.error("members", "no member has PostgreSQL, so there is nothing to promote", remedy);
     } else if !s.members.iter().any(|m| m.votes && !m.witness) {
-        let remedy = "leave \"votes\" out for the members with PostgreSQL";
-        found.error("members", "no member with PostgreSQL votes: nobody could be elected", remedy);
+        let remedy = "omit \"votes\" for the members with PostgreSQL";
+        found.error("members", "no member with PostgreSQL votes, so no member could be elected", remedy);
     } else if data == 1 {
-        let problem = "one member with PostgreSQL: nobody can take over from it";
-        found.doubt("members", problem, "list a second one to see a failover");
+        let problem = "only one member has PostgreSQL, so no standby can take over";
+        found.doubt("members", problem, "list a second member with PostgreSQL to see a failover");
     } else if s.live && !(voters > 2 && electable == data) {
-        let problem =
-            "liveness is promised with three or more voters, and data members that may all be promoted";
+        let problem = "liveness is guaranteed only with three or more voters, and only if every member with PostgreSQL may be promoted";
         found.doubt(
             "live",
             problem,
-            "write \"live\": false, or list more members that vote and may be promoted",
+            "set \"live\": false, or list more members that vote and may be promoted",
         );
     }
     match s.members.get(usize::from(s.primary.0)) {
@@ -123,13 +123,13 @@ fn members(s: &Scenario, found: &mut Findings) {
         }
         Some(member) if member.witness => {
             let problem = format!("member {} is a witness, which has no PostgreSQL", s.primary.0);
-            found.error("primary", problem, "name a member that is no witness");
+            found.error("primary", problem, "choose a member that is not a witness");
         }
         Some(_) => {}
     }
 }
 
-/// Who streams from another standby than the primary: over others or not, WAL must come from the primary.
+/// Checks cascading standbys: every chain of upstreams must lead to the primary.
 fn upstreams(s: &Scenario, found: &mut Findings) {
     for (id, member) in s.ids().zip(&s.members) {
         let Some(upstream) = member.upstream else { continue };
@@ -140,29 +140,34 @@ fn upstreams(s: &Scenario, found: &mut Findings) {
             Some(*at)
         });
         if member.witness || id == s.primary {
-            let who = if member.witness { "a witness has no PostgreSQL" } else { "this is the primary" };
-            found.error(&place, format!("{who}, and streams from nobody"), "leave the key out");
+            let who =
+                if member.witness { "a witness has no PostgreSQL" } else { "this member is the primary" };
+            found.error(&place, format!("{who}, so it cannot have an upstream"), "omit the key");
         } else if source.is_none() {
             found.error(&place, format!("there is no member {}", upstream.0), counted(s.members.len()));
         } else if source.is_some_and(|m| m.witness) {
             let problem = format!("member {} is a witness, which has no PostgreSQL", upstream.0);
-            found.error(&place, problem, "name a member that is no witness");
+            found.error(&place, problem, "choose a member that is not a witness");
         } else if upstream == id || above.any(|at| at == id) {
-            let problem = "it would stream from itself, over others or not, and no WAL would come";
-            found.error(&place, problem, "let one of them stream from the primary: leave its key out");
+            let problem = "this member would stream from itself, directly or through other standbys, and would never receive WAL";
+            found.error(
+                &place,
+                problem,
+                "omit \"upstream\" for one member of the cycle, so that it streams from the primary",
+            );
         }
     }
 }
 
-/// How members are told by number.
+/// Returns the hint that explains which member numbers are valid.
 pub(super) fn counted(members: usize) -> String {
     match members {
         1 => "the only member is 0".to_owned(),
-        n => format!("members count from 0: write 0 to {}", n.saturating_sub(1)),
+        n => format!("members are numbered from 0, so use 0 to {}", n.saturating_sub(1)),
     }
 }
 
-/// Times and lease of one configuration, and the rules of the daemon's own.
+/// Checks the timings and the lease of one configuration against the rules that the daemon applies.
 pub(super) fn timings(t: &Timings, place: &str, found: &mut Findings) {
     let times = [
         ("heartbeat_ms", t.heartbeat_ms),
@@ -181,7 +186,7 @@ pub(super) fn timings(t: &Timings, place: &str, found: &mut Findings) {
     for (name, ms) in times {
         found.within(&format!("{place}.{name}"), ms, 1..=DAY_MS);
     }
-    // Without a delay, whoever may stand stands at once.
+    // A delay of 0 is valid: every eligible member then runs for election at once.
     found.within(&format!("{place}.rank_delay_ms"), t.rank_delay_ms, 0..=DAY_MS);
     let attempts = u64::from(t.escalation_attempts);
     found.within(&format!("{place}.escalation_attempts"), attempts, 1..=u64::from(ATTEMPTS_MAX));
@@ -190,7 +195,8 @@ pub(super) fn timings(t: &Timings, place: &str, found: &mut Findings) {
     }
 }
 
-/// The arithmetic of a lease, as the daemon has it; where the lease and the reserve are written.
+/// Checks the lease arithmetic as the daemon does. `place` and `reserve_place` are the locations of the lease and the reserve
+/// in the file.
 pub(super) fn lease(t: &Timings, place: &str, reserve_place: &str, found: &mut Findings) {
     if !(1..=DAY_MS).contains(&t.lease_ms) {
         return found.within(place, t.lease_ms, 1..=DAY_MS);
@@ -202,7 +208,11 @@ pub(super) fn lease(t: &Timings, place: &str, reserve_place: &str, found: &mut F
     if let Err(Trouble { problem, remedy }) = times.reserve_fits() {
         found.error(reserve_place, problem, remedy);
     } else if let Err(Trouble { problem, remedy }) = times.outlasts_one_lost_heartbeat() {
-        found.doubt(place, format!("no daemon would start with this: {problem}"), remedy);
+        found.doubt(
+            place,
+            format!("a real daemon would refuse to start with this setting: {problem}"),
+            remedy,
+        );
     }
 }
 
@@ -215,22 +225,24 @@ fn rest(s: &Scenario, found: &mut Findings) {
         }
     }
     if s.end_at_ms <= ADOPTED_MS {
-        let problem =
-            format!("it ends after {} ms, and a cluster may need {ADOPTED_MS} ms to begin", s.end_at_ms);
-        found.error("end_at_ms", problem, "let it last longer, such as 60000");
+        let problem = format!(
+            "the scenario ends after {} ms, but a cluster may need {ADOPTED_MS} ms to start",
+            s.end_at_ms
+        );
+        found.error("end_at_ms", problem, "use a larger value, such as 60000");
     }
     found.within("end_at_ms", s.end_at_ms, 0..=DAY_MS);
     if s.heal_at_ms > s.end_at_ms {
         let problem = format!(
-            "everything is mended at {} ms, after the end at {} ms: whether somebody leads then is never looked at",
+            "all faults end at {} ms, after the end of the scenario at {} ms, so the simulator never checks whether \
+             the cluster recovers",
             s.heal_at_ms, s.end_at_ms
         );
-        found.error("heal_at_ms", problem, "mend before the end, or let it end later");
+        found.error("heal_at_ms", problem, "lower heal_at_ms or raise end_at_ms");
     }
     if s.fencing == Fencing::Off && s.live {
-        let problem =
-            "without a fence there is neither lease nor seal: two primaries are possible, and may both stay";
-        found.error("fencing", problem, "write \"live\": false beside it, or \"Guard\" or \"Daemon\"");
+        let problem = "without fencing there is no lease and no seal, so two primaries are possible and both may keep running";
+        found.error("fencing", problem, "set \"live\": false as well, or use \"Guard\" or \"Daemon\"");
     }
 }
 
@@ -240,13 +252,13 @@ fn cost(s: &Scenario, found: &mut Findings) {
         / u128::from(s.timings.heartbeat_ms.max(1));
     if s.end_at_ms <= DAY_MS && s.members.len() <= MEMBERS_MAX && said > u128::from(HEARTBEATS_MAX) {
         let problem = format!(
-            "{members} members say {said} heartbeats in {} ms, more than the {HEARTBEATS_MAX} that fit",
+            "{members} members would send {said} heartbeats in {} ms, which exceeds the limit of {HEARTBEATS_MAX}",
             s.end_at_ms
         );
         found.error(
             "end_at_ms",
             problem,
-            "let it end sooner, raise timings.heartbeat_ms, or list fewer members",
+            "lower end_at_ms, raise timings.heartbeat_ms, or list fewer members",
         );
     }
 }

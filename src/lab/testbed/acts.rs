@@ -1,5 +1,5 @@
-//! The demo: act by act, a fresh cluster, a fault, the takeover, the audit. It judges by what the
-//! client, PostgreSQL and `pgfo` itself say, and never by the daemons' own words alone.
+//! The demo. Each act builds a new cluster, injects a fault, waits for the takeover and audits the logs. The verdict is based
+//! on what the client, PostgreSQL and `pgfo` report, and never on the daemons' own reports alone.
 
 use super::audience::{Audience, Telling};
 use super::client::{Client, ClientOptions};
@@ -17,46 +17,46 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// From start to the first agreed primary: start-up grace, the first election.
+/// The timeout from the start until the members agree on a primary. It covers the startup grace period and the first election.
 const HEALTHY_WITHIN_SECS: u64 = 60;
-/// The slowest takeover that is still one: a lease, the escalation, an election, a promotion.
+/// The timeout for a takeover. It covers a lease, the escalation, an election and a promotion.
 const TAKEOVER_WITHIN_SECS: u64 = 60;
-/// At 200 a second: so long the service must run undisturbed before the fault, and after it.
+/// The number of commits, at 200 per second, that must succeed both before the fault and after it.
 const UNDISTURBED_COMMITS: usize = 200;
-/// For those commits.
+/// The timeout for those commits.
 const COMMITS_WITHIN_SECS: u64 = 30;
 
-/// The page about a log of half a minute.
+/// The timeout for `pgfo explain` on a log of half a minute.
 const EXPLAIN_WITHIN: Duration = Duration::from_secs(30);
 
-/// How the demo is run.
+/// The options of the demo.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct DemoOptions {
-    /// Prints each step that the members log, and the audit of the new primary's log.
+    /// Prints each step that the members log, and the audit of the new primary's event log.
     #[arg(long)]
     pub verbose: bool,
-    /// Keeps the members' directories, logs included.
+    /// Keeps the members' directories, including the logs.
     #[arg(long)]
     pub keep: bool,
-    /// Another PostgreSQL's bin directory.
+    /// Uses the PostgreSQL installation in this bin directory.
     #[arg(long, value_name = "DIR")]
     pub postgres_bin: Option<PathBuf>,
-    /// The program to run as daemon; this one if not given.
+    /// The program to run as the daemon. The default is the current executable.
     #[arg(skip)]
     pub pgfo: Option<PathBuf>,
 }
 
-/// What is done to the primary.
+/// The fault that is injected into the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// SIGKILL to the postmaster alone; the daemon lives.
+    /// SIGKILL to the postmaster only. The daemon keeps running.
     PostmasterKilled,
     /// SIGKILL to PostgreSQL, daemon and guard at once.
     NodeKilled,
 }
 
 impl Fault {
-    /// Returns its name in the JSON output.
+    /// Returns the fault's name in the JSON output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::PostmasterKilled => "postmaster_killed",
@@ -79,7 +79,7 @@ impl Fault {
     }
 }
 
-/// One act: a cluster and what happens to its primary.
+/// One act: the layout of a cluster and the fault for its primary.
 #[derive(Clone, Copy, Debug)]
 pub struct Act {
     pub data: u8,
@@ -95,24 +95,26 @@ pub const ACTS: [Act; 4] = [
     Act { data: 2, witness: 1, fault: Fault::NodeKilled },
 ];
 
-/// Plays every act and returns what came of them; the demo succeeded if [`DemoReport::good`]. The
-/// audience, if there is one, has been told line by line.
+/// Runs every act and returns the results. The demo succeeded if [`DemoReport::good`] is set. If there is an audience, it
+/// receives the output line by line.
 ///
 /// # Errors
-/// When PostgreSQL or the daemon's program can't be found. What fails within an act is in its report.
+/// Returns an error if PostgreSQL or the daemon's executable cannot be found. A failure within an act is recorded in that act's
+/// report.
 pub fn run(options: &DemoOptions, audience: Option<Arc<dyn Audience>>) -> Result<DemoReport> {
     super::interrupt::clean_up_on_interrupt()?;
     run_acts(options, &ACTS, audience)
 }
 
-/// Plays some acts; as [`run`], but leaves signals to the caller.
+/// Runs the given acts like [`run`], but leaves signal handling to the caller.
 pub fn run_acts(
     options: &DemoOptions,
     acts: &[Act],
     audience: Option<Arc<dyn Audience>>,
 ) -> Result<DemoReport> {
     let postgres = PostgresBin::find(options.postgres_bin.as_deref())?;
-    let own = std::env::current_exe().map_err(|e| DemoError::State(format!("cannot find this program: {e}")));
+    let own = std::env::current_exe()
+        .map_err(|e| DemoError::State(format!("could not find the pgfo executable: {e}")));
     let pgfo = options.pgfo.clone().map_or_else(|| own, Ok)?;
     let telling = Telling { audience, verbose: options.verbose };
     let stage = Stage { options, postgres, pgfo, acts: acts.len(), telling };
@@ -157,8 +159,9 @@ impl Stage<'_> {
         let old = cluster.node(&old_name);
         report.failed.clone_from(&old_name);
         let seconds = started.elapsed().as_secs_f64();
-        self.telling
-            .detail(&format!("  {DIM}built and healthy after {seconds:.1} s; {old_name} is primary{DIM:#}"));
+        self.telling.detail(&format!(
+            "  {DIM}built and healthy after {seconds:.1} s; {old_name} is the primary{DIM:#}"
+        ));
 
         let client = Client::start(&cluster, ClientOptions::default())?;
         client.wait_acks(UNDISTURBED_COMMITS, Deadline::secs(COMMITS_WITHIN_SECS))?;
@@ -210,11 +213,11 @@ impl Stage<'_> {
     }
 
     fn audit(&self, cluster: &Cluster, primary: &Node, report: &mut ActReport) -> Result<()> {
-        // The primary's daemon first: it has the others agree to pause, so that nobody fails over.
+        // Stop the primary's daemon first. It gets the other members to agree to a pause, so that no failover starts.
         let others = cluster.nodes().iter().filter(|node| node.name() != primary.name());
         for node in std::iter::once(primary).chain(others).filter(|node| node.daemon_pid().is_some()) {
             if let Err(error) = node.stop_daemon() {
-                self.telling.detail(&format!("  {DIM}{error}; killed{DIM:#}"));
+                self.telling.detail(&format!("  {DIM}{error}; killing the daemon{DIM:#}"));
                 node.kill_daemon()?;
             }
         }
@@ -228,7 +231,7 @@ impl Stage<'_> {
     }
 
     fn tell_story(&self, story: &ReplayOutcome) {
-        self.telling.line(&format!("  {BOLD}pgfo replay{BOLD:#} {DIM}(the log of {}){DIM:#}", story.node));
+        self.telling.line(&format!("  {BOLD}pgfo replay{BOLD:#} {DIM}(event log of {}){DIM:#}", story.node));
         let style = if story.exit_code == 0 { GOOD } else { BAD };
         for line in story.output.lines() {
             self.telling.line(&format!("  {style}│{style:#} {line}"));
@@ -236,7 +239,7 @@ impl Stage<'_> {
     }
 }
 
-/// Asks `pgfo explain` for the page about the takeover, from the logs of all members.
+/// Runs `pgfo explain` on the logs of all members, and returns its report on the takeover.
 fn explain(cluster: &Cluster, new: &Node, report: &ActReport, fault: SystemTime) -> Result<TakeoverPage> {
     let term = report.term.unwrap_or_default().to_string();
     let mut arguments = vec!["explain".to_owned(), "--json".to_owned(), "--term".to_owned(), term];

@@ -1,4 +1,4 @@
-//! Who watches the demo, and what a terminal shows.
+//! The receivers of the demo's output, including the terminal.
 
 use super::narrator::BAD;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -6,20 +6,20 @@ use std::io::IsTerminal;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-/// Smooth enough for a spinner.
+/// The tick interval, short enough for a smooth spinner.
 const TURN: Duration = Duration::from_millis(100);
 
-/// Hears of the demo, from several threads.
+/// Receives the demo's output, from several threads.
 pub trait Audience: Send + Sync {
-    /// Takes a line that stays.
+    /// Receives a permanent line of output.
     fn tell(&self, line: &str);
-    /// Takes what happens right now: only the latest is worth a look.
+    /// Receives a transient progress message. Only the latest one needs to be shown.
     fn glimpse(&self, text: &str);
-    /// Takes why an act failed, with the ends of its logs.
+    /// Receives the reason why an act failed, with the last lines of its logs.
     fn complain(&self, text: &str);
 }
 
-/// Who is told, if anybody, and how much.
+/// The audience, if there is one, and the verbosity.
 #[derive(Clone)]
 pub(super) struct Telling {
     pub(super) audience: Option<Arc<dyn Audience>>,
@@ -27,7 +27,7 @@ pub(super) struct Telling {
 }
 
 impl Telling {
-    /// Returns who wants to know in short.
+    /// Returns the audience if the output is not verbose.
     pub(super) fn short(&self) -> Option<&dyn Audience> {
         self.audience.as_deref().filter(|_| !self.verbose)
     }
@@ -38,7 +38,7 @@ impl Telling {
         }
     }
 
-    /// Tells why an act failed. The short form has room for the first line, which the act's verdict quotes.
+    /// Reports why an act failed. The short output has room only for the first line, which the act's verdict quotes.
     pub(super) fn failure(&self, error: &str) {
         match &self.audience {
             Some(audience) if self.verbose => audience.tell(&format!("  {BAD}failed:{BAD:#} {error}")),
@@ -47,7 +47,7 @@ impl Telling {
         }
     }
 
-    /// Tells what only the verbose form keeps.
+    /// Reports a line that is permanent only in verbose output.
     pub(super) fn detail(&self, line: &str) {
         match &self.audience {
             Some(audience) if self.verbose => audience.tell(line),
@@ -57,7 +57,7 @@ impl Telling {
     }
 }
 
-/// Standard output. Where standard error is a terminal, a spinner there shows what happens right now.
+/// Prints to standard output. If standard error is a terminal, a spinner there shows the current step.
 pub struct Screen {
     spinner: ProgressBar,
     spins: Once,

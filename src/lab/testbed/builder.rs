@@ -1,5 +1,5 @@
-//! Builds a cluster: data directories, settings, standbys, daemons' configuration files. It starts
-//! what it built and hands it over; it injects no fault.
+//! Builds a cluster: the data directories, the settings, the standbys and the daemons' configuration files. The builder starts
+//! the cluster and returns it. It injects no faults.
 
 use super::cluster::Cluster;
 use super::daemon::Pgfo;
@@ -15,24 +15,24 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Crash recovery and base backups of an empty cluster take a second; a loaded machine is slower.
+/// Crash recovery and base backups of an empty cluster take about a second, but much longer on a loaded machine.
 const BUILD_WITHIN_SECS: u64 = 240;
-/// A key and a signature take milliseconds.
+/// Generating a key and a signature takes milliseconds.
 const CERTIFY_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
-/// Bounds how many clusters run at once on this machine; read from the environment, so that it also
-/// holds for a `pgfo demo` that a test runs.
+/// The variable that limits how many clusters run at once on this machine. It is read from the environment, so that it also
+/// applies to a `pgfo demo` that a test runs.
 const SLOTS_VARIABLE: &str = "PGFO_CLUSTER_SLOTS";
 
-/// How PostgreSQL asks who connects.
+/// PostgreSQL's authentication method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
     #[default]
     Trust,
-    /// SCRAM-SHA-256, with a password made for this cluster.
+    /// SCRAM-SHA-256, with a password generated for this cluster.
     Scram,
 }
 
-/// What a cluster shall be like; see [`Cluster::builder`].
+/// The specification of a cluster; see [`Cluster::builder`].
 #[derive(Clone, Debug, Default)]
 pub struct Builder {
     data: u8,
@@ -72,15 +72,15 @@ macro_rules! setters {
 }
 
 setters! {
-    /// Sets how many data members there are, named `node1` and so on; `node1` starts as primary.
+    /// Sets the number of data members, named `node1` and so on. `node1` starts as the primary.
     data(members: u8) |b| b.data = members;
-    /// Sets how many witnesses there are, named `witness1` and so on.
+    /// Sets the number of witnesses, named `witness1` and so on.
     witness(members: u8) |b| b.witness = members;
-    /// Runs this `pgfo` as every member's daemon. Without it, PostgreSQL runs alone.
+    /// Runs this `pgfo` executable as every member's daemon. Without it, only PostgreSQL runs.
     pgfo(program: impl Into<PathBuf>) |b| b.pgfo = Some(program.into());
-    /// Sets where the cluster lives and as whom.
+    /// Sets the sandbox in which the cluster runs, including its user.
     sandbox(options: SandboxOptions) |b| b.sandbox = options;
-    /// Sets how PostgreSQL asks who connects.
+    /// Sets PostgreSQL's authentication method.
     auth(auth: Auth) |b| b.auth = auth;
     /// Adds a line to every node's PostgreSQL settings, such as `max_connections = 20`.
     setting(line: impl Into<String>) |b| b.settings.push(line.into());
@@ -89,29 +89,27 @@ setters! {
     toml(text: &str) |b| b.toml += &format!("{text}\n");
     /// Adds TOML to one member's configuration. A `[failover]` section here replaces the default one.
     node_toml(node: &str, text: &str) |b| *b.node_toml.entry(node.to_owned()).or_default() += &format!("{text}\n");
-    /// Adds a statement that is run before the primary first starts, for instance to take the
-    /// superuser's rights from the role `pgfo`.
+    /// Adds a statement that runs before the primary first starts, for example to revoke superuser rights from the role `pgfo`.
     setup_sql(statement: impl Into<String>) |b| b.setup_sql.push(statement.into());
-    /// Sets an environment variable of every daemon; `{dir}` in it becomes the node's directory.
+    /// Sets an environment variable for every daemon. `{dir}` in the value is replaced with the node's directory.
     daemon_environment(name: &str, value: &str) |b| b.daemon_environment.push((name.to_owned(), value.to_owned()));
         /// Adds an argument to every `pgfo daemon`, such as `--shadow`.
     daemon_argument(argument: &str) |b| b.daemon_arguments.push(argument.to_owned());
-    /// Runs `initdb` for this cluster alone, so that its system identifier is its own.
+    /// Runs a separate `initdb` for this cluster, so that it has its own system identifier.
     own_system_id() |b| b.own_system_id = true;
-    /// Gives every member a network namespace of its own, so that cables can be cut, and mutual TLS
-    /// between the daemons. Takes root.
+    /// Gives every member its own network namespace, so that links can be cut, and enables mutual TLS between the daemons.
+    /// Requires root.
     networks() |b| b.networks = true;
-    /// Waits until fewer than `slots` clusters run on this machine; the default is the environment
-    /// variable `PGFO_CLUSTER_SLOTS`, or no bound.
+    /// Waits until fewer than `slots` clusters run on this machine. The default is the environment variable
+    /// `PGFO_CLUSTER_SLOTS`, or no limit.
     slots(slots: u16) |b| b.slots = Some(slots);
 }
 
 impl Builder {
-    /// Makes and starts the cluster; returns when every standby streams, and the daemons, if there
-    /// are any, have been started.
+    /// Creates and starts the cluster. Returns when every standby is streaming and the daemons, if any, have been started.
     ///
     /// # Errors
-    /// When PostgreSQL is missing or doesn't start; the error quotes the node's log.
+    /// Returns an error if PostgreSQL is missing or does not start. The error quotes the node's log.
     pub fn build(self) -> Result<Cluster> {
         if self.data == 0 {
             return Err(DemoError::State("a cluster needs at least one data member".into()));
@@ -134,7 +132,7 @@ impl Builder {
         Pgfo::prepare(sandbox, program, self.daemon_environment.clone(), self.daemon_arguments.clone())
     }
 
-    /// Returns every member's name, and whether it has a PostgreSQL.
+    /// Returns every member's name, and whether the member has a PostgreSQL instance.
     fn names(&self) -> impl Iterator<Item = (String, bool)> {
         let data = (1..=self.data).map(|n| (format!("node{n}"), true));
         data.chain((1..=self.witness).map(|n| (format!("witness{n}"), false)))
@@ -256,7 +254,9 @@ impl Builder {
             let making: Vec<_> =
                 standbys.iter().map(|standby| scope.spawn(|| standby.base_backup_from(primary))).collect();
             making.into_iter().try_for_each(|one| {
-                one.join().unwrap_or_else(|_| Err(DemoError::State("making a standby panicked".into())))
+                one.join().unwrap_or_else(|_| {
+                    Err(DemoError::State("the thread that creates a standby panicked".into()))
+                })
             })
         })?;
         cluster.wait_streaming(primary, standbys.len(), deadline)?;
@@ -271,8 +271,8 @@ impl Builder {
         } else {
             Template::shared(dir, user)?.copy_to(&postgres.data)?;
         }
-        // The same in every data directory, so that a rewind or a base backup, which copy this file
-        // from another node, leave each node its own port.
+        // This file is identical in every data directory. A rewind or a base backup copies it from another node, and each node
+        // still keeps its own port.
         sandbox.write(&postgres.data.join("postgresql.conf"), "include '../node.conf'\n")?;
         let mut statements = Vec::new();
         let (network, method) = match self.auth {
@@ -298,7 +298,7 @@ impl Builder {
     }
 }
 
-/// Makes the cluster's authority and every member's certificate.
+/// Creates the cluster's certificate authority and every member's certificate.
 fn certify(cluster: &Cluster) -> Result<()> {
     let authority = cluster.sandbox().directory("authority")?;
     let authority = authority.to_string_lossy();
@@ -314,7 +314,7 @@ fn certify(cluster: &Cluster) -> Result<()> {
         let arguments = ["cert", "member", node.name(), "--ca", &authority, "--out", &out.to_string_lossy()];
         made.insert(node.name().to_owned(), node.pgfo(&arguments, CERTIFY_WITHIN)?);
         let ca = std::fs::read_to_string(Path::new(&*authority).join("ca.crt"));
-        let ca = ca.map_err(DemoError::io("read the authority of", node.dir()))?;
+        let ca = ca.map_err(DemoError::io("read the CA certificate for", node.dir()))?;
         cluster.sandbox().write(&out.join("ca.crt"), &ca)?;
     }
     match made.into_iter().find(|(_, output)| !output.status.success()) {

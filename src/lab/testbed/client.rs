@@ -1,5 +1,5 @@
-//! A client that writes all the while, as an application with a list of hosts does, and remembers
-//! what it was told. It never retries an id: an answer that did not come may stand for a commit.
+//! A client that writes continuously, like an application with a list of hosts, and records which commits were acknowledged. It
+//! never retries an id, because a statement without a response may have committed.
 
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
@@ -14,27 +14,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Reading back every row of a run.
+/// The timeout for reading back every row of a run.
 const READ_BACK_WITHIN: Duration = Duration::from_secs(30);
-/// Between two rounds over all hosts at least, as an application's pool would pause.
+/// The minimum pause between two rounds over all hosts, as in an application's connection pool.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 
 /// How a [`Client`] behaves.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientOptions {
-    /// Time between two INSERTs of the main client, if each is answered in time.
+    /// The time between two INSERTs of the main client, provided that each completes in time.
     pub interval: Duration,
-    /// For each host of the list, as libpq's `connect_timeout`, whose smallest value this is.
+    /// The connection timeout for each host of the list, like libpq's `connect_timeout`. The default is the smallest value that
+    /// libpq allows.
     pub connect_within: Duration,
-    /// For each INSERT; past it, its outcome is unknown and the connection is given up.
+    /// The timeout for each INSERT. After it, the outcome is unknown and the connection is closed.
     pub statement_within: Duration,
-    /// How often each node's prober looks, which is how exactly the service's outage is known.
+    /// How often each node's prober polls. This is the resolution with which the service outage is measured.
     pub probe_interval: Duration,
-    /// So many further clients write ten times a second each.
+    /// The number of additional clients, each of which writes ten times per second.
     pub more: u16,
 }
 
-/// Between two INSERTs of a further client.
+/// The time between two INSERTs of an additional client.
 const THINKS: Duration = Duration::from_millis(100);
 
 impl Default for ClientOptions {
@@ -49,7 +50,7 @@ impl Default for ClientOptions {
     }
 }
 
-/// What the writer's and the probers' threads share.
+/// The state that the writer and prober threads share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: ClientOptions,
@@ -63,7 +64,7 @@ impl Shared {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Writes one row; what was acknowledged without a warning goes to the ledger.
+    /// Writes one row. A commit that was acknowledged without a warning is added to the ledger.
     pub(super) fn insert(&self, session: &mut Session, key: AckKey, port: u16) -> Result<()> {
         let warnings = session.warnings();
         let sent = Instant::now();
@@ -85,7 +86,7 @@ impl Shared {
     }
 }
 
-/// A writer over all hosts, and one prober a node. Dropping it stops its threads.
+/// One writer that uses all hosts, and one prober per node. Dropping the client stops its threads.
 #[derive(Debug)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -93,7 +94,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes the table on the primary and starts to write.
+    /// Creates the table on the primary and starts writing.
     pub fn start(cluster: &Cluster, options: ClientOptions) -> Result<Self> {
         let none = || DemoError::State("no node of the cluster accepts writes".into());
         let primary = cluster.writable_nodes().first().copied().ok_or_else(none)?;
@@ -124,7 +125,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Returns a copy of what was acknowledged so far.
+    /// Returns a copy of the commits acknowledged so far.
     pub fn ledger(&self) -> Ledger {
         self.shared.ledger().clone()
     }
@@ -139,10 +140,10 @@ impl Client {
         self.shared.ledger().outage(fault, Instant::now())
     }
 
-    /// Waits until the main client had `more` further commits acknowledged.
+    /// Waits until `more` further commits have been acknowledged to the main client.
     ///
     /// # Errors
-    /// When the deadline passes; the error quotes what the client last met.
+    /// Returns an error if the deadline passes. The error quotes the client's last error.
     pub fn wait_acks(&self, more: usize, deadline: Deadline) -> Result<()> {
         let wanted = self.acked() + more;
         let reached = poll(deadline, || match self.acked() {
@@ -157,25 +158,25 @@ impl Client {
 
     /// Returns the commits that were acknowledged until now and are not on `primary`.
     pub fn lost(&self, primary: &Node) -> Result<Vec<AckKey>> {
-        // Copied before reading, so that a commit in between can't look lost.
+        // Copy the ledger before reading the table, so that a commit in between cannot appear lost.
         let ledger = self.ledger();
         Ok(ledger.lost(&read_back(primary, &BTreeMap::new())?))
     }
 
-    /// Returns what was acknowledged since it was last asked, and which of it is not on `primary`. The client remembers
-    /// none of it any more.
+    /// Returns the commits acknowledged since the last call, and those of them that are not on `primary`. The client then
+    /// forgets these commits.
     pub fn settle(&self, primary: &Node) -> Result<(Ledger, Vec<AckKey>)> {
         let ledger = std::mem::take(&mut *self.shared.ledger());
         let lost = ledger.lost(&read_back(primary, &ledger.firsts())?);
         Ok((ledger, lost))
     }
 
-    /// Returns the commits that others acknowledged after `primary` had begun to.
+    /// Returns the commits that other nodes acknowledged after `primary` had acknowledged its first.
     pub fn split_brain(&self, primary: &Node) -> Result<Vec<Ack>> {
         Ok(self.shared.ledger().split_brain(primary.postgres_port()?))
     }
 
-    /// Stops writing and returns what was acknowledged.
+    /// Stops writing and returns the acknowledged commits.
     #[must_use]
     pub fn stop(mut self) -> Ledger {
         self.join();
@@ -184,7 +185,7 @@ impl Client {
 
     fn spawn(&mut self, name: &str, body: impl FnOnce() + Send + 'static) -> Result<()> {
         let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(body);
-        self.threads.push(spawned.map_err(|e| DemoError::State(format!("cannot start a thread: {e}")))?);
+        self.threads.push(spawned.map_err(|e| DemoError::State(format!("could not start a thread: {e}")))?);
         Ok(())
     }
 
@@ -192,7 +193,7 @@ impl Client {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() && !std::thread::panicking() {
-                panic!("a thread of the client panicked; its figures are void");
+                panic!("a client thread panicked; the client's measurements are invalid");
             }
         }
     }
@@ -204,7 +205,8 @@ impl Drop for Client {
     }
 }
 
-/// Returns the rows on `primary`: of the writers in `firsts` those from an id on, or all if none is named.
+/// Returns the rows on `primary`. For each writer in `firsts`, these are the rows from the given id on. If `firsts` is empty,
+/// all rows are returned.
 pub fn read_back(primary: &Node, firsts: &BTreeMap<u16, u64>) -> Result<BTreeSet<AckKey>> {
     let which = firsts.iter().map(|(writer, id)| format!("writer = {writer} AND id >= {id}"));
     let which = which.collect::<Vec<_>>().join(" OR ");
@@ -212,7 +214,7 @@ pub fn read_back(primary: &Node, firsts: &BTreeMap<u16, u64>) -> Result<BTreeSet
     let sql = format!("SELECT writer, id FROM pgfo_demo_writes WHERE {which}");
     let rows = primary.session()?.query(&sql, READ_BACK_WITHIN)?;
     let present: Option<BTreeSet<AckKey>> = rows.iter().map(|row| key(row)).collect();
-    present.ok_or_else(|| DemoError::State("the table of writes holds other rows".into()))
+    present.ok_or_else(|| DemoError::State("table pgfo_demo_writes contains unexpected rows".into()))
 }
 
 fn key(row: &[Option<String>]) -> Option<AckKey> {
@@ -220,12 +222,13 @@ fn key(row: &[Option<String>]) -> Option<AckKey> {
     Some(AckKey { writer: writer.parse().ok()?, id: id.parse().ok()? })
 }
 
-/// A client: one connection, to whichever host of the list takes writes.
+/// Runs one client: a single connection to the host of the list that accepts writes.
 fn write_all_the_while(shared: &Shared, hosts: &[Access], writer: u16, interval: Duration) {
     let mut id = 0;
     while !shared.stopped() {
         let Some((mut session, port)) = connect(shared, hosts) else {
-            // Who writes ten times a second tries as often: a hundred that all try without a pause measure the machine.
+            // A client that writes ten times per second also reconnects ten times per second. A hundred clients that retry
+            // without a pause would only measure the machine.
             std::thread::sleep(interval.max(ROUND_PAUSE));
             continue;
         };
@@ -241,8 +244,8 @@ fn write_all_the_while(shared: &Shared, hosts: &[Access], writer: u16, interval:
     }
 }
 
-/// One round over the list, in order, as libpq does with `target_session_attrs=read-write`: a
-/// deadline for each host, so that a silent first one costs its share and no more.
+/// Tries each host of the list in order, as libpq does with `target_session_attrs=read-write`. Each host has its own deadline,
+/// so an unresponsive first host costs only one timeout.
 fn connect(shared: &Shared, hosts: &[Access]) -> Option<(Session, u16)> {
     for access in hosts.iter().take_while(|_| !shared.stopped()) {
         let within = shared.options.connect_within;

@@ -1,5 +1,5 @@
-//! A running cluster: its nodes, and waiting for what they agree on. It judges nothing of its own:
-//! `pgfo status` and PostgreSQL say what is so.
+//! A running cluster: its nodes, and functions that wait until the nodes agree. This module infers nothing itself: the state
+//! comes from `pgfo status` and PostgreSQL.
 
 use super::builder::Builder;
 use super::daemon::{LogFollower, LogMark};
@@ -15,12 +15,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often `pgfo status` is run while waiting: each look starts a process a member.
+/// The interval at which `pgfo status` is run while waiting. Each poll starts one process per member.
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// An audit of a demo's log takes well under a second; one of a long benchmark some more.
+/// The audit of a demo's log takes well under a second. The audit of a long benchmark takes longer.
 const REPLAY_WITHIN: Duration = Duration::from_secs(120);
 
-/// A throw-away cluster on loopback. Dropping it kills its processes and removes its directory.
+/// A temporary cluster on the loopback interface. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -29,7 +29,7 @@ pub struct Cluster {
     _slot: Option<File>,
 }
 
-/// What `pgfo replay` said of one member's log.
+/// The result of `pgfo replay` for one member's log.
 #[derive(Clone, Debug)]
 pub struct ReplayOutcome {
     pub node: String,
@@ -54,32 +54,32 @@ impl Cluster {
         Self { nodes, networks, sandbox, _slot: slot }
     }
 
-    /// Returns the sandbox that the cluster lives in.
+    /// Returns the sandbox in which the cluster runs.
     pub fn sandbox(&self) -> &Sandbox {
         &self.sandbox
     }
 
-    /// Cuts the cable between two nodes: what they send each other is lost without a word.
+    /// Cuts the link between two nodes. Packets between them are dropped silently.
     pub fn cut(&self, one: &str, other: &str) -> Result<()> {
         self.networks()?.cut(one, other)
     }
 
-    /// Ends [`Self::cut`].
+    /// Undoes [`Self::cut`].
     pub fn mend(&self, one: &str, other: &str) -> Result<()> {
         self.networks()?.mend(one, other)
     }
 
-    /// Cuts every cable of `node`.
+    /// Cuts every link of `node`.
     pub fn isolate(&self, node: &str) -> Result<()> {
         self.others(node).try_for_each(|other| self.cut(node, other))
     }
 
-    /// Mends every cable of `node`.
+    /// Restores every link of `node`.
     pub fn reconnect(&self, node: &str) -> Result<()> {
         self.others(node).try_for_each(|other| self.mend(node, other))
     }
 
-    /// Has so many of a hundred packets be lost on their way to any node; 0 ends it. Takes `nftables`.
+    /// Drops this percentage of the packets to every node. 0 ends the packet loss. Requires `nftables`.
     pub fn lose(&self, percent: u8) -> Result<()> {
         self.networks()?.lose(percent)
     }
@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     fn networks(&self) -> Result<&Networks> {
-        let none = || DemoError::State("this cluster was built without networks of its own".into());
+        let none = || DemoError::State("this cluster was built without network namespaces".into());
         self.networks.as_ref().ok_or_else(none)
     }
 
@@ -98,7 +98,7 @@ impl Cluster {
         &self.nodes
     }
 
-    /// Returns the members that have a PostgreSQL.
+    /// Returns the members that have a PostgreSQL instance.
     pub fn data_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.is_witness())
     }
@@ -106,7 +106,7 @@ impl Cluster {
     /// Returns the member called `name`.
     ///
     /// # Panics
-    /// When there is none: a name is written in the test itself.
+    /// Panics if there is no such member. The names are hard-coded in the tests.
     pub fn node(&self, name: &str) -> &Node {
         match self.nodes.iter().find(|node| node.name() == name) {
             Some(node) => node,
@@ -114,16 +114,16 @@ impl Cluster {
         }
     }
 
-    /// Starts every daemon that doesn't run; does nothing if the cluster has none.
+    /// Starts every daemon that is not running. Does nothing if the cluster has no daemons.
     pub fn start_daemons(&self) -> Result<()> {
         let stopped = self.nodes.iter().filter(|node| node.pgfo.is_some() && node.daemon_pid().is_none());
         stopped.into_iter().try_for_each(Node::start_daemon)
     }
 
-    /// Waits until `look` returns `Ok`; its `Err` says what was seen instead.
+    /// Waits until `look` returns `Ok`. An `Err` describes the state that was seen instead.
     ///
     /// # Errors
-    /// When the deadline passes; the error quotes what was last seen and the ends of all logs.
+    /// Returns an error if the deadline passes. The error quotes the last state seen and the last lines of all logs.
     pub fn wait_until<T>(
         &self,
         what: &str,
@@ -140,22 +140,22 @@ impl Cluster {
             let sql = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' \
                        AND application_name <> 'pg_basebackup'";
             let count = primary.query_one(sql).map_err(|e| e.to_string())?;
-            // One that was killed comes back by itself, and streams, too.
+            // A standby that was killed restarts automatically and also streams.
             let enough = count
                 .parse()
                 .is_ok_and(|count: usize| if standbys == 0 { count == 0 } else { count >= standbys });
-            if enough { Ok(()) } else { Err(format!("{count} stream")) }
+            if enough { Ok(()) } else { Err(format!("{count} are streaming")) }
         })
     }
 
-    /// Waits until every running daemon's status is healthy, with the same primary and a term of at
-    /// least 1; returns the first one's status.
+    /// Waits until every running daemon's status is healthy, with the same primary and a term of at least 1. Returns the first
+    /// daemon's status.
     pub fn wait_healthy(&self, deadline: Deadline) -> Result<Status> {
         self.wait_agreed("all daemons to be healthy and agree", deadline, Status::is_restored)
     }
 
-    /// Waits until every running daemon names the same primary, other than `excluding`, and that
-    /// one's PostgreSQL is not in recovery. Without daemons, until PostgreSQL alone says so.
+    /// Waits until every running daemon reports the same primary, other than `excluding`, and that member's PostgreSQL is not
+    /// in recovery. Without daemons, only PostgreSQL is checked.
     pub fn wait_primary(&self, excluding: Option<&str>, deadline: Deadline) -> Result<&Node> {
         let what = match excluding {
             Some(name) => format!("a primary other than {name}"),
@@ -178,14 +178,13 @@ impl Cluster {
         })
     }
 
-    /// Returns the data members whose PostgreSQL answers and is not in recovery: more than one is a
-    /// split brain.
+    /// Returns the data members whose PostgreSQL responds and is not in recovery. More than one means split brain.
     pub fn writable_nodes(&self) -> Vec<&Node> {
         self.data_nodes().filter(|node| matches!(node.is_in_recovery(), Ok(false))).collect()
     }
 
-    /// Waits until a line of `node`'s daemon log, written after `since`, satisfies `predicate`. Lines
-    /// that are no JSON are skipped.
+    /// Waits until a line of `node`'s daemon log, written after `since`, satisfies `predicate`. Lines that are not JSON are
+    /// skipped.
     pub fn wait_log(
         &self,
         node: &Node,
@@ -218,7 +217,7 @@ impl Cluster {
         Ok(ReplayOutcome { node: node.name().to_owned(), exit_code, output: text.into_owned() })
     }
 
-    /// Returns the ends of every node's logs, for an error.
+    /// Returns the last lines of every node's logs, for an error message.
     pub fn evidence(&self) -> String {
         let mut text = String::new();
         for node in &self.nodes {
@@ -254,12 +253,12 @@ impl Cluster {
             }
             match &first {
                 Some(other) if (&other.primary, other.term) != (&status.primary, status.term) => {
-                    return Err(format!("{seen}, but another says {}", other.summary()));
+                    return Err(format!("{seen}, but another member reports {}", other.summary()));
                 }
                 Some(_) => {}
                 None => first = Some(status),
             }
         }
-        first.ok_or_else(|| "no daemon runs".to_owned())
+        first.ok_or_else(|| "no daemon is running".to_owned())
     }
 }

@@ -1,5 +1,4 @@
-//! The daemon beside a node: started, stopped, asked, and its log followed. Knows the daemon by its
-//! command line and its outputs only.
+//! Starts, stops and queries a node's daemon, and follows its log. This module uses only the daemon's command line and output.
 
 use super::error::{DemoError, Result};
 use super::node::Node;
@@ -15,19 +14,19 @@ use std::process::{Child, Command, ExitStatus, Output};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A daemon that stops orderly may first have to have a pause agreed upon.
+/// A daemon that stops cleanly may first need the other members to agree to a pause.
 const STOP_WITHIN_SECS: u64 = 120;
-/// `pgfo status` asks a daemon on this host; one that hangs is no answer.
+/// `pgfo status` queries a daemon on this host. If the command hangs, it counts as no response.
 const STATUS_WITHIN: Duration = Duration::from_secs(20);
-/// More than is ever logged between two looks, less than what would hurt.
+/// The maximum amount to read per poll. It is more than is ever logged between two polls, and small enough to be harmless.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
-/// The program that is run as daemon, and what it is given.
+/// The program that runs as the daemon, with its environment and arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct Pgfo {
     program: PathBuf,
     environment: Vec<(String, String)>,
-    /// What `pgfo daemon` is given beside its configuration.
+    /// The arguments of `pgfo daemon` in addition to its configuration file.
     arguments: Vec<String>,
 }
 
@@ -38,7 +37,7 @@ pub(crate) struct RunningDaemon {
 }
 
 impl Pgfo {
-    /// Makes sure that the cluster's user can run `program`: one below root's home is copied.
+    /// Ensures that the cluster's user can run `program`. A program below root's home directory is copied.
     pub(crate) fn prepare(
         sandbox: &Sandbox,
         program: &Path,
@@ -67,13 +66,13 @@ impl Node {
         self.start_daemon_with(&arguments.unwrap_or_default())
     }
 
-    /// As [`Self::start_daemon`], with other arguments than the cluster was built with.
+    /// Like [`Self::start_daemon`], but with other arguments than those the cluster was built with.
     pub fn start_daemon_with(&self, arguments: &[String]) -> Result<()> {
         let mut slot = self.daemon_slot();
         if let Some(running) = slot.as_mut()
             && running.exit_status()?.is_none()
         {
-            return Err(DemoError::State(format!("{}: the daemon runs already", self.name())));
+            return Err(DemoError::State(format!("{}: the daemon is already running", self.name())));
         }
         let log = self.daemon_log();
         let open = || File::options().create(true).append(true).open(&log);
@@ -81,7 +80,8 @@ impl Node {
         let stdout = open().map_err(DemoError::io("open", &log))?;
         let mut command = self.pgfo_command()?;
         command.arg("daemon").arg("--config").arg(self.config_file()).args(arguments);
-        // Its own group: Ctrl-C at the terminal is for the demo, which then ends the daemons.
+        // The daemon gets its own process group, so that Ctrl-C at the terminal reaches only the demo, which then stops the
+        // daemons.
         command.stdout(stdout).stderr(stderr);
         let child = processes::spawn_claimed(&mut command);
         let child = child.map_err(DemoError::io("start the daemon of", self.dir()))?;
@@ -89,29 +89,29 @@ impl Node {
         Ok(())
     }
 
-    /// Sends the daemon SIGTERM and waits for its end.
+    /// Sends SIGTERM to the daemon and waits for it to exit.
     pub fn stop_daemon(&self) -> Result<ExitStatus> {
         self.signal_daemon(Signal::TERM)?;
         self.await_daemon(Deadline::secs(STOP_WITHIN_SECS))
     }
 
-    /// Kills the daemon alone with SIGKILL: its guard lives on.
+    /// Kills only the daemon with SIGKILL. Its guard keeps running.
     pub fn kill_daemon(&self) -> Result<()> {
         self.signal_daemon(Signal::KILL)?;
         self.await_daemon(Deadline::secs(STOP_WITHIN_SECS)).map(drop)
     }
 
-    /// Stops the daemon alone with SIGSTOP.
+    /// Stops only the daemon with SIGSTOP.
     pub fn freeze_daemon(&self) -> Result<()> {
         self.signal_daemon(Signal::STOP)
     }
 
-    /// Ends [`Self::freeze_daemon`].
+    /// Undoes [`Self::freeze_daemon`].
     pub fn thaw_daemon(&self) -> Result<()> {
         self.signal_daemon(Signal::CONT)
     }
 
-    /// Returns the daemon's process number, `None` if it doesn't run.
+    /// Returns the daemon's PID, or `None` if it is not running.
     pub fn daemon_pid(&self) -> Option<u32> {
         let mut slot = self.daemon_slot();
         let running = slot.as_mut()?;
@@ -124,8 +124,7 @@ impl Node {
         process.is_some_and(|found| !found.is_stopped() && !found.is_dead())
     }
 
-    /// Returns the numbers of the guard's processes: those of the node, apart from the daemon, with
-    /// `guard` among their arguments.
+    /// Returns the PIDs of the guard: the node's processes, other than the daemon, that have `guard` among their arguments.
     pub fn guard_pids(&self) -> Vec<u32> {
         let daemon = self.daemon_pid();
         let all = processes::below(self.dir()).into_iter();
@@ -140,12 +139,12 @@ impl Node {
         self.dir().join("daemon.log")
     }
 
-    /// Returns the present end of the daemon's log, to wait for what is logged from now on.
+    /// Returns the current end of the daemon's log, to wait for lines that are logged from now on.
     pub fn log_mark(&self) -> LogMark {
         LogMark(std::fs::metadata(self.daemon_log()).map_or(0, |found| found.len()))
     }
 
-    /// Returns the end of the daemon's log, for an error.
+    /// Returns the last lines of the daemon's log, for an error message.
     pub fn daemon_log_tail(&self) -> String {
         tail(&std::fs::read_to_string(self.daemon_log()).unwrap_or_default()).to_owned()
     }
@@ -155,20 +154,20 @@ impl Node {
         self.dir().join("log/events.db")
     }
 
-    /// Asks the daemon with `pgfo status --json`.
+    /// Queries the daemon with `pgfo status --json`.
     ///
     /// # Errors
-    /// When it can't be run, gives no answer in five seconds, or its answer isn't a status.
+    /// Returns an error if the command cannot be run, does not respond in time, or does not print a status.
     pub fn status(&self) -> Result<Status> {
         let output = self
             .pgfo(&["status", "--config", &self.config_file().to_string_lossy(), "--json"], STATUS_WITHIN)?;
         Status::parse(self.name(), &output)
     }
 
-    /// Runs `pgfo` with any arguments as the cluster's user, bounded by `within`.
+    /// Runs `pgfo` with the given arguments as the cluster's user, with the timeout `within`.
     ///
     /// # Errors
-    /// When it can't be run, or `within` passes: it is killed then.
+    /// Returns an error if the program cannot be run or times out. After a timeout, the program is killed.
     pub fn pgfo(&self, arguments: &[&str], within: Duration) -> Result<Output> {
         let mut command = self.pgfo_command()?;
         command.args(arguments);
@@ -183,7 +182,7 @@ impl Node {
         started.map_err(DemoError::io("start", &program))
     }
 
-    /// Waits for the daemon's end after it was killed with its node.
+    /// Waits for the daemon to exit after it was killed with its node.
     pub(super) fn reap_daemon(&self) -> Result<()> {
         if self.daemon_slot().is_some() {
             self.await_daemon(Deadline::secs(STOP_WITHIN_SECS))?;
@@ -206,7 +205,7 @@ impl Node {
         let pid = self.daemon_pid().and_then(|pid| rustix::process::Pid::from_raw(i32::try_from(pid).ok()?));
         match pid {
             Some(pid) => processes::send(pid, signal),
-            None => Err(DemoError::State(format!("{}: no daemon runs", self.name()))),
+            None => Err(DemoError::State(format!("{}: the daemon is not running", self.name()))),
         }
     }
 
@@ -218,10 +217,10 @@ impl Node {
             if let Ok(Some(_)) = status {
                 *slot = None;
             }
-            status.transpose().ok_or_else(|| "it still runs".to_owned())
+            status.transpose().ok_or_else(|| "it is still running".to_owned())
         });
         ended.unwrap_or_else(|seen| {
-            let what = format!("the daemon of {} to end", self.name());
+            let what = format!("the daemon of {} to exit", self.name());
             Err(DemoError::timed_out(what, deadline, seen, self.daemon_log_tail()))
         })
     }
@@ -240,20 +239,20 @@ impl RunningDaemon {
 
 impl Drop for RunningDaemon {
     fn drop(&mut self) {
-        // Already ended is what is wanted.
+        // It does not matter if the daemon has already exited.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
         processes::release(self.child.id());
     }
 }
 
-/// Runs `command` to its end; kills it when `within` passes.
+/// Runs `command` to completion, and kills it if `within` passes.
 fn run_within(who: &str, command: Command, within: Duration) -> Result<Output> {
     let program = PathBuf::from(command.get_program());
     let mut command = tokio::process::Command::from(command);
     command.kill_on_drop(true);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| DemoError::State(format!("cannot start a runtime: {e}")))?;
+    let runtime = runtime.map_err(|e| DemoError::State(format!("could not start the async runtime: {e}")))?;
     match runtime.block_on(async { tokio::time::timeout(within, command.output()).await }) {
         Ok(output) => output.map_err(DemoError::io("run", &program)),
         Err(_elapsed) => {
@@ -262,7 +261,7 @@ fn run_within(who: &str, command: Command, within: Duration) -> Result<Output> {
     }
 }
 
-/// A place in a daemon's log, in bytes.
+/// A byte offset in a daemon's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogMark(u64);
 
@@ -271,7 +270,7 @@ impl LogMark {
     pub const START: Self = Self(0);
 }
 
-/// Reads a growing log line by line, from a place on.
+/// Reads a growing log line by line, starting at an offset.
 #[derive(Debug)]
 pub(crate) struct LogFollower {
     path: PathBuf,
@@ -283,7 +282,7 @@ impl LogFollower {
         Self { path, offset: mark.0 }
     }
 
-    /// Returns the whole lines written since the last look; none if the file isn't there yet.
+    /// Returns the complete lines written since the last call, or no lines if the file does not exist yet.
     pub(crate) fn new_lines(&mut self) -> Vec<String> {
         let mut text = Vec::new();
         let read = File::open(&self.path).and_then(|mut file| {

@@ -1,65 +1,64 @@
-//! What can go wrong while a throw-away cluster is made or watched. Every text names the place and
-//! what to do about it.
+//! The errors that can occur while a temporary cluster is created or observed. Every message names the location and the remedy.
 
 use super::wait::Deadline;
 use std::path::{Path, PathBuf};
 
-/// The result of everything in this module.
+/// The result type of this module.
 pub type Result<T, E = DemoError> = std::result::Result<T, E>;
 
-/// A throw-away cluster could not be made, driven or observed.
+/// A temporary cluster could not be created, controlled or observed.
 #[derive(thiserror::Error)]
 pub enum DemoError {
     /// No directory with all of PostgreSQL's programs was found.
     #[error(
-        "PostgreSQL's programs were not found (looked in {looked_in}); install the server package \
-         (Debian: apt-get install postgresql) or name the directory with --postgres-bin"
+        "could not find the PostgreSQL programs (searched {looked_in}); install the server package (Debian: apt-get \
+         install postgresql) or specify the directory with --postgres-bin"
     )]
     PostgresMissing {
-        /// The directories that were tried, for people.
+        /// The directories that were searched, as text.
         looked_in: String,
     },
-    /// The operating system refused something.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    /// An operating system call failed.
+    #[error("could not {doing} {}: {source}", path.display())]
     Io {
         /// The verb, as in "create".
         doing: &'static str,
-        /// What it was done to.
+        /// The path that the operation was applied to.
         path: PathBuf,
         source: std::io::Error,
     },
     /// The user to run PostgreSQL as does not exist.
     #[error(
-        "there is no user {user:?} to run PostgreSQL as, and PostgreSQL refuses to run as root; create it or run as an ordinary user"
+        "user {user:?} does not exist, and PostgreSQL cannot run as root; create the user or run pgfo as an unprivileged user"
     )]
     NoSuchUser {
         /// The name that was looked up.
         user: String,
     },
-    /// The temporary directory's path leaves no room for a Unix socket's.
-    #[error("the path {} is {bytes} bytes long, too long for the sockets below it (at most {bytes_max}); set TMPDIR to a shorter one", path.display())]
+    /// The path of the temporary directory is too long for a Unix socket path below it.
+    #[error("the path {} is {bytes} bytes long, too long for the sockets below it (at most {bytes_max}); set TMPDIR to a shorter path", path.display())]
     PathTooLong {
         path: PathBuf,
-        /// Its length in bytes.
+        /// The path's length in bytes.
         bytes: usize,
-        /// The longest that leaves room.
+        /// The maximum length that leaves room for a socket.
         bytes_max: usize,
     },
     /// Every block of ports is taken.
     #[error("no free block of {ports} loopback ports between {from} and {to}; stop other clusters first")]
     NoPorts {
-        /// How many are needed together.
+        /// The number of consecutive ports needed.
         ports: u16,
-        /// The first port looked at.
+        /// The first port that was tried.
         from: u16,
         to: u16,
     },
-    /// A program ended with a failure.
+    /// A program exited with a failure status.
     #[error("{program} failed ({status}): {output}")]
     Program {
         program: String,
         status: std::process::ExitStatus,
-        /// The end of what it wrote.
+        /// The last part of the program's output.
         output: String,
     },
     /// PostgreSQL refused a statement or a connection.
@@ -69,11 +68,11 @@ pub enum DemoError {
         node: String,
         doing: &'static str,
         message: String,
-        /// PostgreSQL's five-letter code, if it answered at all.
+        /// The five-character SQLSTATE code, if PostgreSQL responded.
         code: Option<String>,
     },
-    /// No answer in time: the outcome is unknown, not negative.
-    #[error("{node}: {doing}: no answer within {within_ms} ms, outcome unknown")]
+    /// There was no response in time. The operation may or may not have succeeded.
+    #[error("{node}: {doing}: no response within {within_ms} ms, outcome unknown")]
     Unknown {
         /// The node's name or address.
         node: String,
@@ -81,14 +80,14 @@ pub enum DemoError {
         /// The deadline in milliseconds.
         within_ms: u128,
     },
-    /// Something awaited did not happen.
-    #[error("waited {within_ms} ms in vain for {what}; last seen: {last_seen}\n{evidence}")]
+    /// An expected condition did not occur in time.
+    #[error("timed out after {within_ms} ms waiting for {what}; last seen: {last_seen}\n{evidence}")]
     TimedOut {
         what: String,
-        /// How long, in milliseconds.
+        /// The time waited, in milliseconds.
         within_ms: u128,
         last_seen: String,
-        /// The ends of the nodes' logs.
+        /// The last lines of the nodes' logs.
         evidence: String,
     },
     /// The cluster is not in the state that the request needs.
@@ -96,7 +95,7 @@ pub enum DemoError {
     State(String),
 }
 
-/// As its display: in a test that unwraps it, the logs it quotes stay readable.
+/// Same as `Display`, so that the quoted logs stay readable when a test unwraps the error.
 impl std::fmt::Debug for DemoError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -109,7 +108,7 @@ impl DemoError {
         move |source| Self::Io { doing, path, source }
     }
 
-    /// `last_seen`: what there was instead; `evidence`: the ends of logs.
+    /// `last_seen` is the state that was seen instead, and `evidence` is the last lines of the logs.
     pub(super) fn timed_out(
         what: impl Into<String>,
         deadline: Deadline,

@@ -1,4 +1,4 @@
-//! Faults of one node: killed and frozen processes. Every one returns when it has taken effect.
+//! Faults of a single node: killed and frozen processes. Each function returns when the fault has taken effect.
 
 use super::error::{DemoError, Result};
 use super::node::Node;
@@ -19,17 +19,18 @@ impl Node {
         Ok(postmaster.pid)
     }
 
-    /// Stops PostgreSQL in order, and returns when the postmaster is gone; `pg_ctl` would look only ten times a second.
+    /// Stops PostgreSQL with a fast shutdown, and returns when the postmaster has exited. `pg_ctl` would poll only ten times
+    /// per second.
     pub(super) fn stop_postmaster(&self) -> Result<()> {
         processes::end(self.require_postmaster()?.pid, Signal::INT)
     }
 
-    /// Stops the postmaster alone with SIGSTOP: old sessions are served, new ones hang.
+    /// Stops only the postmaster with SIGSTOP. Existing sessions are still served, and new connections hang.
     pub fn freeze_postmaster(&self) -> Result<()> {
         processes::send(self.require_postmaster()?.pid, Signal::STOP)
     }
 
-    /// Ends [`Self::freeze_postmaster`].
+    /// Undoes [`Self::freeze_postmaster`].
     pub fn thaw_postmaster(&self) -> Result<()> {
         processes::send(self.require_postmaster()?.pid, Signal::CONT)
     }
@@ -39,19 +40,19 @@ impl Node {
         processes::freeze_below(self.dir())
     }
 
-    /// Ends [`Self::freeze_node`].
+    /// Undoes [`Self::freeze_node`].
     pub fn thaw_node(&self) -> Result<()> {
         processes::thaw_below(self.dir())
     }
 
-    /// Kills every process of the node at one instant: PostgreSQL, daemon and guard. The address
-    /// stays: a connection is refused, where it would get no answer from a host without power.
+    /// Kills all processes of the node at once: PostgreSQL, daemon and guard. The address remains, so connections are refused,
+    /// whereas a host without power would not respond at all.
     pub fn kill_node(&self) -> Result<()> {
         processes::kill_below(self.dir())?;
         self.reap_daemon()
     }
 
-    /// Returns the numbers of the node's living processes.
+    /// Returns the PIDs of the node's live processes.
     pub fn processes(&self) -> Vec<u32> {
         let all = processes::below(self.dir()).into_iter();
         all.filter_map(|process| u32::try_from(process.pid.as_raw_nonzero().get()).ok()).collect()
@@ -64,7 +65,7 @@ impl Node {
     }
 
     fn require_postmaster(&self) -> Result<Process> {
-        let none = || DemoError::State(format!("{}: no postmaster runs", self.name()));
+        let none = || DemoError::State(format!("{}: the postmaster is not running", self.name()));
         self.require_postgres()?;
         self.postmaster().ok_or_else(none)
     }

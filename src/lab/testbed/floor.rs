@@ -1,5 +1,5 @@
-//! The floor: how long a takeover lasts when nothing has to be found out. The postmaster is killed or stopped,
-//! and a standby promoted at once over a connection that was open already. No daemon is involved.
+//! The floor: the duration of a takeover that needs no failure detection. The postmaster is killed or stopped, and a standby is
+//! promoted immediately over a connection that is already open. No daemon is involved.
 
 use super::cluster::Cluster;
 use super::error::Result;
@@ -7,24 +7,24 @@ use super::sandbox::SandboxOptions;
 use super::takeover::{self, Fault, Takeover};
 use std::time::Duration;
 
-/// A promotion just after the primary's death can wait for `wal_retrieve_retry_interval`, 5 s by
-/// default; twice that and some.
+/// A promotion just after the primary's failure can wait for `wal_retrieve_retry_interval`, which is 5 s by default. The
+/// timeout is twice that plus a margin.
 const PROMOTED_WITHIN: Duration = Duration::from_secs(15);
 
-/// The setting that lets so many clients write besides the usual ones.
+/// Returns the setting that allows `clients` connections in addition to the usual ones.
 pub fn room_for(clients: u16) -> String {
     format!("max_connections = {}", 60 + u32::from(clients))
 }
 
-/// Returns the smallest, the median and the largest of `values`; zeros if there is none.
+/// Returns the minimum, median and maximum of `values`, or zeros if there are none.
 pub fn spread(mut values: Vec<Duration>) -> (Duration, Duration, Duration) {
     values.sort_unstable();
     let at = |index: usize| values.get(index).copied().unwrap_or_default();
     (at(0), at(values.len() / 2), at(values.len().saturating_sub(1)))
 }
 
-/// Measures the floor once, on a fresh cluster of so many data members. `retry`: its `wal_retrieve_retry_interval`;
-/// PostgreSQL's default (5 s) if not given.
+/// Measures the floor once, on a new cluster of `data` data members. `retry` sets `wal_retrieve_retry_interval`; `None` keeps
+/// PostgreSQL's default of 5 s.
 pub fn measure(
     fault: Fault,
     data: u8,

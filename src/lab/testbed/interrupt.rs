@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM: clean up, then end as a shell expects. Must never leave a process behind.
+//! Handles Ctrl-C and SIGTERM: cleans up, then exits with the status that a shell expects. No process may be left behind.
 
 use super::error::{DemoError, Result};
 use super::sandbox::clean_up_all;
@@ -7,14 +7,15 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The exit status that shells give to a process ended by signal N is 128 + N.
 const EXIT_BASE: i32 = 128;
 
-/// From now on SIGINT and SIGTERM remove every sandbox of this process and end it.
+/// Installs handlers for SIGINT and SIGTERM that remove every sandbox of this process and exit.
 pub fn clean_up_on_interrupt() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| DemoError::State(format!("cannot watch for signals: {e}")))?;
+    let runtime = runtime.map_err(|e| DemoError::State(format!("could not install signal handlers: {e}")))?;
     let (mut interrupt, mut terminate) = {
         let _inside = runtime.enter();
-        let watch =
-            |kind| signal(kind).map_err(|e| DemoError::State(format!("cannot watch for signals: {e}")));
+        let watch = |kind| {
+            signal(kind).map_err(|e| DemoError::State(format!("could not install signal handlers: {e}")))
+        };
         (watch(SignalKind::interrupt())?, watch(SignalKind::terminate())?)
     };
     let spawned = std::thread::Builder::new().name("interrupt".into()).spawn(move || {
@@ -28,5 +29,5 @@ pub fn clean_up_on_interrupt() -> Result<()> {
         clean_up_all();
         std::process::exit(EXIT_BASE + number);
     });
-    spawned.map(drop).map_err(|e| DemoError::State(format!("cannot watch for signals: {e}")))
+    spawned.map(drop).map_err(|e| DemoError::State(format!("could not install signal handlers: {e}")))
 }

@@ -1,15 +1,15 @@
-//! What clients were told: every acknowledged commit, with when and by whom, and what follows from
-//! it. Pure; it never asks a database.
+//! Records every commit that was acknowledged to a client, with its time and its server, and derives results from these
+//! records. This module is pure and never queries a database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// One row that was written: the writer's number (0 is the main client, above are the probers, then
-/// further clients) and its growing id.
+/// Identifies a written row by the writer's number and an increasing id. Writer 0 is the main client, followed by the probers
+/// and then the additional clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AckKey {
     pub writer: u16,
-    /// Its id, never written twice.
+    /// The row's id. A writer never uses an id twice.
     pub id: u64,
 }
 
@@ -17,22 +17,22 @@ pub struct AckKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     pub key: AckKey,
-    /// The port of the PostgreSQL that acknowledged it.
+    /// The port of the PostgreSQL instance that acknowledged the commit.
     pub port: u16,
     /// When the statement was sent.
     pub sent: Instant,
-    /// When the answer was here.
+    /// When the response arrived.
     pub acked: Instant,
 }
 
 /// The longest time without an acknowledged commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// As the main client saw it, its dialling included.
+    /// The outage as the main client saw it, including the time to reconnect.
     pub client: Duration,
-    /// As the service was: over the main client and the probers, which hold a connection a node.
+    /// The outage of the service, measured over the main client and the probers, which hold one connection per node.
     pub service: Duration,
-    /// True if commits were acknowledged again, to the client as to the probers.
+    /// True if commits were acknowledged again, both to the client and to the probers.
     pub ended: bool,
 }
 
@@ -44,7 +44,7 @@ pub struct Ledger {
 
 impl Ledger {
     pub(crate) fn push(&mut self, ack: Ack) {
-        assert!(ack.sent <= ack.acked, "an answer before its question");
+        assert!(ack.sent <= ack.acked, "a commit was acknowledged before it was sent");
         self.acks.push(ack);
     }
 
@@ -69,8 +69,8 @@ impl Ledger {
         lost
     }
 
-    /// Returns the commits that another PostgreSQL acknowledged although they were sent after the
-    /// one on `new_primary_port` had first acknowledged one: a split brain without doubt.
+    /// Returns the commits that another instance acknowledged although they were sent after the instance on `new_primary_port`
+    /// had acknowledged its first commit. Any such commit proves a split brain.
     pub fn split_brain(&self, new_primary_port: u16) -> Vec<Ack> {
         let firsts = self.times(|ack| ack.port == new_primary_port);
         let Some(first) = firsts.first() else { return Vec::new() };
@@ -78,10 +78,10 @@ impl Ledger {
         of_others.filter(|ack| ack.sent > *first).copied().collect()
     }
 
-    /// Returns how often another PostgreSQL went on acknowledging. With one primary at a time, that is no more than there were
-    /// new terms. Commits that are `excused` don't count.
+    /// Returns how often the acknowledging instance changed. With one primary at a time, this is at most the number of new
+    /// terms. Commits that are `excused` do not count.
     pub fn changes(&self, excused: impl Fn(&Ack) -> bool) -> u64 {
-        // By when they were sent: an answer of the old one may be read late.
+        // Sort by send time, because a response from the former primary may be read late.
         let mut acks: Vec<&Ack> = self.acks.iter().filter(|ack| !excused(ack)).collect();
         acks.sort_unstable_by_key(|ack| ack.sent);
         acks.windows(2).filter(|pair| pair[0].port != pair[1].port).count() as u64
@@ -97,7 +97,7 @@ impl Ledger {
         firsts
     }
 
-    /// Adds what was acknowledged later.
+    /// Appends commits that were acknowledged later.
     pub fn append(&mut self, mut later: Self) {
         self.acks.append(&mut later.acks);
     }
@@ -163,7 +163,7 @@ mod tests {
         let start = Instant::now();
         let ledger = ledger(start, &[(0, 1, 1, 10), (1, 1, 2, 50), (2, 1, 1, 51), (2, 2, 1, 80)]);
         let late: Vec<u64> = ledger.split_brain(2).iter().map(|ack| ack.key.id).collect();
-        assert_eq!(late, [2], "one in flight at that moment proves nothing");
+        assert_eq!(late, [2], "a commit that was in flight at that moment proves nothing");
         assert!(ledger.split_brain(3).is_empty());
         assert_eq!((ledger.changes(|_| false), ledger.changes(|ack| ack.key.writer == 2)), (2, 1));
     }

@@ -1,5 +1,5 @@
-//! Locks between processes: blocks of loopback ports, and slots that bound how many clusters run at
-//! once. Held by an open file, so that the kernel gives them back however the holder ends.
+//! Inter-process locks: blocks of loopback ports, and slots that limit how many clusters run at once. Each lock is held through
+//! an open file, so the kernel releases it however the holder exits.
 
 use super::error::{DemoError, Result};
 use std::fs::{File, OpenOptions, TryLockError};
@@ -7,16 +7,16 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Below Linux' ephemeral ports (32768 on): an outgoing connection can't take one of ours meanwhile.
+/// This is below Linux's ephemeral ports (32768 and up), so an outgoing connection cannot take one of these ports.
 const PORT_FIRST: u16 = 20_000;
-/// Enough for eight members with PostgreSQL, daemon and two to spare each.
+/// Enough for eight members, each with a PostgreSQL port, a daemon port and two spare ports.
 const BLOCK_PORTS: u16 = 32;
-/// Ends below the ephemeral ports.
+/// The last block ends below the ephemeral ports.
 const BLOCKS: u16 = 390;
-/// A slot is held for seconds; looking more often gains nothing.
+/// A slot is held for seconds, so polling more often gains nothing.
 const SLOT_POLL: Duration = Duration::from_millis(100);
 
-/// A block of free loopback ports, ours until dropped.
+/// A block of free loopback ports, reserved until it is dropped.
 #[derive(Debug)]
 pub struct PortBlock {
     next: u16,
@@ -25,9 +25,9 @@ pub struct PortBlock {
 }
 
 impl PortBlock {
-    /// Takes a block that no other sandbox holds and nothing listens in.
+    /// Reserves a block that no other sandbox holds and in which no port is in use.
     pub fn take() -> Result<Self> {
-        // Starting at different places keeps processes from trying the same blocks in turn.
+        // Each process starts at a different block, so that processes do not compete for the same blocks.
         let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap_or(0);
         for offset in 0..BLOCKS {
             let block = (start + offset) % BLOCKS;
@@ -46,8 +46,11 @@ impl PortBlock {
         Err(DemoError::NoPorts { ports: BLOCK_PORTS, from: PORT_FIRST, to })
     }
 
-    /// Hands out the next port of the block.
-    #[allow(clippy::should_implement_trait, reason = "no end of it is expected")]
+    /// Returns the next port of the block.
+    #[allow(
+        clippy::should_implement_trait,
+        reason = "running out of ports is an error, not the end of an iteration"
+    )]
     pub fn next(&mut self) -> Result<u16> {
         if self.next == self.end {
             return Err(DemoError::State(format!("a sandbox has {BLOCK_PORTS} ports; use fewer members")));
@@ -57,13 +60,13 @@ impl PortBlock {
     }
 }
 
-/// Waits for one of `slots` places to run a cluster in; held until the file is dropped.
+/// Waits for one of `slots` slots in which to run a cluster. The slot is held until the file is dropped.
 ///
 /// # Errors
-/// When the locks' directory can't be written.
+/// Returns an error if the lock directory is not writable.
 ///
 /// # Panics
-/// When there is no slot at all.
+/// Panics if `slots` is 0.
 pub fn take_slot(slots: u16) -> Result<File> {
     assert!(slots > 0, "a cluster needs a slot to run in");
     loop {
@@ -81,7 +84,7 @@ pub fn take_slot(slots: u16) -> Result<File> {
     }
 }
 
-/// One directory a user: another user's files could not be opened for writing.
+/// Each user has a separate directory, because another user's files could not be opened for writing.
 fn dir() -> PathBuf {
     std::env::temp_dir().join(format!("pgfo-locks-{}", rustix::process::geteuid().as_raw()))
 }

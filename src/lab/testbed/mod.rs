@@ -1,8 +1,8 @@
-//! Throw-away clusters on real PostgreSQL, for the demo, the benchmark and the tests.
+//! Temporary clusters on real PostgreSQL, for the demo, the benchmarks and the tests.
 //!
-//! Blocking code with threads: a [`Sandbox`] owns directories, ports and processes, a [`Cluster`]
-//! lives in it, a [`Client`] writes to it while faults are injected. It judges the daemon from
-//! outside only, and must never reach into the daemon's own code.
+//! This is blocking code with threads. A [`Sandbox`] owns directories, ports and processes, a [`Cluster`] runs in it, and a
+//! [`Client`] writes to the cluster while faults are injected. The testbed evaluates the daemon only from the outside, and must
+//! never call the daemon's own code.
 
 pub mod acts;
 mod audience;

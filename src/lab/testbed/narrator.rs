@@ -1,5 +1,5 @@
-//! Tells what the daemons log, live: one line a decision, with the time since the fault. A
-//! projection of the logs; it adds nothing and leaves out what is below "info".
+//! Prints the daemons' log messages live, one line per decision, with the time since the fault. The narrator adds nothing to
+//! the logs and omits messages below the "info" level.
 
 use super::audience::Telling;
 use super::cluster::Cluster;
@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
-/// People can't tell a line that comes this much later.
+/// A delay of this length is not noticeable.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// One line of a terminal; what is longer is in the log.
+/// The length of one terminal line. The log has the full message.
 const MESSAGE_CHARS_MAX: usize = 160;
 
 pub(super) const DIM: Style = Style::new().dimmed();
@@ -29,9 +29,9 @@ pub(super) struct Narrator {
 }
 
 impl Narrator {
-    /// Starts to tell what is logged from `fault` on.
+    /// Starts printing the messages that are logged from `fault` on.
     pub(super) fn start(cluster: &Cluster, fault: SystemTime, telling: Telling) -> Self {
-        // Lines that are there already tell of the start, and may have no time of their own.
+        // Skip existing lines: they concern the startup and may have no timestamp.
         let nodes = cluster.nodes().iter();
         let logs: Vec<(String, LogFollower)> = nodes
             .map(|node| (node.name().to_owned(), LogFollower::since(node.daemon_log(), node.log_mark())))
@@ -49,14 +49,16 @@ impl Drop for Narrator {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            anstream::eprintln!("pgfo: the narrator panicked; the logs themselves are whole");
+            anstream::eprintln!(
+                "pgfo: the thread that prints log messages panicked; the log files are not affected"
+            );
         }
     }
 }
 
 fn follow(mut logs: Vec<(String, LogFollower)>, fault: SystemTime, telling: &Telling, stopped: &AtomicBool) {
     loop {
-        // Looked at before reading, so that what was logged until the stop is told.
+        // Read the flag before the logs, so that everything logged before the stop is printed.
         let last_look = stopped.load(Ordering::Relaxed);
         let mut fresh = Vec::new();
         for (index, (name, follower)) in logs.iter_mut().enumerate() {
@@ -85,7 +87,7 @@ fn line(since: Duration, node: &str, colour: AnsiColor, text: &str) -> String {
     format!("  {DIM}+{seconds:7.3} s{DIM:#}  {style}{node:<9}{style:#} {text}")
 }
 
-/// Returns when a line was logged and its text, `None` if it is not for people who watch.
+/// Returns the time and the text of a log line, or `None` if the line should not be shown.
 fn told(line: &str) -> Option<(SystemTime, String)> {
     let value: Value = serde_json::from_str(line).ok()?;
     let level = value.get("level").and_then(Value::as_str).unwrap_or("INFO").to_ascii_uppercase();

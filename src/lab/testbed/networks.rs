@@ -1,9 +1,9 @@
-//! A network for a cluster's nodes: one Linux network namespace each, and a cable between any two,
-//! which can be cut. Needs root. Nothing of it is seen outside: the harness itself asks PostgreSQL
-//! over Unix sockets, which no cut touches, and so does a client beside an isolated primary.
+//! A network for a cluster's nodes: one Linux network namespace per node, and a link between every pair, which can be cut.
+//! Requires root. The network is invisible from outside. The harness queries PostgreSQL over Unix sockets, which cuts do not
+//! affect, and so does a client on the host of an isolated primary.
 //!
-//! Each cable runs through a bridge of its own in a further namespace, the switch. A cut takes one
-//! end out of the bridge: both sides go on to send, and nothing arrives, as with a broken router.
+//! Each link runs through its own bridge in an additional namespace, the switch. A cut removes one end from the bridge. Both
+//! sides keep sending and nothing arrives, as with a broken router.
 
 use super::error::{DemoError, Result};
 use super::sandbox::run_to_end;
@@ -11,34 +11,34 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Where named network namespaces are, by convention of `ip netns`.
+/// The directory of named network namespaces, by the convention of `ip netns`.
 const NAMESPACES: &str = "/run/netns";
-/// As many as a host number of one byte, and a cable between any two: more is no test's wish.
+/// The host number must fit in one byte, and every pair of nodes needs a link. No test needs more nodes.
 const NODES_MAX: usize = 16;
 
-/// Where a node is on the network.
+/// The location of a node on the network.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     pub(crate) address: String,
-    /// Its network namespace; `None`: this process' own.
+    /// The node's network namespace, or `None` for the namespace of this process.
     pub(crate) namespace: Option<PathBuf>,
 }
 
 impl Place {
-    /// Returns the place of a node on loopback, where nothing can be cut.
+    /// Returns the location of a node on the loopback interface, where no link can be cut.
     pub(crate) fn loopback() -> Self {
         Self { address: "127.0.0.1".to_owned(), namespace: None }
     }
 }
 
-/// The namespaces and cables of one cluster; dropping it removes them.
+/// The namespaces and links of one cluster. Dropping this value removes them.
 #[derive(Debug)]
 pub(crate) struct Networks {
     prefix: String,
     nodes: Vec<String>,
 }
 
-/// Returns whether network namespaces can be made here.
+/// Returns whether network namespaces can be created on this machine.
 pub fn networks_possible() -> bool {
     // Tests may share a process.
     static PROBES: AtomicU32 = AtomicU32::new(0);
@@ -47,17 +47,16 @@ pub fn networks_possible() -> bool {
 }
 
 impl Networks {
-    /// Makes a namespace for each of `nodes`, and a cable between any two. `prefix` tells clusters
-    /// apart.
+    /// Creates a namespace for each of `nodes`, and a link between every pair. `prefix` distinguishes clusters.
     ///
     /// # Errors
-    /// When the kernel refuses: it takes root, `iproute2`, and the right to make namespaces.
+    /// Returns an error if the kernel refuses. This function requires root, `iproute2` and permission to create namespaces.
     pub(crate) fn make(prefix: &str, nodes: Vec<String>) -> Result<Self> {
         if nodes.len() > NODES_MAX {
             return Err(DemoError::State(format!("a network has at most {NODES_MAX} nodes")));
         }
         let networks = Self { prefix: prefix.to_owned(), nodes };
-        // From here on a failure drops what was made.
+        // From here on, a failure drops `networks`, which removes everything created so far.
         networks.add_namespace(&networks.switch())?;
         for (index, name) in networks.nodes.iter().enumerate() {
             let namespace = networks.namespace(name);
@@ -70,26 +69,26 @@ impl Networks {
         Ok(networks)
     }
 
-    /// Returns where `node` is.
+    /// Returns the location of `node`.
     pub(crate) fn place(&self, node: &str) -> Result<Place> {
         let index = self.index(node)?;
         let namespace = Some(Path::new(NAMESPACES).join(self.namespace(node)));
         Ok(Place { address: address(index), namespace })
     }
 
-    /// Cuts the cable between two nodes; nothing happens if it is cut.
+    /// Cuts the link between two nodes. Does nothing if the link is already cut.
     pub(crate) fn cut(&self, one: &str, other: &str) -> Result<()> {
         let (low, high) = self.pair(one, other)?;
         ip(&format!("-n {} link set {} nomaster", self.switch(), port(low, high)))
     }
 
-    /// Repairs the cable between two nodes; nothing happens if it is whole.
+    /// Restores the link between two nodes. Does nothing if the link is intact.
     pub(crate) fn mend(&self, one: &str, other: &str) -> Result<()> {
         let (low, high) = self.pair(one, other)?;
         ip(&format!("-n {} link set {} master {}", self.switch(), port(low, high), bridge(low, high)))
     }
 
-    /// Has so many of a hundred packets be lost on their way to any node; 0 ends it.
+    /// Drops this percentage of the packets to every node. 0 ends the packet loss.
     pub(crate) fn lose(&self, percent: u8) -> Result<()> {
         let rule = format!(
             "; add table inet loss ; add chain inet loss in {{ type filter hook input priority 0 ; }} \
@@ -142,13 +141,13 @@ impl Networks {
 impl Drop for Networks {
     fn drop(&mut self) {
         for node in self.nodes.iter().map(String::as_str).chain(["switch"]) {
-            // One that was never made can't be removed; what is left over is empty and harms nobody.
+            // Removal fails for a namespace that was never created. A leftover namespace is empty and harmless.
             let _removed = ip(&format!("netns del {}", self.namespace(node)));
         }
     }
 }
 
-/// A private network of its own: nobody routes into a namespace.
+/// Returns an address in a private network. Nothing outside has a route into the namespaces.
 fn address(index: usize) -> String {
     format!("10.77.0.{}", index + 1)
 }
@@ -157,7 +156,7 @@ fn bridge(low: usize, high: usize) -> String {
     format!("b{low}-{high}")
 }
 
-/// The switch's end of the cable that runs from one node to another.
+/// The switch's end of the link from one node to another.
 fn port(from: usize, to: usize) -> String {
     format!("p{from}-{to}")
 }

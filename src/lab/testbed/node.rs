@@ -1,5 +1,5 @@
-//! One node: its PostgreSQL, started, stopped and asked. The daemon beside it is in `daemon.rs`,
-//! faults are in `faults.rs`. Judges nothing.
+//! Starts, stops and queries the PostgreSQL instance of one node. The node's daemon is in `daemon.rs`, and faults are in
+//! `faults.rs`. This module evaluates nothing.
 
 use super::daemon::{Pgfo, RunningDaemon};
 use super::error::{DemoError, Result};
@@ -16,27 +16,27 @@ use std::time::Duration;
 
 /// A start includes crash recovery.
 const START_WITHIN_SECS: u64 = 240;
-/// Between `pg_ctl`'s return and the postmaster's lock file, on a loaded machine.
+/// The maximum time from `pg_ctl`'s return until the postmaster's lock file appears, on a loaded machine.
 const STARTED_OR_FAILED_AFTER: Duration = Duration::from_secs(10);
-/// A fresh connection on loopback takes milliseconds; a frozen node never answers.
+/// A new loopback connection takes milliseconds, but a frozen node never responds.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// The harness' own questions are small.
+/// The harness's own queries are small.
 const QUERY_WITHIN: Duration = Duration::from_secs(20);
 
-/// How PostgreSQL is asked to stop.
+/// PostgreSQL's shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopMode {
-    /// Ends sessions, writes a shutdown checkpoint, waits for the standbys.
+    /// Ends sessions, writes a shutdown checkpoint and waits for the standbys.
     Fast,
-    /// Ends at once, as after a crash.
+    /// Exits immediately, as in a crash.
     Immediate,
 }
 
-/// How a PostgreSQL is reached. Its debug output has no password.
+/// The connection parameters of a PostgreSQL instance. The debug output omits the password.
 #[derive(Clone)]
 pub(crate) struct Access {
     pub(super) address: String,
-    /// The directory of PostgreSQL's Unix socket, where only that leads to it from here.
+    /// The directory of PostgreSQL's Unix socket, if the socket is the only way to reach the instance from this process.
     pub(super) socket: Option<PathBuf>,
     pub(super) port: u16,
     pub(super) password: Option<String>,
@@ -59,7 +59,8 @@ impl Access {
         format!("host={host} port={} user={user} dbname=postgres{password}", self.port)
     }
 
-    /// Returns the harness' own connection string: as superuser, whatever the role `pgfo` may do.
+    /// Returns the harness's own connection string. It connects as the superuser, regardless of the privileges of the role
+    /// `pgfo`.
     pub(crate) fn superuser(&self, application: &str) -> String {
         let socket = self.socket.as_ref().map(|dir| dir.display().to_string());
         let host = socket.as_deref().unwrap_or(&self.address);
@@ -67,7 +68,7 @@ impl Access {
     }
 }
 
-/// The PostgreSQL of a data member.
+/// The PostgreSQL instance of a data member.
 #[derive(Debug)]
 pub(crate) struct Postgres {
     pub(super) data: PathBuf,
@@ -75,7 +76,7 @@ pub(crate) struct Postgres {
     pub(super) access: Access,
 }
 
-/// One member of the cluster: a PostgreSQL and its daemon, or a witness' daemon alone.
+/// One member of the cluster: a PostgreSQL instance and its daemon, or only a daemon for a witness.
 #[derive(Debug)]
 pub struct Node {
     name: String,
@@ -105,12 +106,12 @@ impl Node {
         &self.name
     }
 
-    /// Returns true if it has no PostgreSQL.
+    /// Returns true if the node has no PostgreSQL instance.
     pub fn is_witness(&self) -> bool {
         self.postgres.is_none()
     }
 
-    /// Returns the directory of all that belongs to this node.
+    /// Returns the directory that holds all files of this node.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -135,7 +136,7 @@ impl Node {
         Ok(self.require_postgres()?.access.port)
     }
 
-    /// Returns the connection string of the role `pgfo`. It may hold a password.
+    /// Returns the connection string of the role `pgfo`. It may contain a password.
     pub fn conninfo(&self) -> Result<String> {
         Ok(self.require_postgres()?.access.conninfo(ROLE))
     }
@@ -145,14 +146,15 @@ impl Node {
     }
 
     pub(super) fn require_postgres(&self) -> Result<&Postgres> {
-        let witness = || DemoError::State(format!("{} is a witness, it has no PostgreSQL", self.name));
+        let witness =
+            || DemoError::State(format!("{} is a witness and has no PostgreSQL instance", self.name));
         self.postgres.as_ref().ok_or_else(witness)
     }
 
     /// Starts PostgreSQL, detached, and returns when it accepts connections.
     ///
     /// # Errors
-    /// When it doesn't in time; the error quotes its log.
+    /// Returns an error if PostgreSQL does not start in time. The error quotes its log.
     pub fn start_postgres(&self) -> Result<()> {
         let postgres = self.require_postgres()?;
         self.await_leftovers(&postgres.data);
@@ -160,11 +162,11 @@ impl Node {
             command.args(["start", "--no-wait", "--silent", "--pgdata"]).arg(&postgres.data);
             command.arg("--log").arg(&postgres.log);
             command.env(NODE_MARK, &self.dir);
-            // A pipe of ours would stay open as long as PostgreSQL runs.
+            // A pipe to this process would stay open as long as PostgreSQL runs.
             command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
         })?;
         let deadline = Deadline::secs(START_WITHIN_SECS);
-        // A moment passes before the lock file is there; after it, no postmaster is a failed one.
+        // The lock file takes a moment to appear. After that time, a missing postmaster means that the start failed.
         let settled = Deadline::after(STARTED_OR_FAILED_AFTER);
         let started = poll(deadline, || match self.session() {
             Ok(_session) => Ok(Ok(())),
@@ -176,8 +178,8 @@ impl Node {
         })
     }
 
-    /// PostgreSQL refuses to start beside what a killed one left behind, even a postmaster that is only to be reaped. Both end
-    /// by themselves within moments; where they don't, its start tells.
+    /// Waits until the processes of a killed instance are gone. PostgreSQL refuses to start while any remain, even a zombie
+    /// postmaster. They normally disappear within moments; otherwise the start reports the error.
     fn await_leftovers(&self, data: &Path) {
         let named = || {
             let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
@@ -206,18 +208,18 @@ impl Node {
         stopped.map(drop)
     }
 
-    /// Stops PostgreSQL orderly, and starts it again.
+    /// Stops PostgreSQL with a fast shutdown, and starts it again.
     pub fn restart_postgres(&self) -> Result<()> {
         self.stop_postgres(StopMode::Fast)?;
         self.start_postgres()
     }
 
-    /// Returns the process that heads PostgreSQL, `None` if it is gone.
+    /// Returns the postmaster process, or `None` if it is gone.
     pub(super) fn postmaster(&self) -> Option<Process> {
         let postgres = self.postgres.as_ref()?;
         let file = std::fs::read_to_string(postgres.data.join("postmaster.pid")).ok()?;
         let process = Process::read(file.lines().next()?.trim().parse().ok()?)?;
-        // The file outlives a killed postmaster, and its number may be somebody else's by then.
+        // The file outlives a killed postmaster, and another process may have reused the PID.
         (process.runs_in(&postgres.data) && !process.is_dead()).then_some(process)
     }
 
@@ -226,7 +228,7 @@ impl Node {
         self.postmaster().is_some()
     }
 
-    /// Makes this node a standby of `primary` by a base backup, and starts it.
+    /// Makes this node a standby of `primary` with a base backup, and starts it.
     pub fn base_backup_from(&self, primary: &Self) -> Result<()> {
         let postgres = self.require_postgres()?;
         let source = &primary.require_postgres()?.access;
@@ -249,15 +251,15 @@ impl Node {
         Session::open(&self.name, &self.require_postgres()?.access.superuser("pgfo_harness"), CONNECT_WITHIN)
     }
 
-    /// Runs `sql` over a fresh connection as superuser.
+    /// Runs `sql` over a new connection as the superuser.
     ///
     /// # Errors
-    /// When it is refused, or not answered within five seconds (then the outcome is unknown).
+    /// Returns an error if the statement is refused or times out. After a timeout, the outcome is unknown.
     pub fn query(&self, sql: &str) -> Result<Rows> {
         self.session()?.query(sql, QUERY_WITHIN)
     }
 
-    /// Runs `sql` and returns its first column of its first row as text; empty if there is none.
+    /// Runs `sql` and returns the first column of the first row as text, or an empty string if there is none.
     pub fn query_one(&self, sql: &str) -> Result<String> {
         let rows = self.query(sql)?;
         Ok(rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten().unwrap_or_default())
@@ -268,7 +270,7 @@ impl Node {
         Ok(self.query_one("SELECT pg_is_in_recovery()")? == "t")
     }
 
-    /// Returns the timeline that is written, or, on a standby, received or last replayed.
+    /// Returns the timeline that a primary writes, or that a standby receives or last replayed.
     pub fn timeline(&self) -> Result<Timeline> {
         let text = self.query_one(
             "SELECT CASE WHEN pg_is_in_recovery() THEN coalesce( \
@@ -277,10 +279,10 @@ impl Node {
              ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int END",
         )?;
         let parsed = text.parse().map(Timeline);
-        parsed.map_err(|_| DemoError::State(format!("{}: not a timeline: {text:?}", self.name)))
+        parsed.map_err(|_| DemoError::State(format!("{}: invalid timeline ID {text:?}", self.name)))
     }
 
-    /// Returns the end of PostgreSQL's log.
+    /// Returns the last lines of PostgreSQL's log.
     pub fn postgres_log_tail(&self) -> String {
         let log = self.postgres.as_ref().and_then(|p| std::fs::read_to_string(&p.log).ok());
         tail(&log.unwrap_or_default()).to_owned()

@@ -1,10 +1,10 @@
-//! Finds PostgreSQL's programs. Must never pick a directory in which one of them is missing.
+//! Finds PostgreSQL's programs. This module must never choose a directory in which one of them is missing.
 
 use super::error::{DemoError, Result};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The programs a cluster needs; `pg_config` may name a directory that has the client's only.
+/// The programs that a cluster needs. `pg_config` may name a directory that has only the client programs.
 const NEEDED: [&str; 4] = ["initdb", "postgres", "pg_ctl", "pg_basebackup"];
 
 /// The directory that holds PostgreSQL's programs.
@@ -12,11 +12,11 @@ const NEEDED: [&str; 4] = ["initdb", "postgres", "pg_ctl", "pg_basebackup"];
 pub struct PostgresBin(PathBuf);
 
 impl PostgresBin {
-    /// Finds the programs: in `asked` if given, else in `$PGFO_POSTGRES_BIN`, where `pg_config`
-    /// says, in the newest of `/usr/lib/postgresql/*/bin`, or where `$PATH` leads.
+    /// Finds the programs. Uses `asked` if given, or else `$PGFO_POSTGRES_BIN`. Otherwise it searches the directory that
+    /// `pg_config` reports, `/usr/lib/postgresql/*/bin` from the newest version down, and `$PATH`.
     ///
     /// # Errors
-    /// When no directory has them all; the error lists where it looked.
+    /// Returns an error if no directory has all programs. The error lists the directories searched.
     pub fn find(asked: Option<&Path>) -> Result<Self> {
         let asked = asked.map(Path::to_path_buf);
         let asked = asked.or_else(|| std::env::var_os("PGFO_POSTGRES_BIN").map(PathBuf::from));
@@ -64,7 +64,7 @@ fn candidates() -> Vec<PathBuf> {
     found.extend(packaged.into_iter().rev().map(|(_, dir)| dir));
     let path = std::env::var_os("PATH").unwrap_or_default();
     for dir in std::env::split_paths(&path) {
-        // A link on the PATH leads to the directory that has the other programs, too.
+        // A symbolic link on the PATH points into the directory that also has the other programs.
         if let Ok(real) = dir.join("initdb").canonicalize()
             && let Some(real_dir) = real.parent()
         {

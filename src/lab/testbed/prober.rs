@@ -1,5 +1,5 @@
-//! A prober: one connection to one node, which writes as soon as that node takes writes. So the
-//! outage of the service is known without the main client's dialling.
+//! A prober holds one connection to one node, and writes as soon as that node accepts writes. This measures the service outage
+//! without the main client's time to reconnect.
 
 use super::client::Shared;
 use super::error::{DemoError, Result};
@@ -8,7 +8,7 @@ use super::node::Access;
 use super::session::Session;
 use std::time::Instant;
 
-/// What PostgreSQL answers to a write while it is in recovery or read-only.
+/// The SQLSTATE that PostgreSQL returns for a write while it is in recovery or read-only.
 const READ_ONLY: &str = "25006";
 
 /// Probes until the client stops.
@@ -43,7 +43,7 @@ impl Prober<'_> {
             none => none.insert(Session::open("prober", &self.access.superuser("pgfo_prober"), within)?),
         };
         if !self.writable {
-            // Asked first: a write that fails would fill the standby's log with errors.
+            // Check first, because failing writes would fill the standby's log with errors.
             let sql = "SELECT pg_is_in_recovery() OR current_setting('default_transaction_read_only')::bool";
             let rows = session.query(sql, within)?;
             self.writable = rows.first().is_some_and(|row| row[0].as_deref() == Some("f"));

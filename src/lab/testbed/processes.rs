@@ -1,6 +1,5 @@
-//! The processes below a directory: finding, signalling, and reaping those whose parents were
-//! killed. Must never touch a process that neither runs in the directory, nor names it,
-//! nor was started by one that did.
+//! Finds and signals the processes that belong to a directory, and reaps those whose parents were killed. This module must only
+//! touch a process that runs in the directory, names it in its arguments, or was started by such a process.
 
 use super::error::{DemoError, Result};
 use super::wait::{Deadline, poll};
@@ -16,16 +15,16 @@ use std::time::Duration;
 
 pub use rustix::process::Signal;
 
-/// How often orphans are looked for: a zombie postmaster keeps its lock file valid, so this bounds
-/// how long a restart is refused for no reason.
+/// The interval between checks for orphans. A zombie postmaster keeps its lock file valid, so this interval limits how long a
+/// restart is needlessly refused.
 const REAP_INTERVAL: Duration = Duration::from_millis(15);
 /// SIGKILL takes effect within milliseconds, except in uninterruptible sleep on a busy disk.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
-/// The environment variable that marks what a node's processes start: its value is the node's directory.
+/// The environment variable that marks a node's processes and their children. Its value is the node's directory.
 pub(crate) const NODE_MARK: &str = "PGFO_DEMO_NODE";
 
-/// One line of the process table.
+/// One entry of the process table.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
@@ -38,11 +37,11 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Reads one process, `None` if it is gone.
+    /// Reads one process. Returns `None` if the process is gone.
     pub(crate) fn read(pid: i32) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
         let stat = std::fs::read_to_string(dir.join("stat")).ok()?;
-        // The name in parentheses may hold anything, so count from the last parenthesis.
+        // The name in parentheses may contain any character, so count from the last parenthesis.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
         let cmdline = std::fs::read(dir.join("cmdline")).unwrap_or_default();
@@ -66,11 +65,11 @@ impl Process {
         self.arguments.iter().any(|argument| names(argument, &named)) || self.is_marked(dir)
     }
 
-    /// Returns true if it inherited the mark of a node below `dir`: a guard runs in `/`, and a hook's
-    /// command line may hold anything.
+    /// Returns true if the process inherited the mark of a node below `dir`. The mark is needed because a guard runs in `/`,
+    /// and a hook can have any command line.
     fn is_marked(&self, dir: &Path) -> bool {
         let path = format!("/proc/{}/environ", self.pid.as_raw_nonzero());
-        // Another user's environment can't be read, and another user's process is none of ours.
+        // The environment of another user's process is unreadable, and such a process does not belong to the sandbox.
         let environment = std::fs::read(path).unwrap_or_default();
         let mut variables = environment.split(|byte| *byte == 0);
         let mark =
@@ -78,7 +77,7 @@ impl Process {
         mark.is_some_and(|mark| Path::new(OsStr::from_bytes(mark)).starts_with(dir))
     }
 
-    /// Returns true if it runs with `dir` as its working directory.
+    /// Returns true if the process has `dir` as its working directory.
     pub(crate) fn runs_in(&self, dir: &Path) -> bool {
         self.cwd.as_deref() == Some(dir)
     }
@@ -100,7 +99,7 @@ fn names(argument: &str, dir: &str) -> bool {
     })
 }
 
-/// Returns the living processes that run below `dir` or name it, without this one.
+/// Returns the live processes that run below `dir` or name it, excluding the current process.
 pub(crate) fn below(dir: &Path) -> Vec<Process> {
     let own = i32::try_from(std::process::id()).unwrap_or(0);
     let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -111,7 +110,7 @@ pub(crate) fn below(dir: &Path) -> Vec<Process> {
         .collect()
 }
 
-/// Sends `signal`; a process that is already gone is no error.
+/// Sends `signal`. A process that is already gone is not an error.
 pub(crate) fn send(pid: Pid, signal: Signal) -> Result<()> {
     match rustix::process::kill_process(pid, signal) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
@@ -123,8 +122,8 @@ pub(crate) fn send(pid: Pid, signal: Signal) -> Result<()> {
     }
 }
 
-/// Stops every process below `dir`, daemons before PostgreSQL, so that none sees another stop.
-/// Looks again until nothing runs: a postmaster may have forked meanwhile.
+/// Stops every process below `dir`. Daemons are stopped before PostgreSQL, so that no daemon sees its PostgreSQL stop. Repeats
+/// until nothing runs, because a postmaster may have forked meanwhile.
 pub(crate) fn freeze_below(dir: &Path) -> Result<()> {
     signal_until_none(dir, Signal::STOP, || {
         let mut running: Vec<Process> = below(dir).into_iter().filter(|p| !p.is_stopped()).collect();
@@ -133,13 +132,13 @@ pub(crate) fn freeze_below(dir: &Path) -> Result<()> {
     })
 }
 
-/// Lets every process below `dir` go on.
+/// Resumes every process below `dir`.
 pub(crate) fn thaw_below(dir: &Path) -> Result<()> {
     below(dir).iter().try_for_each(|process| send(process.pid, Signal::CONT))
 }
 
-/// Kills every process below `dir` at one instant, as a power cut does: all are stopped first, so
-/// that no daemon can act on the death of its PostgreSQL. Returns when none is left.
+/// Kills all processes below `dir` at once, like a power failure. All are stopped first, so that no daemon can react to the
+/// death of its PostgreSQL. Returns when no process is left.
 pub(crate) fn kill_below(dir: &Path) -> Result<()> {
     freeze_below(dir)?;
     signal_until_none(dir, Signal::KILL, || below(dir))
@@ -159,13 +158,13 @@ fn signal_until_none(dir: &Path, signal: Signal, left: impl Fn() -> Vec<Process>
     })
 }
 
-/// Children in a process group of their own whose exit somebody waits for through `Child`.
+/// The children that have their own process group and whose owner waits for them through `Child`.
 static WAITED_FOR: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
 
-/// Starts `command` in a process group of its own, as a child that its owner waits for: the reaper
-/// leaves it alone until [`release`].
+/// Starts `command` in its own process group, as a child that its owner waits for. The reaper ignores the child until
+/// [`release`].
 pub(crate) fn spawn_claimed(command: &mut Command) -> std::io::Result<Child> {
-    // Held while spawning: the reaper must not see a child that ends before it is marked.
+    // Hold the lock while spawning, so that the reaper cannot see a child that exits before it is registered.
     let mut set = WAITED_FOR.lock().unwrap_or_else(PoisonError::into_inner);
     let child = command.process_group(0).spawn()?;
     set.insert(i32::try_from(child.id()).unwrap_or(0));
@@ -178,15 +177,14 @@ pub(crate) fn release(pid: u32) {
     set.remove(&i32::try_from(pid).unwrap_or(0));
 }
 
-/// Makes this process adopt orphans, and reaps them. A killed postmaster whose parent has gone
-/// would else stay a zombie as long as process 1 pleases, and its lock file valid with it.
+/// Makes this process adopt orphans, and reaps them. Otherwise a killed postmaster without a parent would remain a zombie until
+/// process 1 reaps it, and its lock file would remain valid.
 ///
-/// Children that this process spawned in its own process group are never reaped here, so `Child`
-/// works as usual.
+/// Children that this process spawned in its own process group are never reaped here, so `Child` works as usual.
 pub(crate) fn adopt_orphans() -> Result<()> {
     static ONCE: Once = Once::new();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
-        .map_err(|errno| DemoError::State(format!("cannot adopt orphaned processes: {errno}")))?;
+        .map_err(|errno| DemoError::State(format!("could not adopt orphaned processes: {errno}")))?;
     ONCE.call_once(|| {
         let spawned = std::thread::Builder::new().name("reaper".into()).spawn(|| {
             loop {
@@ -194,7 +192,7 @@ pub(crate) fn adopt_orphans() -> Result<()> {
                 std::thread::sleep(REAP_INTERVAL);
             }
         });
-        assert!(spawned.is_ok(), "the reaper's thread could not start: {spawned:?}");
+        assert!(spawned.is_ok(), "could not start the reaper thread: {spawned:?}");
     });
     Ok(())
 }
@@ -208,10 +206,10 @@ fn reap_orphans() {
         for child in children.split_whitespace().filter_map(|pid| pid.parse::<i32>().ok()) {
             let Some(process) = Process::read(child) else { continue };
             let orphan = process.state == 'Z' && process.parent == own && process.group != own_group;
-            // Held while reaping: a claim must not come between the look and the reaping.
+            // Hold the lock while reaping, so that no claim can be made between the check and the reaping.
             let waited_for = WAITED_FOR.lock().unwrap_or_else(PoisonError::into_inner);
             if orphan && !waited_for.contains(&child) {
-                // Somebody else reaped it first: that is what is wanted.
+                // It does not matter if the process has already been reaped.
                 let _gone = rustix::process::waitpid(Some(process.pid), WaitOptions::NOHANG);
             }
         }
@@ -225,13 +223,13 @@ pub(crate) fn await_gone(pid: Pid) -> Result<()> {
         None => Ok(()),
         Some(process) => Err(format!("state {}, session {}", process.state, process.session)),
     });
-    gone.map_err(|seen| DemoError::State(format!("process {number} is still there after SIGKILL: {seen}")))
+    gone.map_err(|seen| DemoError::State(format!("process {number} still exists after SIGKILL: {seen}")))
 }
 
-/// Signals a process, and returns the instant that it has ended.
+/// Signals a process, and returns as soon as it has exited.
 pub(crate) fn end(pid: Pid, signal: Signal) -> Result<()> {
     use rustix::event::{PollFd, PollFlags, Timespec};
-    let failed = |why| DemoError::State(format!("waiting for the end of process {pid}: {why}"));
+    let failed = |why| DemoError::State(format!("could not wait for process {pid} to exit: {why}"));
     let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()).map_err(failed)?;
     send(pid, signal)?;
     let within = Timespec { tv_sec: GONE_WITHIN.as_secs().cast_signed(), tv_nsec: 0 };

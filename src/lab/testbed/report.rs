@@ -1,4 +1,4 @@
-//! What came of the demo: for people, and as JSON. Also the one place that says what counts as good.
+//! The results of the demo, as text and as JSON. This module is also the only place that defines success.
 
 use super::acts::Act;
 use super::cluster::ReplayOutcome;
@@ -8,20 +8,20 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Asynchronous replication loses what was acknowledged in the last moment; a takeover that lost
-/// more than a tenth of a second's writes of the main client and the probers did something wrong.
+/// Asynchronous replication loses the commits that were acknowledged just before the failure. A takeover is faulty if it loses
+/// more than a tenth of a second of the main client's and the probers' writes.
 const LOST_MAX: usize = 40;
 
-/// A terminal that nobody made wider.
+/// The default width of a terminal.
 pub(super) const WIDTH: usize = 80;
 
-/// What `pgfo replay` said of one log.
+/// The result of `pgfo replay` for one log.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReplayReport {
     pub member: String,
-    /// 0 is identical.
+    /// 0 means that the replay was identical.
     pub exit_code: i32,
-    /// True if every decision was derived again.
+    /// True if the replay reproduced every decision.
     pub identical: bool,
 }
 
@@ -31,18 +31,18 @@ impl From<ReplayOutcome> for ReplayReport {
     }
 }
 
-/// What came of one act.
+/// The result of one act.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ActReport {
     pub data: u8,
     pub witness: u8,
     /// `postmaster_killed` or `node_killed`.
     pub fault: &'static str,
-    /// The primary that it was done to.
+    /// The primary into which the fault was injected.
     pub failed: String,
     /// The longest time without an acknowledged commit, as the client saw it, in milliseconds.
     pub outage_ms: Option<u128>,
-    /// The same without the client's dialling, in milliseconds.
+    /// The same outage without the client's time to reconnect, in milliseconds.
     pub service_outage_ms: Option<u128>,
     pub promoted: Option<String>,
     pub term: Option<u64>,
@@ -50,9 +50,9 @@ pub struct ActReport {
     pub acked: usize,
     /// Acknowledged commits that the new primary does not have.
     pub lost: Option<usize>,
-    /// Commits that the old primary acknowledged after the new one had begun to.
+    /// The number of commits that the former primary acknowledged after the new primary's first commit.
     pub split_brain: usize,
-    /// How many PostgreSQL took writes at the end.
+    /// The number of PostgreSQL instances that accepted writes at the end.
     pub primaries: usize,
     /// True if commits were acknowledged again.
     pub ended: bool,
@@ -60,7 +60,7 @@ pub struct ActReport {
     pub logs: BTreeMap<String, PathBuf>,
     /// The audit of each member's log.
     pub replay: Vec<ReplayReport>,
-    /// What went wrong, if the act could not be played to its end.
+    /// The error, if the act could not be completed.
     pub error: Option<String>,
 }
 
@@ -69,7 +69,7 @@ impl ActReport {
         Self { data: act.data, witness: act.witness, fault: act.fault.name(), ..Self::default() }
     }
 
-    /// Returns what is wrong with it, nothing if it ended well.
+    /// Returns the problems of this act, or an empty list if it succeeded.
     pub fn faults(&self) -> Vec<String> {
         let mut faults: Vec<String> = self.error.iter().cloned().collect();
         let mut demand = |holds: bool, fault: String| {
@@ -77,27 +77,33 @@ impl ActReport {
                 faults.push(fault);
             }
         };
-        demand(self.ended, "commits were not acknowledged again".into());
-        demand(self.primaries == 1, format!("{} nodes take writes", self.primaries));
-        demand(self.split_brain == 0, format!("{} commits of a split brain", self.split_brain));
+        demand(self.ended, "writes did not resume".into());
+        demand(self.primaries == 1, format!("{} nodes accept writes", self.primaries));
+        demand(
+            self.split_brain == 0,
+            format!("{} commits were acknowledged during a split brain", self.split_brain),
+        );
         let lost = self.lost.unwrap_or(0);
-        demand(lost <= LOST_MAX, format!("{lost} acknowledged commits are lost"));
+        demand(lost <= LOST_MAX, format!("{lost} acknowledged commits were lost"));
         let members = usize::from(self.data) + usize::from(self.witness);
-        demand(self.replay.len() == members, format!("{} of {members} logs were audited", self.replay.len()));
+        demand(
+            self.replay.len() == members,
+            format!("only {} of {members} event logs were audited", self.replay.len()),
+        );
         for replay in self.replay.iter().filter(|replay| !replay.identical) {
-            demand(false, format!("the log of {} is not identical on replay", replay.member));
+            demand(false, format!("the event log of {} is not identical on replay", replay.member));
         }
         faults
     }
 
-    /// Returns what the act came to, for people, with an empty line at the end.
+    /// Returns the result of the act as text, followed by an empty line.
     pub(super) fn lines(&self, verbose: bool) -> Vec<String> {
         let mut lines = Vec::new();
         if let (true, Some(promoted), Some(outage)) = (verbose, &self.promoted, self.outage_ms) {
             let (service, term) = (self.service_outage_ms.unwrap_or(outage), self.term.unwrap_or(0));
             lines.push(format!(
-                "  {BOLD}{promoted} took over from {} in term {term}; write outage {outage} ms{BOLD:#} \
-                 {DIM}(for a client that dials anew; {service} ms for one that held a connection to each node){DIM:#}",
+                "  {BOLD}{promoted} took over from {} in term {term}; write outage {outage} ms{BOLD:#} {DIM}(for a \
+                 client that reconnects; {service} ms for a client with an open connection to each node){DIM:#}",
                 self.failed,
             ));
         }
@@ -108,10 +114,10 @@ impl ActReport {
         if verbose {
             let logs = self.logs.iter();
             lines.extend(
-                logs.map(|(member, log)| format!("  {DIM}log of {member}: {}{DIM:#}", log.display())),
+                logs.map(|(member, log)| format!("  {DIM}event log of {member}: {}{DIM:#}", log.display())),
             );
         } else if let Some(cluster) = self.logs.values().next().and_then(|log| log.ancestors().nth(3)) {
-            lines.push(format!("  {DIM}more: pgfo explain {}{DIM:#}", cluster.display()));
+            lines.push(format!("  {DIM}details: pgfo explain {}{DIM:#}", cluster.display()));
         }
         lines.push(self.verdict(verbose));
         lines.push(String::new());
@@ -123,20 +129,19 @@ impl ActReport {
         if faults.is_empty() {
             return format!("  {GOOD}one primary, every log identical on replay{GOOD:#}");
         }
-        // What could not be played to its end has the other faults only for that reason.
+        // If the act was not completed, its other problems are only consequences of that error.
         let told = if verbose || self.error.is_none() { &faults[..] } else { &faults[..1] };
         let short: Vec<&str> = told.iter().filter_map(|fault| fault.lines().next()).collect();
-        let text = format!("not good: {}", short.join("; "));
+        let text = format!("failed: {}", short.join("; "));
         let text = if verbose { format!("  {text}") } else { wrapped("  ", &text, WIDTH) };
         format!("{BAD}{text}{BAD:#}")
     }
 }
 
-/// What came of the whole demo.
+/// The result of the whole demo.
 #[derive(Clone, Debug, Serialize)]
 pub struct DemoReport {
-    /// True if every act ended with one primary, nothing lost that should not be, no split brain, and
-    /// every log identical on replay.
+    /// True if every act ended with one primary, no unexpected data loss, no split brain, and every log identical on replay.
     pub good: bool,
     pub acts: Vec<ActReport>,
 }
@@ -146,11 +151,11 @@ impl DemoReport {
         Self { good: !acts.is_empty() && acts.iter().all(|act| act.faults().is_empty()), acts }
     }
 
-    /// Returns it in one line.
+    /// Returns the result as one line.
     pub(super) fn verdict(&self) -> String {
         let good = self.acts.iter().filter(|act| act.faults().is_empty()).count();
         let style = if self.good { GOOD } else { BAD };
-        format!("{style}{good} of {} acts ended well{style:#}", self.acts.len())
+        format!("{style}{good} of {} acts succeeded{style:#}", self.acts.len())
     }
 }
 

@@ -1,6 +1,6 @@
-//! A sandbox: a temporary directory, a block of ports, and every process below that directory. When
-//! it is dropped, or its process ends in whatever way, the processes are killed and the directory
-//! removed. It knows nothing of PostgreSQL's roles.
+//! A sandbox is a temporary directory, a block of ports, and every process below that directory. When the sandbox is dropped,
+//! or its process ends in any way, the processes are killed and the directory is removed. The sandbox knows nothing about
+//! primaries and standbys.
 
 use super::error::{DemoError, Result};
 use super::locks::PortBlock;
@@ -13,14 +13,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// A Unix socket's path has at most 107 bytes; `/<node>/run/.s.PGSQL.<port>.lock` needs its share.
+/// The path of a Unix socket has at most 107 bytes, and must have room for `/<node>/run/.s.PGSQL.<port>.lock`.
 const ROOT_BYTES_MAX: usize = 60;
 /// How much of a failed program's output an error quotes.
 const OUTPUT_BYTES_MAX: usize = 2_000;
 
-/// What removes everything when this process is gone without having done so: it reads from a pipe
-/// that only this process holds. The root comes by the environment, so that its own command line
-/// does not name it.
+/// The script that cleans up if this process exits without doing so. It reads from a pipe that only this process holds open.
+/// The root is passed in the environment, so that the script's own command line does not name it.
 const JANITOR: &str = r#"
 read -r _ignored
 {
@@ -32,14 +31,14 @@ ip netns list 2>/dev/null | cut -d' ' -f1 | grep "^${PGFO_SANDBOX##*/}-" | while
 [ -n "$PGFO_SANDBOX_KEEP" ] || rm -rf "$PGFO_SANDBOX"
 "#;
 
-/// How a sandbox is made.
+/// The options for creating a sandbox.
 #[derive(Clone, Debug, Default)]
 pub struct SandboxOptions {
-    /// Keep the directory afterwards. The processes are killed all the same.
+    /// Keep the directory afterwards. The processes are still killed.
     pub keep: bool,
-    /// The directory of PostgreSQL's programs; found if not given.
+    /// The directory of PostgreSQL's programs. If it is not given, it is searched for.
     pub postgres_bin: Option<PathBuf>,
-    /// The user to run as when root; `postgres` if not given.
+    /// The user to run as when the current user is root. The default is `postgres`.
     pub user: Option<String>,
 }
 
@@ -54,15 +53,15 @@ pub struct Sandbox {
     janitor: Option<Child>,
 }
 
-/// The roots of all sandboxes of this process, and whether they are kept, for an interrupt.
+/// The roots of all sandboxes of this process, and whether each is kept. The signal handler uses this list to clean up.
 static ROOTS: Mutex<Vec<(PathBuf, bool)>> = Mutex::new(Vec::new());
 
 impl Sandbox {
-    /// Makes an empty sandbox in the temporary directory.
+    /// Creates an empty sandbox in the temporary directory.
     ///
     /// # Errors
-    /// When PostgreSQL, a free block of ports or the user to run as is missing, or the temporary
-    /// directory's path is too long for a socket.
+    /// Returns an error if PostgreSQL, a free block of ports or the user to run as is missing, or if the path of the temporary
+    /// directory is too long for a socket.
     pub fn new(options: &SandboxOptions) -> Result<Self> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let postgres = PostgresBin::find(options.postgres_bin.as_deref())?;
@@ -99,12 +98,12 @@ impl Sandbox {
         &self.user
     }
 
-    /// Returns a free loopback port that nobody else gets.
+    /// Returns a free loopback port that is reserved for the caller.
     pub fn port(&self) -> Result<u16> {
         self.ports.lock().unwrap_or_else(PoisonError::into_inner).next()
     }
 
-    /// Makes a directory below the root that only the cluster's user can read.
+    /// Creates a directory below the root that only the cluster's user can read.
     pub fn directory(&self, relative: &str) -> Result<PathBuf> {
         let path = self.root.join(relative);
         std::fs::create_dir_all(&path).map_err(DemoError::io("create", &path))?;
@@ -120,8 +119,8 @@ impl Sandbox {
         self.user.own(path)
     }
 
-    /// Returns a command that runs `program` as the cluster's user, in the sandbox' directory and in the network namespace
-    /// there, if one is named, with PostgreSQL's own environment variables removed.
+    /// Returns a command that runs `program` as the cluster's user, in the sandbox's directory and in `namespace` if one is
+    /// given. PostgreSQL's environment variables are removed.
     pub(super) fn command(&self, namespace: Option<&Path>, program: &Path) -> Command {
         let mut command = match namespace {
             Some(namespace) => self.user.command_in(namespace, program),
@@ -140,8 +139,8 @@ impl Sandbox {
         command
     }
 
-    /// Runs one of PostgreSQL's programs to its end, as the cluster's user, in a network namespace if one is named. When it fails,
-    /// the error quotes the end of what it wrote.
+    /// Runs one of PostgreSQL's programs to completion, as the cluster's user and in `namespace` if one is given. If the
+    /// program fails, the error quotes the end of its output.
     pub fn run(
         &self,
         namespace: Option<&Path>,
@@ -173,7 +172,7 @@ impl Sandbox {
     }
 }
 
-/// Runs `command` to its end and returns its standard output.
+/// Runs `command` to completion and returns its standard output.
 pub(crate) fn run_to_end(name: &str, path: &Path, command: &mut Command) -> Result<String> {
     let output = command.output().map_err(DemoError::io("run", path))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -184,7 +183,7 @@ pub(crate) fn run_to_end(name: &str, path: &Path, command: &mut Command) -> Resu
     Err(DemoError::Program { program: name.to_owned(), status: output.status, output: tail(&all).to_owned() })
 }
 
-/// Returns the end of `text`, from the start of a line.
+/// Returns the last part of `text`, starting at the beginning of a line.
 pub(crate) fn tail(text: &str) -> &str {
     let text = text.trim_end();
     let from = text.len().saturating_sub(OUTPUT_BYTES_MAX);
@@ -198,17 +197,17 @@ fn roots() -> std::sync::MutexGuard<'static, Vec<(PathBuf, bool)>> {
     ROOTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Kills and removes what belongs to `root`; what can't be done is said, as nobody can be told.
+/// Kills the processes of `root` and removes the directory. Failures are printed, because there is no caller to return them to.
 fn clean_up(root: &Path, keep: bool) {
     if let Err(error) = processes::kill_below(root) {
         anstream::eprintln!("pgfo: {error}");
     }
     if !keep && let Err(error) = std::fs::remove_dir_all(root) {
-        anstream::eprintln!("pgfo: cannot remove {}: {error}", root.display());
+        anstream::eprintln!("pgfo: could not remove {}: {error}", root.display());
     }
 }
 
-/// Kills and removes every sandbox of this process, at once, before it exits on a signal.
+/// Kills and removes every sandbox of this process immediately, before the process exits on a signal.
 pub(crate) fn clean_up_all() {
     for (root, keep) in roots().drain(..) {
         clean_up(&root, keep);
@@ -220,7 +219,7 @@ impl Drop for Sandbox {
         roots().retain(|(root, _)| *root != self.root);
         clean_up(&self.root, self.keep);
         if let Some(mut janitor) = self.janitor.take() {
-            // Closing its pipe ends it; `wait` does both.
+            // The janitor exits when its pipe is closed. `wait` closes the pipe and then waits.
             let _ended = janitor.wait();
             processes::release(janitor.id());
         }

@@ -1,5 +1,5 @@
-//! One connection to one PostgreSQL, blocking, with a deadline on every step. It never retries, and
-//! an answer that did not come is unknown, never negative.
+//! A blocking connection to one PostgreSQL instance, with a deadline on every step. A session never retries. A missing response
+//! means an unknown outcome, never a failure.
 
 use super::error::{DemoError, Result};
 use std::future::poll_fn;
@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio_postgres::{AsyncMessage, Client, Connection, NoTls, SimpleQueryMessage, Socket, tls::NoTlsStream};
 
-/// The rows of an answer, each a list of columns as text; `None` is NULL.
+/// The rows of a result, each a list of columns as text. `None` is NULL.
 pub type Rows = Vec<Vec<Option<String>>>;
 
 /// An open connection. Must not be used inside an asynchronous runtime: it blocks.
 pub struct Session {
-    // Dropped first, so that the connection's task sees the end.
+    // This field is dropped first, so that the connection's task sees the client close.
     client: Client,
     runtime: Runtime,
     warnings: Arc<AtomicU32>,
@@ -22,10 +22,11 @@ pub struct Session {
 }
 
 impl Session {
-    /// Connects to `conninfo` within `within`; `peer` names it in errors.
+    /// Connects to `conninfo` with the timeout `within`. `peer` is the name used in errors.
     pub fn open(peer: &str, conninfo: &str, within: Duration) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|e| DemoError::State(format!("cannot start a runtime: {e}")))?;
+        let runtime =
+            runtime.map_err(|e| DemoError::State(format!("could not start the async runtime: {e}")))?;
         let connected = runtime
             .block_on(async { tokio::time::timeout(within, tokio_postgres::connect(conninfo, NoTls)).await });
         let (client, connection) = match connected {
@@ -41,8 +42,8 @@ impl Session {
     /// Runs `sql` and returns its rows.
     ///
     /// # Errors
-    /// When PostgreSQL refuses, the connection breaks, or `within` passes: then the outcome is
-    /// unknown, and the session must not be used again.
+    /// Returns an error if PostgreSQL refuses the statement, the connection breaks, or `within` passes. After a timeout, the
+    /// outcome is unknown and the session must not be used again.
     pub fn query(&mut self, sql: &str, within: Duration) -> Result<Rows> {
         let client = &self.client;
         let answer =
@@ -54,15 +55,15 @@ impl Session {
         }
     }
 
-    /// Returns how many warnings PostgreSQL has sent. A commit that came with one may not have been
-    /// replicated, so it doesn't count as acknowledged.
+    /// Returns how many warnings PostgreSQL has sent. A commit with a warning may not have been replicated, so it does not
+    /// count as acknowledged.
     pub fn warnings(&self) -> u32 {
         self.warnings.load(Ordering::Relaxed)
     }
 }
 
 async fn drive(mut connection: Connection<Socket, NoTlsStream>, warnings: Arc<AtomicU32>) {
-    // The end of the connection shows in the pending query, which is where it is reported.
+    // If the connection ends, the pending query fails and reports the error.
     while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
         if let AsyncMessage::Notice(notice) = message
             && notice.severity() == "WARNING"

@@ -1,4 +1,4 @@
-//! What `pgfo status --json` says, as far as the harness needs it.
+//! The parts of the output of `pgfo status --json` that the harness needs.
 
 use super::error::{DemoError, Result};
 use super::sandbox::tail;
@@ -10,7 +10,7 @@ use std::process::Output;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub name: String,
-    /// `primary`, `standby`, `witness`, `unknown` or another word of the daemon's.
+    /// `primary`, `standby`, `witness`, `unknown` or another role that the daemon reports.
     pub role: String,
 }
 
@@ -19,16 +19,16 @@ pub struct MemberStatus {
 pub struct Status {
     /// The exit code: 0 healthy, 1 degraded, 2 no primary.
     pub exit_code: i32,
-    /// The primary's name, if it knows one.
+    /// The primary's name, if the daemon knows a primary.
     pub primary: Option<String>,
-    /// The term; 0 is no history.
+    /// The term. 0 means that there has been no election.
     pub term: Term,
     pub members: Vec<MemberStatus>,
     pub raw: Value,
 }
 
 impl Status {
-    /// Reads the output of `pgfo status --json`.
+    /// Parses the output of `pgfo status --json`.
     pub(crate) fn parse(node: &str, output: &Output) -> Result<Self> {
         let text = String::from_utf8_lossy(&output.stdout);
         let Ok(raw) = serde_json::from_str::<Value>(text.trim()) else {
@@ -60,7 +60,7 @@ impl Status {
         self.exit_code == 0 || self.exit_code == 1 && self.raw["faults"].as_array().is_some_and(only_losses)
     }
 
-    /// Says in a few words what this status holds, for an error.
+    /// Returns a short summary of this status, for an error message.
     pub fn summary(&self) -> String {
         let primary = self.primary.as_deref().unwrap_or("none");
         format!("exit {}, primary {primary}, term {}", self.exit_code, self.term)

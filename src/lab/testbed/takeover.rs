@@ -1,6 +1,6 @@
-//! One measured takeover: a client writes to the old primary without a pause, others try every
-//! standby each millisecond over connections that are open already. Whoever promotes is measured
-//! by the same clients, so that two ways of promoting can be compared. It promotes nobody itself.
+//! Measures one takeover. One client writes continuously to the old primary, while other clients try every standby each
+//! millisecond over connections that are already open. The same clients measure every method of promotion, so that the methods
+//! can be compared. This module does not promote a standby itself.
 
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
@@ -16,43 +16,43 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Commits before the kill, so that the old primary is busy when it dies.
+/// The number of commits before the kill, so that the old primary is busy when it dies.
 const WARM_UP_COMMITS: u64 = 100;
-/// Between two tries of a standby that still refuses writes: what the measurement is exact to. No
-/// pause at all would keep a core busy, and slow down whoever promotes.
+/// The pause between two write attempts on a standby, which is also the resolution of the measurement. Without a pause, the
+/// client would keep a core busy and slow down the promotion.
 const TRY_PAUSE: Duration = Duration::from_millis(1);
 
-/// What ends the old primary.
+/// The way in which the old primary is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The postmaster alone, with SIGKILL.
+    /// SIGKILL to the postmaster only.
     Postmaster,
-    /// Every process of the node at one instant: PostgreSQL, daemon and guard.
+    /// SIGKILL to all processes of the node at once: PostgreSQL, daemon and guard.
     Node,
-    /// Nothing is killed: `pgfo switchover`, asked of a standby's daemon.
+    /// Nothing is killed. `pgfo switchover` is sent to a standby's daemon.
     Switchover,
-    /// Nothing is killed: a checkpoint, then a stop in order.
+    /// Nothing is killed. A checkpoint is followed by a fast shutdown.
     Stop,
 }
 
-/// A request for a switchover, and its end, take less.
+/// The timeout for a switchover, from the request to its completion.
 const SWITCHED_OVER_WITHIN: Duration = Duration::from_secs(90);
 
-/// What was measured.
+/// The measurements of one takeover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Takeover {
-    /// From the last commit acknowledged before the kill to the first by the new primary.
+    /// The time from the last commit acknowledged before the kill to the first commit acknowledged by the new primary.
     pub outage: Duration,
     /// From the kill to the first commit acknowledged by the new primary.
     pub kill_to_first_ack: Duration,
-    /// Acknowledged commits that the new primary doesn't have.
+    /// The number of acknowledged commits that the new primary does not have.
     pub lost: usize,
     /// When the kill was sent.
     pub killed: BootNanos,
     pub new_primary: String,
 }
 
-/// Makes the table that [`measure`] writes to, and waits until every standby has it.
+/// Creates the table that [`measure`] writes to, and waits until every standby has it.
 pub fn prepare(cluster: &Cluster, old: &Node) -> Result<()> {
     old.query("CREATE TABLE takeover (id bigint PRIMARY KEY)")?;
     for standby in standbys(cluster, old) {
@@ -63,17 +63,17 @@ pub fn prepare(cluster: &Cluster, old: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Clients that write to the old primary now and then, until it is gone.
+/// Clients that write to the old primary periodically, until it is gone.
 struct Crowd(Vec<JoinHandle<()>>);
 
-/// Between two writes of one of them.
+/// The time between two writes of one such client.
 const THINKS: Duration = Duration::from_millis(100);
 
 impl Crowd {
     fn start(old: &Node, clients: u16, within: Duration) -> Result<Self> {
         let begin = |number: u16| {
             let mut session = old.session()?;
-            // Rows of their own, below those of who tries the standbys.
+            // Each client has its own range of ids, below the ids of the clients that try the standbys.
             let first = -1_000_000 * (i64::from(number) + 1);
             Ok(std::thread::spawn(move || {
                 for row in 0.. {
@@ -94,7 +94,7 @@ impl Crowd {
     }
 }
 
-/// Kills `old` under load, calls `at_the_kill` at once, and measures until a standby takes writes.
+/// Kills `old` under load, calls `at_the_kill` immediately, and measures the time until a standby accepts writes.
 pub fn measure(
     cluster: &Cluster,
     old: &Node,
@@ -109,7 +109,8 @@ pub fn measure(
         .map(|standby| try_to_write(standby, found.clone(), Arc::clone(&stop), within))
         .collect::<Result<_>>()?;
     if fault == Fault::Switchover {
-        // A member that just started has told little of itself; the primary decides by what it has heard.
+        // The primary decides from the heartbeats that it has received, and a member that has just started has reported little
+        // about itself.
         cluster.wait_until("a switchover to be possible", Deadline::secs(30), || {
             switch_over(cluster, old, &["--dry-run"]).map_err(|why| why.to_string())
         })?;
@@ -117,7 +118,7 @@ pub fn measure(
     let crowd = Crowd::start(old, clients, within)?;
     let writer = Writer::start(old.session()?, within);
     writer.await_commits(WARM_UP_COMMITS)?;
-    let none = || DemoError::State("there is no standby to ask".into());
+    let none = || DemoError::State("there is no standby to send the request to".into());
     let asked = standbys(cluster, old).next().ok_or_else(none)?;
     let (killed_at, killed) = (Instant::now(), os::boot_now());
     match fault {
@@ -131,15 +132,15 @@ pub fn measure(
     let first = first.recv_timeout(within);
     stop.store(true, Ordering::Relaxed);
     let (new_primary, first_ack) = first.map_err(|why| {
-        DemoError::timed_out("a standby to take writes", deadline, why.to_string(), cluster.evidence())
+        DemoError::timed_out("a standby to accept writes", deadline, why.to_string(), cluster.evidence())
     })?;
     for one in trying {
         one.join().map_err(|_| DemoError::State("a client panicked".into()))?;
     }
     let acked = writer.finish()?;
     crowd.finish()?;
-    // A busy backend outlives its postmaster and goes on acknowledging what nobody will find again:
-    // that is no service, so the outage begins with the last commit before the kill.
+    // A busy backend outlives its postmaster and keeps acknowledging commits that will be lost. That does not count as
+    // service, so the outage begins with the last commit before the kill.
     let counts = |at: Instant| at <= killed_at || matches!(fault, Fault::Switchover | Fault::Stop);
     let last_ack = acked.iter().rev().find(|(_, at)| counts(*at)).map_or(killed_at, |(_, at)| *at);
     let rows = cluster.node(&new_primary).query("SELECT id FROM takeover")?;
@@ -164,14 +165,14 @@ fn switch_over(cluster: &Cluster, asked: &Node, how: &[&str]) -> Result<()> {
     let said =
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     let evidence = cluster.evidence();
-    Err(DemoError::State(format!("pgfo switchover ended with {}: {said}\n{evidence}", output.status)))
+    Err(DemoError::State(format!("pgfo switchover failed with {}: {said}\n{evidence}", output.status)))
 }
 
 fn standbys<'a>(cluster: &'a Cluster, old: &'a Node) -> impl Iterator<Item = &'a Node> {
     cluster.data_nodes().filter(|node| node.name() != old.name())
 }
 
-/// Tries to write to one standby until it is allowed to.
+/// Tries to write to one standby until the write succeeds.
 fn try_to_write(
     standby: &Node,
     found: Sender<(String, Instant)>,
@@ -180,13 +181,13 @@ fn try_to_write(
 ) -> Result<JoinHandle<()>> {
     let mut session = standby.session()?;
     let name = standby.name().to_owned();
-    // A row of its own: negative, so that it meets none of the old primary's.
+    // Use a unique negative id, so that it cannot collide with the old primary's rows.
     let row = 0 - i64::from(standby.postgres_port()?);
     let sql = format!("INSERT INTO takeover VALUES ({row})");
     Ok(std::thread::spawn(move || {
         while !stop.load(Ordering::Relaxed) {
             if session.query(&sql, within).is_ok() {
-                // Nobody listens after the first.
+                // Only the first result is received.
                 let _unheard = found.send((name, Instant::now()));
                 return;
             }
@@ -195,7 +196,7 @@ fn try_to_write(
     }))
 }
 
-/// Writes to the old primary without a pause until its connection breaks.
+/// Writes to the old primary continuously until the connection breaks.
 struct Writer {
     thread: JoinHandle<Vec<(u64, Instant)>>,
     progress: Receiver<u64>,
@@ -211,7 +212,7 @@ impl Writer {
                     break;
                 }
                 acked.push((id, Instant::now()));
-                // Nobody listens any more after the warm-up.
+                // Progress is only read during the warm-up.
                 let _unheard = sender.send(id);
             }
             acked

@@ -1,4 +1,4 @@
-//! What `pgfo explain --json` says of a takeover, as far as the demo tells it.
+//! The parts of the output of `pgfo explain --json` that the demo prints about a takeover.
 
 use super::error::{DemoError, Result};
 use super::sandbox::tail;
@@ -6,16 +6,16 @@ use serde::Deserialize;
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-/// The page about one takeover. Times count from the fault.
+/// The report on one takeover. Times are relative to the fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TakeoverPage {
-    /// Who saw that something was wrong, and when, the first one first.
+    /// The members that detected the fault, and when, earliest first.
     pub(super) seen: Vec<(String, Duration)>,
-    /// Who voted for the winner.
+    /// The members that voted for the winner.
     pub(super) voters: Vec<String>,
-    /// Whether nobody could tell that the old primary had stopped, so that its lease had to run out.
+    /// Whether no member could confirm that the old primary had stopped, so that its lease had to expire.
     pub(super) awaited_lease: bool,
-    /// How long PostgreSQL's promotion took, and when it was done.
+    /// How long PostgreSQL's promotion took, and when it finished.
     pub(super) promotion: (Duration, Duration),
 }
 
@@ -46,7 +46,7 @@ struct Phase {
 }
 
 impl TakeoverPage {
-    /// Reads the output of `pgfo explain --json --term N`.
+    /// Parses the output of `pgfo explain --json --term N`.
     pub(super) fn parse(output: &Output, fault: SystemTime) -> Result<Self> {
         let report = serde_json::from_slice::<Report>(&output.stdout).ok();
         let incident = report.and_then(|report| report.incidents.into_iter().next());
@@ -64,7 +64,7 @@ impl TakeoverPage {
 impl Incident {
     fn since(self, fault: SystemTime) -> Option<TakeoverPage> {
         let fault = i64::try_from(fault.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos()).ok()?;
-        // Clocks of several daemons are compared to within a moment only: a sight may seem to come before its cause.
+        // The daemons' clocks can only be aligned approximately, so a detection may appear to precede the fault.
         let since = |after_ns: i64| {
             Duration::from_nanos(u64::try_from(self.began_ns.saturating_add(after_ns) - fault).unwrap_or(0))
         };

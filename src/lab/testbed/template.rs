@@ -1,5 +1,5 @@
-//! A prepared data directory, made once a process, or once for several, and copied for every cluster: `initdb` costs most
-//! of a second. It holds no node's own settings.
+//! A prepared data directory that is copied for every cluster, because `initdb` takes almost a second. It is created once per
+//! process, or once for several processes. It contains no node-specific settings.
 
 use super::error::{DemoError, Result};
 use super::sandbox::{Sandbox, SandboxOptions};
@@ -13,26 +13,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The role that daemons, replication and clients connect as.
 pub(crate) const ROLE: &str = "pgfo";
 
-/// Names a directory where several processes keep their templates; whoever makes it removes it. It is the tests', each of
-/// which is a process of its own.
+/// The variable that names a directory in which several processes share their templates. The creator of the directory removes
+/// it. The tests use it, because each test is a separate process.
 const KEPT_VARIABLE: &str = "PGFO_CLUSTER_TEMPLATES";
 
 /// PostgreSQL's directory and the user.
 type Key = (PathBuf, Option<String>);
 
-/// The templates of this process. Their directories go with the process: a static is not dropped, its janitors clean up.
+/// The templates of this process. A static is never dropped, so the sandboxes' janitors remove the directories when the process
+/// exits.
 static TEMPLATES: Mutex<BTreeMap<Key, Arc<Template>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug)]
 pub(crate) struct Template {
     data: PathBuf,
     user: RunAs,
-    /// Whose end is the template's, unless that is kept elsewhere.
+    /// The sandbox that owns the template's directory, unless the template is in the shared directory.
     _sandbox: Option<Sandbox>,
 }
 
 impl Template {
-    /// Returns a template that others use, too, made now if this is the first use.
+    /// Returns a shared template, and creates it on first use.
     pub(crate) fn shared(postgres_dir: &Path, user: Option<&str>) -> Result<Arc<Self>> {
         let mut made = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (postgres_dir.to_path_buf(), user.map(str::to_owned));
@@ -47,7 +48,7 @@ impl Template {
         Ok(template)
     }
 
-    /// Returns the template that is kept in `dir`, made now if no process has done so yet.
+    /// Returns the template that is stored in `dir`, and creates it if no process has done so yet.
     fn kept(dir: &Path, postgres_dir: &Path, user: Option<&str>) -> Result<Self> {
         let name = format!("{}-{}", postgres_dir.display(), user.unwrap_or_default()).replace('/', "-");
         let data = dir.join(&name);
@@ -55,7 +56,7 @@ impl Template {
             let made = Self::make(postgres_dir, user)?;
             let part = dir.join(format!("{name}.{}", std::process::id()));
             copy(&mut Command::new("cp"), &made.data, &part)?;
-            // Of two that were made at once, the first one stays: nobody finds half a template.
+            // If two processes create the template at once, the first rename wins. No process ever sees a partial template.
             if let Err(error) = std::fs::rename(&part, &data)
                 && !data.exists()
             {
@@ -65,7 +66,7 @@ impl Template {
         Ok(Self { data, user: RunAs::resolve(user)?, _sandbox: None })
     }
 
-    /// Makes a template, whose system identifier no other one has.
+    /// Creates a template with a unique system identifier.
     pub(crate) fn make(postgres_dir: &Path, user: Option<&str>) -> Result<Self> {
         let options = SandboxOptions {
             keep: false,
@@ -74,7 +75,7 @@ impl Template {
         };
         let sandbox = Sandbox::new(&options)?;
         let data = sandbox.root().join("data");
-        // What a power cut would take from a throw-away directory is of no interest here.
+        // A temporary directory does not need to survive a power failure.
         sandbox.run(None, "initdb", |command| {
             command.arg("--pgdata").arg(&data);
             command.args([
@@ -96,14 +97,14 @@ impl Template {
     }
 }
 
-/// Copies a data directory with its owner.
+/// Copies a data directory and preserves its owner.
 fn copy(cp: &mut Command, data: &Path, target: &Path) -> Result<()> {
     let cp = cp.args(["-a", "--reflink=auto"]).arg(data).arg(target).current_dir("/");
     super::sandbox::run_to_end("cp", Path::new("cp"), cp).map(drop)
 }
 
-/// Runs statements on a data directory without starting a server. Errors never quote a statement:
-/// it may set a password.
+/// Runs statements on a data directory without starting a server. Errors never quote a statement, because it may set a
+/// password.
 pub(crate) fn single_user(sandbox: &Sandbox, data: &Path, statements: &[String]) -> Result<()> {
     let path = sandbox.postgres().program("postgres");
     let mut command = sandbox.command(None, &path);
@@ -117,7 +118,7 @@ pub(crate) fn single_user(sandbox: &Sandbox, data: &Path, statements: &[String])
     let mut child = command.spawn().map_err(DemoError::io("run", &path))?;
     if let Some(mut stdin) = child.stdin.take() {
         for statement in statements {
-            // A newline ends a statement here, so one inside it must go.
+            // In single-user mode a newline ends a statement, so replace newlines inside it.
             let line = statement.replace('\n', " ") + "\n";
             stdin.write_all(line.as_bytes()).map_err(DemoError::io("write to", &path))?;
         }

@@ -1,12 +1,12 @@
-//! The user that PostgreSQL and the daemons run as: oneself, or another one when root. Must never
-//! run PostgreSQL as root, which refuses.
+//! The user that PostgreSQL and the daemons run as: the current user, or another user if the current user is root. PostgreSQL
+//! refuses to run as root.
 
 use super::error::{DemoError, Result};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Whom the cluster's processes run as.
+/// The user that the cluster's processes run as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunAs {
     other: Option<Other>,
@@ -21,7 +21,7 @@ struct Other {
 }
 
 impl RunAs {
-    /// Returns oneself, or, for root, `name` (`postgres` if not given).
+    /// Returns the current user. If the current user is root, returns `name`, which defaults to `postgres`.
     pub fn resolve(name: Option<&str>) -> Result<Self> {
         if !rustix::process::geteuid().is_root() {
             return Ok(Self { other: None });
@@ -35,8 +35,8 @@ impl RunAs {
         }
     }
 
-    /// Makes `command` run as this user. Supplementary groups are dropped with root's rights: the
-    /// standard library does so whenever root sets a user.
+    /// Makes `command` run as this user. Root's supplementary groups are dropped as well: the standard library does so whenever
+    /// root sets a user.
     pub fn apply<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         if let Some(other) = &self.other {
             command.uid(other.uid).gid(other.gid);
@@ -45,8 +45,7 @@ impl RunAs {
         command
     }
 
-    /// Makes a command that runs `program` as this user in the network namespace at `namespace`,
-    /// which takes root.
+    /// Returns a command that runs `program` as this user in the network namespace at `namespace`. Requires root.
     pub fn command_in(&self, namespace: &Path, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", namespace.display()));
@@ -59,7 +58,7 @@ impl RunAs {
         command
     }
 
-    /// Gives `path` to this user.
+    /// Makes this user the owner of `path`.
     pub fn own(&self, path: &Path) -> Result<()> {
         match &self.other {
             Some(other) => std::os::unix::fs::chown(path, Some(other.uid), Some(other.gid))
@@ -68,7 +67,7 @@ impl RunAs {
         }
     }
 
-    /// Returns true if the processes run as somebody else than oneself.
+    /// Returns true if the processes run as a user other than the current one.
     pub fn is_other(&self) -> bool {
         self.other.is_some()
     }

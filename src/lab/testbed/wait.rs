@@ -1,9 +1,9 @@
-//! Waiting with a deadline. The only place of the harness that sleeps: what it waits for happens in
-//! other processes, which send no event here.
+//! Waiting with a deadline. This is the only place where the harness sleeps. It must poll, because the awaited events happen in
+//! other processes, which send no notification.
 
 use std::time::{Duration, Instant};
 
-/// Short against everything that is awaited, long against what one look costs.
+/// The poll interval. It is short compared with any awaited event, and long compared with the cost of one poll.
 const POLL: Duration = Duration::from_millis(15);
 
 /// How long to wait.
@@ -24,18 +24,19 @@ impl Deadline {
         Self { start: Instant::now(), within }
     }
 
-    /// Returns how much of it is over.
+    /// Returns the time since the deadline was set.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// Returns true once it has passed.
+    /// Returns true once the deadline has passed.
     pub fn has_passed(&self) -> bool {
         self.start.elapsed() >= self.within
     }
 }
 
-/// Looks until there is something, or the deadline has passed; at least once. The error is what was seen last instead.
+/// Calls `look` at least once, and repeats until it succeeds or the deadline has passed. The error is the last state that was
+/// seen.
 pub(crate) fn poll<T>(deadline: Deadline, mut look: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     loop {
         match look() {

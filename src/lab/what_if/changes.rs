@@ -1,5 +1,5 @@
-//! Owns what is to be different: configuration keys under their own names, and members that are silent,
-//! slow or gone. It must never accept what it then ignores.
+//! The requested changes: configuration keys under their usual names, and members that are silent, slow or removed. This module
+//! must never accept a change and then ignore it.
 
 use crate::config::{ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, read_duration, read_size};
 use crate::core::Nanos;
@@ -7,10 +7,10 @@ use crate::events::{MemberId, Settings};
 use crate::simulator::ScenarioMember;
 use crate::text::closest;
 
-/// A key, of all members or of one.
+/// A change of one key, for all members or for one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
-    /// The member it is about; `None`: all.
+    /// The member that the change applies to, or `None` for all members.
     pub(super) member: Option<String>,
     /// The key, as the configuration names it.
     pub(super) key: &'static str,
@@ -22,32 +22,32 @@ pub(super) struct Change {
 pub(super) enum Value {
     Length(Nanos),
     Number(u32),
-    /// A size; `None`: no limit.
+    /// A size, or `None` for no limit.
     Bytes(Option<u64>),
-    /// Yes or no: automatic, votes.
+    /// A boolean: automatic mode, or whether the member votes.
     Flag(bool),
 }
 
-/// All that is to be different.
+/// All requested changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
     pub(super) keys: Vec<Change>,
-    /// Members whose messages nobody gets.
+    /// Members whose messages are dropped.
     pub(super) dropped: Vec<String>,
-    /// Members whose messages take longer.
+    /// Members whose messages are delayed.
     pub(super) delayed: Vec<(String, Nanos)>,
-    /// Members that are not there.
+    /// Members that are removed from the cluster.
     pub(super) removed: Vec<String>,
-    /// As it was asked, for people.
+    /// The changes as the user wrote them, for display.
     pub(super) asked: Vec<String>,
 }
 
-/// How a key is written, and what it is about.
+/// The type of a key's value, and the setting that the key refers to.
 #[derive(Clone, Copy)]
 pub(super) enum Form {
-    /// A length of time: which setting it is, and where a configuration has it.
+    /// A duration, with accessors for the field in the settings and in a configuration.
     Length(fn(&mut Settings) -> &mut Nanos, fn(&Config) -> Nanos),
-    /// How long a probe may take, which no setting tells.
+    /// A probe timeout, which is not part of the recorded settings.
     Timeout(fn(&Config) -> Nanos),
     Attempts,
     Priority,
@@ -56,7 +56,7 @@ pub(super) enum Form {
     Votes,
 }
 
-/// Every key that decisions, or the probes they rest on, depend on.
+/// Every key that affects decisions, or the probes on which decisions are based.
 pub(super) const KEYS: [(&str, Form); 18] = [
     ("heartbeat.interval", Form::Length(|s| &mut s.heartbeat_interval, |c| c.heartbeat.interval)),
     ("heartbeat.timeout", Form::Timeout(|c| c.heartbeat.timeout)),
@@ -85,12 +85,12 @@ pub(super) const KEYS: [(&str, Form); 18] = [
 ];
 
 impl Changes {
-    /// Reads `KEY=VALUE` texts, for a cluster of these members.
+    /// Parses `KEY=VALUE` arguments for a cluster with these members.
     pub(super) fn parse(texts: &[String], members: &[&str]) -> Result<Self, String> {
         let mut changes = Self { asked: texts.to_vec(), ..Self::default() };
         for text in texts {
             let (key, value) = text.split_once('=').ok_or_else(|| {
-                format!("{text:?} is no change; write KEY=VALUE, such as lease.duration=8s")
+                format!("{text:?} is not a valid change; write KEY=VALUE, such as lease.duration=8s")
             })?;
             let (key, value) = (key.trim(), value.trim());
             let member = |name: &str| known(name, members);
@@ -100,7 +100,7 @@ impl Changes {
                 "delay" => {
                     let (name, length) = value
                         .split_once(':')
-                        .ok_or_else(|| format!("delay={value} names no length; write delay=NAME:300ms"))?;
+                        .ok_or_else(|| format!("delay={value} has no duration; write delay=NAME:300ms"))?;
                     changes.delayed.push((member(name)?, read_duration(length)?));
                 }
                 _ => changes.keys.push(one(key, value, members)?),
@@ -110,30 +110,28 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Refuses two values of one key.
+    /// Rejects two different values for one key.
     fn contradict(&self) -> Result<(), String> {
         for (at, change) in self.keys.iter().enumerate() {
             let other = self.keys[..at].iter().find(|c| (&c.member, c.key) == (&change.member, change.key));
             if other.is_some_and(|other| other.value != change.value) {
-                return Err(format!("{} is given two values; name one", change.key));
+                return Err(format!("{} is given two different values; specify only one", change.key));
             }
         }
         Ok(())
     }
 
-    /// Refuses what is to be done to a member that is not there.
+    /// Rejects dropping or delaying the messages of a removed member.
     pub(super) fn is_there(&self) -> Result<(), String> {
         let named = self.dropped.iter().chain(self.delayed.iter().map(|(name, _)| name));
         match named.into_iter().find(|name| self.removed.contains(name)) {
             None => Ok(()),
-            Some(name) => {
-                Err(format!("{name} is to be removed: what it says can't be dropped or delayed as well"))
-            }
+            Some(name) => Err(format!("cannot both remove {name} and drop or delay its messages")),
         }
     }
 
-    /// Takes over what a configuration file says, for members that were recorded with these settings. Who is not in it is
-    /// removed.
+    /// Takes the changes from a configuration file, for a cluster that was recorded with `settings`. Members that are not in
+    /// the file are removed.
     pub(super) fn take_config(&mut self, config: &Config, settings: &Settings) -> Result<(), String> {
         let names: Vec<&str> = settings.members.iter().map(|m| m.name.as_str()).collect();
         let members = config.membership.members();
@@ -142,8 +140,8 @@ impl Changes {
             let was = settings.members.iter().find(|m| m.name == member.name);
             if was.is_some_and(|was| was.witness != (member.role == MemberRole::Witness)) {
                 return Err(format!(
-                    "member.role: {} had another role in these logs, and what it would have done in this one is not known; \
-                     leave it as it was",
+                    "member.role: {} had a different role in these logs, and its behavior in the new role cannot be \
+                     derived; keep the recorded role",
                     member.name
                 ));
             }
@@ -159,7 +157,7 @@ impl Changes {
                 Form::Mode => Value::Flag(config.failover.mode == FailoverMode::Automatic),
                 Form::Votes => continue,
             };
-            // Priorities differ from member to member; all else is the same in each one's file.
+            // Priorities differ from member to member. All other keys are the same in every member's file.
             let member = matches!(form, Form::Priority).then(|| config.node.name.clone());
             self.keys.push(Change { member, key, value });
         }
@@ -174,7 +172,7 @@ impl Changes {
         self.keys.iter().filter(move |c| c.member.as_deref().is_none_or(|name| name == member))
     }
 
-    /// Returns the value of a key for a member, if it is to be another one.
+    /// Returns the new value of a key for a member, if the key is changed.
     pub(super) fn value(&self, member: &str, key: &str) -> Option<Value> {
         self.of(member).filter(|c| c.key == key).last().map(|c| c.value)
     }
@@ -203,7 +201,7 @@ impl Changes {
         }
     }
 
-    /// Returns how long a probe may take, if it is to be something else.
+    /// Returns the new probe timeout, if it is changed.
     pub(super) fn probe_timeout(&self) -> Option<Nanos> {
         self.keys.iter().rev().find_map(|change| match change.value {
             Value::Length(length) if change.key.ends_with(".timeout") => Some(length),
@@ -211,7 +209,7 @@ impl Changes {
         })
     }
 
-    /// Changes a member of a simulation.
+    /// Applies the changes to a simulated member.
     pub(super) fn apply_to_member(&self, name: &str, member: &mut ScenarioMember) {
         if let Some(Value::Flag(automatic)) = self.value(name, "failover.mode") {
             member.automatic = automatic;
@@ -224,7 +222,7 @@ impl Changes {
         }
     }
 
-    /// Returns the numbers of members by name.
+    /// Returns the IDs of the members with these names.
     pub(super) fn ids(names: &[String], settings: &Settings) -> Vec<MemberId> {
         settings.ids().filter(|m| names.iter().any(|n| n == settings.name(*m))).collect()
     }
@@ -236,10 +234,10 @@ fn known(name: &str, members: &[&str]) -> Result<String, String> {
     }
     let meant =
         closest(name, members.iter().copied()).map_or(String::new(), |m| format!("; did you mean {m:?}?"));
-    Err(format!("{name:?} is no member of this cluster, which has {}{meant}", members.join(", ")))
+    Err(format!("{name:?} is not a member of this cluster; the members are {}{meant}", members.join(", ")))
 }
 
-/// Whether a key is written so: in full, or by its last word.
+/// Returns whether `text` names the key, either in full or by its last component.
 fn is_named(key: &str, text: &str) -> bool {
     key == text || key.rsplit('.').next() == Some(text)
 }
@@ -251,7 +249,8 @@ fn one(key: &str, text: &str, members: &[&str]) -> Result<Change, String> {
     let (key, form) = match found.as_slice() {
         [one] => *one,
         [] => {
-            // `node7.failover.priority`, or `node7.priority`: the key is right, the name is not. `failovr.priority` is a key.
+            // In `node7.failover.priority` or `node7.priority`, the key is correct and the member name is wrong. In
+            // `failovr.priority`, the key is wrong.
             let sections = || KEYS.iter().filter_map(|(k, _)| k.split('.').next());
             if let Some((name, rest)) = named.split_once('.')
                 && KEYS.iter().any(|(k, _)| is_named(k, rest))
@@ -264,27 +263,29 @@ fn one(key: &str, text: &str, members: &[&str]) -> Result<Change, String> {
             let meant = closest(named, words).map_or(String::new(), |k| format!("; did you mean {k:?}?"));
             let keys: Vec<&str> = KEYS.iter().map(|(k, _)| *k).collect();
             let keys = keys.join(", ");
-            return Err(format!("{named:?} is no key that decisions depend on{meant}; those are {keys}"));
+            return Err(format!(
+                "{named:?} is not a key that affects decisions{meant}; valid keys are {keys}"
+            ));
         }
         several => {
             let names: Vec<&str> = several.iter().map(|(k, _)| *k).collect();
-            return Err(format!("{named:?} may be any of {}; write it in full", names.join(", ")));
+            return Err(format!("{named:?} is ambiguous; write one of {}", names.join(", ")));
         }
     };
     let whose = matches!(form, Form::Mode | Form::Priority | Form::Votes);
     if member.is_some() && !whose {
-        return Err(format!("{key} is the same for all members; leave out the member's name"));
+        return Err(format!("{key} is the same for all members; omit the member's name"));
     }
     let number = |max: u32| match text.parse::<u32>() {
         Ok(n) if n <= max => Ok(Value::Number(n)),
-        _ => Err(format!("{key}={text}: write a whole number up to {max}")),
+        _ => Err(format!("{key}={text}: the value must be an integer of at most {max}")),
     };
     let value = match form {
         Form::Length(..) | Form::Timeout(_) => {
             Value::Length(read_duration(text).map_err(|why| format!("{key}={text}: {why}"))?)
         }
         Form::Attempts => match number(ATTEMPTS_MAX)? {
-            Value::Number(0) => return Err(format!("{key}=0: write at least 1")),
+            Value::Number(0) => return Err(format!("{key}=0: the value must be at least 1")),
             value => value,
         },
         Form::Priority => number(PRIORITY_MAX)?,
@@ -293,9 +294,11 @@ fn one(key: &str, text: &str, members: &[&str]) -> Result<Change, String> {
         Form::Mode => match text {
             "automatic" => Value::Flag(true),
             "manual" => Value::Flag(false),
-            _ => return Err(format!("{key}={text}: write automatic or manual")),
+            _ => return Err(format!("{key}={text}: the value must be automatic or manual")),
         },
-        Form::Votes => Value::Flag(text.parse().map_err(|_| format!("{key}={text}: write true or false"))?),
+        Form::Votes => {
+            Value::Flag(text.parse().map_err(|_| format!("{key}={text}: the value must be true or false"))?)
+        }
     };
     Ok(Change { member, key, value })
 }

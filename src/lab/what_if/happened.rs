@@ -1,5 +1,5 @@
-//! Owns what happened in an incident, as the record has it, in the measures of the modelled rows beside it. It must never
-//! tell what nobody recorded.
+//! The recorded course of an incident, in the same measures as the modelled rows next to it. This module must never report
+//! anything that was not recorded.
 
 use super::struck::{Struck, log_of};
 use super::window::Window;
@@ -14,20 +14,21 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Happened {
     pub(super) promoted: Option<String>,
-    /// From the fault until it was announced, at least, nanoseconds: the fault struck before its first sign.
+    /// The lower bound of the time from the fault until the new primary was announced, in nanoseconds. The fault occurred
+    /// before its first symptom.
     pub(super) after_min_ns: Option<u64>,
-    /// At most: it struck after the primary was last well; `None`: not known.
+    /// The upper bound of that time, or `None` if it is unknown. The fault occurred after the primary was last seen healthy.
     pub(super) after_max_ns: Option<u64>,
-    /// Bytes lost at least, of what the old primary was heard to have written.
+    /// The minimum number of bytes lost, based on the last WAL position that the old primary reported.
     pub(super) lost_bytes_min: Option<u64>,
-    /// Bytes lost at most; `None`: the logs do not tell where the old primary's WAL ended.
+    /// The maximum number of bytes lost, or `None` if the logs do not show where the old primary's WAL ended.
     pub(super) lost_bytes_max: Option<u64>,
-    /// Whether the primary was fenced while it ran; `None`: its log does not tell.
+    /// Whether the primary was fenced while it was running, or `None` if its log does not show this.
     pub(super) fenced: Option<bool>,
 }
 
 impl Happened {
-    /// Takes it from the page of an incident, and from what struck the primary, if that was inferred.
+    /// Builds the summary from the report on an incident, and from the primary's fault if that was inferred.
     pub(super) fn of(
         logs: &[Gathered],
         incident: &Incident,
@@ -39,7 +40,8 @@ impl Happened {
         let own = page.primary.as_ref().and_then(|name| log_of(logs, name, incident.began));
         let own = own.filter(|log| window.touches(log));
         let after_min_ns = since(struck.map_or(incident.began, |struck| struck.latest));
-        // A primary that was not cut off wrote until it was struck: for so long nobody could write, and the page says so.
+        // A primary that was not isolated accepted writes until the fault. In that case the time since the fault equals the
+        // write outage in the report.
         let wrote_until_then = struck.is_some_and(|struck| match struck.fault {
             Fault::KillHost { .. } | Fault::FreezePostgres { .. } => true,
             Fault::Split { .. } => own.is_none(),
@@ -60,8 +62,8 @@ impl Happened {
     }
 }
 
-/// Whether the primary was fenced while it took writes, as its daemon saw; what is done about a postmaster that had ended by
-/// itself is no fence of a primary.
+/// Returns whether the primary was fenced while it accepted writes, according to its daemon. Cleaning up after a postmaster
+/// that had already exited does not count.
 fn fenced(logs: &[Gathered], incident: &Incident) -> Option<bool> {
     let until = incident.taken_over_at(logs).unwrap_or(i64::MAX);
     let ended = Event::Observed(Observation::PostmasterGone { sealed: false });
@@ -75,7 +77,7 @@ fn fenced(logs: &[Gathered], incident: &Incident) -> Option<bool> {
     if first.record.event == ended || first.deed.what == What::Fence(Some(FenceReason::SwitchedOver)) {
         return Some(false);
     }
-    // Behind a start of the daemon, the fence may be of what a crash had left.
+    // After a start of the daemon, the fence may only have cleaned up after a crash.
     let (log, fence) = (&logs[mark.log], kept(logs, *mark).record.seq);
     let started = log.kept[..mark.kept].iter().rfind(|k| k.deed.what == What::Started).map(|k| k.record.seq);
     let since = |seq: Seq| started.is_none_or(|started| started < seq) && seq < fence;

@@ -1,5 +1,5 @@
-//! Owns the modelled part: a simulated cluster made after the logs, with the fault that the record shows,
-//! played under the recorded and under the changed configuration. It must say what it could not infer.
+//! The modelled part: a simulated cluster that is built from the logs and gets the fault that the logs show. It is run with
+//! both the recorded and the changed configuration. This module must report what it could not infer.
 
 use super::changes::Changes;
 use super::struck::{Struck, log_of};
@@ -11,17 +11,18 @@ use crate::lab::in_order::all_in_order;
 use crate::simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
 use serde::Serialize;
 
-/// When the fault strikes: every simulated cluster has found its primary by then.
+/// The time of the fault. Every simulated cluster has a primary by then.
 const FAULT_AT_MS: u64 = 20_000;
-/// How long a simulation goes on after the fault, besides what leases and time-outs take.
+/// How long a simulation continues after the fault, in addition to the time for leases and timeouts.
 const AFTER_MS: u64 = 30_000;
-/// A fault that lasted longer is taken to last for good: whatever would come of it has come by then.
+/// A fault that lasted longer than this is treated as permanent, because all of its effects have occurred by then.
 const LASTS_MS_MAX: u64 = 300_000;
-/// So long before the fault a pause is asked for: all members hold it by then.
+/// A pause is requested this long before the fault, so that all members have accepted it in time.
 const PAUSED_BEFORE_MS: u64 = 3_000;
-/// The longest that a standby takes in nothing before the fault: before that, the cluster finds its primary.
+/// The longest time before the fault during which a standby receives no WAL. The cluster needs the time before that to elect
+/// its primary.
 const LAG_MS_MAX: u64 = 15_000;
-/// Average length of a simulated write, bytes.
+/// The average size of a simulated write, in bytes.
 const WRITE_BYTES: u64 = 8_224;
 
 /// A cluster and a fault, as inferred from logs.
@@ -29,40 +30,41 @@ const WRITE_BYTES: u64 = 8_224;
 pub(super) struct Model {
     scenario: Scenario,
     names: Vec<String>,
-    /// What all members have in common.
+    /// The settings that all members have in common.
     settings: Settings,
     pub(super) struck: Struck,
 }
 
-/// What came of all seeds.
+/// The results over all seeds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Outcomes {
     pub(super) runs: u64,
-    /// Of them, those in which somebody took over.
+    /// The number of runs in which a member took over.
     pub(super) promoted: u64,
-    /// Those in which the primary was fenced while it took writes.
+    /// The number of runs in which the primary was fenced while it accepted writes.
     pub(super) fenced: u64,
-    /// Those at whose end nobody takes writes.
+    /// The number of runs that ended with no member accepting writes.
     pub(super) without_primary: u64,
-    /// Who took over most often.
+    /// The member that took over most often.
     pub(super) who: Option<String>,
-    /// From the fault until somebody had taken over: median, nanoseconds.
+    /// The median time from the fault until a member had taken over, in nanoseconds.
     pub(super) median_ns: Option<u64>,
     pub(super) longest_ns: Option<u64>,
-    /// Bytes that the old primary had and the new one lacked: median.
+    /// The median number of bytes that the old primary had and the new primary lacked.
     pub(super) lost_median_bytes: Option<u64>,
     pub(super) lost_most_bytes: Option<u64>,
 }
 
 impl Model {
-    /// Infers cluster, lag, delays and fault from the logs of an incident.
+    /// Infers the cluster, the replication lag, the delays and the fault from the logs of an incident.
     pub(super) fn of(
         logs: &[Gathered],
         incident: &Incident,
         pause: Option<&Pause>,
         delay: Option<Nanos>,
     ) -> Result<Self, String> {
-        let settings = logs.iter().find_map(Gathered::settings).ok_or("no log names its settings")?;
+        let settings =
+            logs.iter().find_map(Gathered::settings).ok_or("no log records the cluster's settings")?;
         let names: Vec<String> = settings.members.iter().map(|m| m.name.clone()).collect();
         let missing: Vec<&str> = names
             .iter()
@@ -71,7 +73,7 @@ impl Model {
             .filter(|name| *name != settings.name(incident.about.0))
             .collect();
         if !missing.is_empty() {
-            return Err(format!("the log of {} is not at hand", missing.join(", ")));
+            return Err(format!("the event log of {} is missing", missing.join(", ")));
         }
         let struck = Struck::of(logs, incident, settings, pause)?;
         let members = settings
@@ -117,7 +119,7 @@ impl Model {
         Ok(Self { scenario, names, settings: settings.clone(), struck })
     }
 
-    /// Returns the model under another configuration.
+    /// Returns the model with the changed configuration.
     pub(super) fn changed(&self, changes: &Changes) -> Result<Self, String> {
         let mut model = self.clone();
         let scenario = &mut model.scenario;
@@ -154,7 +156,9 @@ impl Model {
     fn remove(&mut self, name: &str) -> Result<(), String> {
         let Some(at) = self.names.iter().position(|n| n == name) else { return Ok(()) };
         if at == usize::from(self.scenario.primary.0) {
-            return Err(format!("{name} was the primary: without it there is nothing to fail over from"));
+            return Err(format!(
+                "cannot remove {name}: it was the primary in this incident, so there would be nothing to fail over from"
+            ));
         }
         self.names.remove(at);
         let scenario = &mut self.scenario;
@@ -170,7 +174,7 @@ impl Model {
                 }
                 true
             }
-            // Without the one that was named, the best placed takes over.
+            // If the switchover target is removed, the best placed standby takes over.
             Fault::SwitchOver { at, to, .. } => {
                 *to = to.filter(|to| *to != gone);
                 to.iter_mut().chain([at]).for_each(shift);
@@ -193,7 +197,7 @@ impl Model {
         Ok(())
     }
 
-    /// Plays all seeds, on two threads.
+    /// Runs all seeds, on two threads.
     pub(super) fn play(&self, seeds: u64) -> Outcomes {
         let one = |seed| {
             let scenario = Scenario { seed, ..self.scenario.clone() };
@@ -210,7 +214,7 @@ impl Model {
         let wins = |at: usize| {
             trials.iter().filter(|t| t.promoted.is_some_and(|(m, _)| usize::from(m.0) == at)).count()
         };
-        // What is left of a postmaster that ended by itself is fenced, too.
+        // The processes that a crashed postmaster leaves behind are also fenced. That does not count.
         let ran = !matches!(self.struck.fault, Fault::KillPostgres { .. });
         let who = (0..self.names.len()).filter(|at| wins(*at) > 0).max_by_key(|at| wins(*at));
         Outcomes {
@@ -227,7 +231,7 @@ impl Model {
     }
 }
 
-/// Long enough to see what becomes of the primary when the fault is over.
+/// Returns an end time late enough to show what happens to the primary after the fault is over.
 fn end_at_ms(struck: &Struck, timings: &Timings) -> u64 {
     let lasts_ms = match struck.fault {
         Fault::Split { for_ms, .. }
@@ -240,7 +244,7 @@ fn end_at_ms(struck: &Struck, timings: &Timings) -> u64 {
     FAULT_AT_MS + lasts_ms.unwrap_or(0) + 3 * timings.lease_ms + AFTER_MS
 }
 
-/// The probe's deadline is no setting that decisions read: the longest unanswered probe shows it.
+/// The probe timeout is not among the recorded settings, so infer it from the longest unanswered probe.
 fn probe_ms(logs: &[Gathered]) -> u64 {
     let unanswered = logs.iter().flat_map(|log| &log.glances).filter(|g| !g.answered);
     unanswered.map(|g| g.took.as_millis()).max().filter(|ms| *ms >= 100).unwrap_or(1_000)
@@ -266,7 +270,7 @@ fn timings_of(s: &Settings, probe_ms: u64) -> Timings {
     }
 }
 
-/// The primary's WAL per second, as writes of the simulator's average length.
+/// Converts the primary's WAL rate into an interval between writes of the simulator's average size.
 fn write_every_ms(logs: &[Gathered], incident: &Incident) -> u64 {
     let probes = logs.iter().flat_map(|log| log.probes(incident.about.0));
     let seen = probes.filter_map(|(at, g)| Some((at, g.lsn?)));
@@ -278,8 +282,8 @@ fn write_every_ms(logs: &[Gathered], incident: &Incident) -> u64 {
     (ms * WRITE_BYTES).checked_div(bytes).unwrap_or(10_000).clamp(10, 10_000)
 }
 
-/// Standbys that were behind the winner when all stood still took in nothing for a while before: for as long as the
-/// primary took to write what they lack.
+/// Returns faults that reproduce the replication lag. A standby that was behind the winner at the freeze receives no WAL for a
+/// period before the fault. That period is the time that the primary needed to write the missing WAL.
 fn lagging(
     logs: &[Gathered],
     incident: &Incident,
@@ -301,7 +305,7 @@ fn lagging(
     let behind = all.iter().filter(|(_, at)| *at < best);
     behind
         .map(|(member, at)| {
-            // Writes come at intervals: within two of them there is one for certain.
+            // Writes occur at intervals, and two intervals always contain at least one write.
             let writes = best.lsn.bytes_since(at.lsn) / WRITE_BYTES + 2;
             let before_ms = writes.saturating_mul(write_every_ms).min(LAG_MS_MAX);
             let fault = Fault::LagStandby { member: *member, for_ms: before_ms + AFTER_MS };

@@ -1,4 +1,4 @@
-//! Owns the answer about one incident: what happened, what would have, and whether that is worse.
+//! The result for one incident: what happened, what would have happened, and whether that is worse.
 
 use super::changes::Changes;
 use super::happened::Happened;
@@ -11,66 +11,67 @@ use crate::analysis::span;
 use crate::core::Nanos;
 use serde::Serialize;
 
-/// A take-over this much later, and by this share, counts as worse: less is the simulator's noise.
+/// A takeover counts as worse if it is later by both this time and this percentage. Smaller differences are simulation noise.
 const LATER_NANOS: u64 = 100_000_000;
 const LATER_PERCENT: u64 = 10;
-/// A model whose take-over comes so much earlier or later than the recorded one, and by more than this share of it, is not
-/// like the record: less is when in a heartbeat the fault struck.
+/// The model does not match the record if its takeover time differs by more than both this time and this percentage. Smaller
+/// differences depend on when the fault occurred within a heartbeat interval.
 const ALIKE_NANOS: u64 = 1_000_000_000;
 const ALIKE_PERCENT: u64 = 50;
-/// More bytes at risk than this count as worse: a write more or less is the simulator's noise.
+/// An increase in lost bytes beyond this counts as worse. A difference of one write is simulation noise.
 const MORE_BYTES: u64 = 65_536;
 
-/// In what the changed configuration does worse.
+/// A way in which the changed configuration is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Worse {
-    /// Nobody, or more seldom somebody, takes over.
+    /// A member takes over less often, or never.
     NoTakeOver,
-    /// Nobody can write any more, or more seldom somebody.
+    /// The cluster ends up without a writable primary more often.
     NoPrimary,
-    /// Somebody takes over where the primary had stayed.
+    /// A member takes over although the primary had kept its role.
     FalseFailover,
-    /// The primary is fenced where it had stayed.
+    /// The primary is fenced although it had kept its role.
     Fenced,
     Later,
     /// More bytes are lost.
     MoreLost,
 }
 
-/// The answer.
+/// The result for one incident.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Asked {
     /// The incident's number among those of its logs.
     pub(super) number: usize,
-    /// Common time of its first sign, nanoseconds since 1970.
+    /// The time of the incident's first symptom on the common time scale, in nanoseconds since 1970.
     pub(super) began_ns: i64,
     /// The incident, in one sentence.
     pub(super) headline: String,
     pub(super) happened: Happened,
-    /// Recorded part, one member after the other.
+    /// The recorded part, with one entry per member.
     pub(super) recorded: Vec<Recorded>,
-    /// The fault of the modelled part, in words.
+    /// A description of the fault in the modelled part.
     pub(super) fault: Option<String>,
-    /// Modelled, under the configuration of the record: shows how far the model is to be trusted.
+    /// The model's results with the recorded configuration. They show how far the model can be trusted.
     pub(super) modelled_as_recorded: Option<Outcomes>,
-    /// Modelled, under the changed one.
+    /// The model's results with the changed configuration.
     pub(super) modelled_what_if: Option<Outcomes>,
     pub(super) not_modelled: Option<String>,
-    /// Why the model tells nothing of this incident, though it was played: it does not come out as the record.
+    /// Set if the model was run but does not reproduce the record, so that it says nothing about this incident. The text
+    /// describes the mismatch.
     pub(super) not_reproduced: Option<String>,
-    /// In what the changed configuration does worse; empty too where that is not known.
+    /// The ways in which the changed configuration is worse. The list is also empty if that is unknown.
     pub(super) worse: Vec<Worse>,
 }
 
 impl Asked {
-    /// Returns whether there is no answer: nothing was modelled, or the model is not like the record.
+    /// Returns whether there is no answer, because nothing was modelled or the model does not reproduce the record.
     pub(super) const fn is_unknown(&self) -> bool {
         self.modelled_what_if.is_none() || self.not_reproduced.is_some()
     }
 }
 
-/// Answers.
+/// Evaluates the changes for one incident.
 pub(super) fn ask(
     logs: &[Gathered],
     incident: &Incident,
@@ -81,7 +82,7 @@ pub(super) fn ask(
     runs: u64,
 ) -> Result<Asked, String> {
     let mut parts = Vec::new();
-    // Of several logs of one member, the one that tells of this incident.
+    // If a member has several logs, use the one that covers this incident.
     let tells = |log: &&Gathered| {
         log.audit().member().is_some_and(|member| {
             let own = log_of(logs, member, incident.began);
@@ -92,10 +93,10 @@ pub(super) fn ask(
         parts.push(recorded(log, changes, window).map_err(|error| error.to_string())?);
     }
     let model = match page.kind {
-        Kind::FormerPrimaryRefused => Err("it tells of a former primary only".to_owned()),
-        Kind::LogsEnd => Err("these logs end before it was decided".to_owned()),
+        Kind::FormerPrimaryRefused => Err("the incident only concerns a former primary".to_owned()),
+        Kind::LogsEnd => Err("these logs end before the outcome of the incident".to_owned()),
         Kind::FailedOver if incident.taken_over_at(logs).is_none() => {
-            Err("when another took over is not in these logs".to_owned())
+            Err("these logs do not show when another member took over".to_owned())
         }
         _ => Model::of(logs, incident, page.pause.as_ref(), delay),
     };
@@ -127,23 +128,28 @@ pub(super) fn ask(
     })
 }
 
-/// Says how the model comes out, if not mostly as the record: then it tells nothing of another configuration.
+/// Describes the mismatch if most runs of the model do not reproduce the record. Such a model says nothing about another
+/// configuration.
 fn differs_from_record(kind: Kind, happened: &Happened, old: &Outcomes) -> Option<String> {
     let took_over = kind == Kind::FailedOver;
     let (record, alike) = match kind {
-        Kind::FailedOver => ("somebody took over", old.promoted),
+        Kind::FailedOver => ("a member took over", old.promoted),
         Kind::PrimaryStayed => {
-            ("the primary stayed", old.runs.saturating_sub(old.promoted + old.without_primary))
+            ("the primary kept its role", old.runs.saturating_sub(old.promoted + old.without_primary))
         }
-        _ => ("nobody took over", old.runs.saturating_sub(old.promoted)),
+        _ => ("no member took over", old.runs.saturating_sub(old.promoted)),
     };
     let differs = if alike * 2 < old.runs {
-        format!("{record}, modelled as it was in {alike} of {} simulations", old.runs)
+        format!("{record}, but this happened in only {alike} of {} simulations", old.runs)
     } else if !took_over {
         return None;
     } else if old.who != happened.promoted {
-        let name = |who: &Option<String>| who.clone().unwrap_or_else(|| "nobody".to_owned());
-        format!("{} took over, modelled as it was mostly {}", name(&happened.promoted), name(&old.who))
+        let name = |who: &Option<String>| who.clone().unwrap_or_else(|| "no member".to_owned());
+        format!(
+            "{} took over, but in the simulations it was mostly {}",
+            name(&happened.promoted),
+            name(&old.who)
+        )
     } else {
         let (modelled, least) = old.median_ns.zip(happened.after_min_ns)?;
         let most = happened.after_max_ns.unwrap_or(least);
@@ -155,17 +161,17 @@ fn differs_from_record(kind: Kind, happened: &Happened, old: &Outcomes) -> Optio
             return None;
         }
         let [recorded, modelled] = [recorded, modelled].map(length);
-        format!("it took {recorded}, modelled as it was {modelled}")
+        format!("the takeover took {recorded}, but in the simulations it took {modelled}")
     };
-    Some(format!("the model does not come out as the record: there {differs}"))
+    Some(format!("the model does not reproduce the recorded incident: {differs}"))
 }
 
-/// A length of time in words.
+/// Formats a duration.
 pub(super) fn length(nanos: u64) -> String {
     span(i64::try_from(nanos).unwrap_or(i64::MAX))
 }
 
-/// Like is compared with like: model with model, in as many runs.
+/// Compares like with like: two models with the same number of runs.
 fn worse(kind: Kind, old: &Outcomes, new: &Outcomes) -> Vec<Worse> {
     let mut worse = Vec::new();
     let stayed = kind == Kind::PrimaryStayed;
@@ -177,7 +183,7 @@ fn worse(kind: Kind, old: &Outcomes, new: &Outcomes) -> Vec<Worse> {
     } else if new.without_primary > old.without_primary {
         worse.push(Worse::NoPrimary);
     }
-    // Who is replaced, or never writes again, was fenced, too.
+    // A primary that is replaced, or that never accepts writes again, was also fenced. Do not report that twice.
     if stayed && worse.is_empty() && new.fenced > old.fenced {
         worse.push(Worse::Fenced);
     }
@@ -256,14 +262,14 @@ mod tests {
             ("node2", 4_000, None),
             ("node2", 2_400, None),
             ("node2", 6_800, None),
-            ("node3", 4_000, Some("there node2 took over, modelled as it was mostly node3")),
-            ("node2", 1_400, Some("there it took 3.500 s, modelled as it was 1.400 s")),
-            ("node2", 7_000, Some("there it took 4.600 s, modelled as it was 7.000 s")),
+            ("node3", 4_000, Some("node2 took over, but in the simulations it was mostly node3")),
+            ("node2", 1_400, Some("the takeover took 3.500 s, but in the simulations it took 1.400 s")),
+            ("node2", 7_000, Some("the takeover took 4.600 s, but in the simulations it took 7.000 s")),
         ] {
             let (who, median_ns) = (Some(who.to_owned()), Some(median_ms * 1_000_000));
             let old = Outcomes { runs: 20, promoted: 20, who, median_ns, ..Outcomes::default() };
             let differs = differs_from_record(Kind::FailedOver, &happened(Some("node2"), 3_500, 4_600), &old);
-            let says = says.map(|says| format!("the model does not come out as the record: {says}"));
+            let says = says.map(|says| format!("the model does not reproduce the recorded incident: {says}"));
             assert_eq!(differs, says);
         }
     }

@@ -1,5 +1,5 @@
-//! Owns the recorded part: one member's observations under another configuration, up to its first decision
-//! that differs. It must never go on as if what follows had been observed.
+//! The recorded part: replays one member's observations with another configuration, up to the first decision that differs. It
+//! must never continue as if the later observations were still valid.
 
 use super::changes::{Changes, Value};
 use super::window::Window;
@@ -17,7 +17,7 @@ use std::fmt::Debug;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-/// Instants closer than this are the same: a timer is that late on a busy host.
+/// Times closer than this count as equal, because a timer can be this late on a busy host.
 const TOLERANCE_NANOS: u64 = 5_000_000;
 const TERMS: Terms<Event, Deadline> =
     Terms { is_of_substance, same, counterpart, passed, tolerance_nanos: TOLERANCE_NANOS };
@@ -25,43 +25,44 @@ const TERMS: Terms<Event, Deadline> =
 /// A decision that differs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Side {
-    /// Since the first sign of the incident, nanoseconds.
+    /// The time since the first symptom of the incident, in nanoseconds.
     pub(super) after_ns: i64,
     pub(super) text: String,
 }
 
-/// Which decision a margin is about.
+/// The decision that a time difference refers to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Measured {
-    /// Both sides decide the same at different times, or only one decides.
+    /// Both sides make the same decision at different times, or only one side makes a decision.
     #[default]
     Same,
-    /// They decide different things: that of the record.
+    /// The sides make different decisions, and the difference refers to the recorded one.
     Recorded,
-    /// They decide different things: that of the other configuration, which the record holds, too, but later.
+    /// The sides make different decisions, and the difference refers to the decision with the changed configuration. The record
+    /// also contains that decision, but later.
     WhatIf,
 }
 
-/// What one member's record says.
+/// The result for one member's log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Recorded {
     pub(super) member: String,
-    /// The first record that would be another, or behind which another would come; `None`: none.
+    /// The first record that would differ, or that a different record would follow. `None` if nothing differs.
     pub(super) differs_at: Option<u64>,
     pub(super) recorded: Option<Side>,
-    /// What it would have decided.
+    /// What the member would have decided.
     pub(super) what_if: Option<Side>,
-    /// How much earlier it would have decided the same, or stood by its plan, nanoseconds; negative: later.
-    /// `None`: the record does not say.
+    /// How much earlier the member would have made the same decision, or planned to run for election, in nanoseconds. A
+    /// negative value means later. `None` if the record does not show it.
     pub(super) earlier_by_ns: Option<i64>,
-    /// Which decision that is about.
+    /// The decision that `earlier_by_ns` refers to.
     pub(super) measured: Measured,
-    /// Whether that distance assumes that all it saw would have stayed the same.
+    /// Whether `earlier_by_ns` assumes that all of the member's observations would have stayed the same.
     pub(super) assumed: bool,
 }
 
-/// Feeds one log, as far as it tells of one incident.
+/// Replays the part of one log that covers one incident.
 pub(super) fn recorded(log: &Gathered, changes: &Changes, window: Window) -> Result<Recorded, ReadError> {
     let mut feed = Feed {
         changes,
@@ -101,8 +102,8 @@ pub(super) fn recorded(log: &Gathered, changes: &Changes, window: Window) -> Res
     })
 }
 
-/// Returns how much earlier something would have been decided, which of two things that is, and whether it assumes that all
-/// that was seen would have stayed the same.
+/// Returns how much earlier a decision would have been made, which of the two decisions that refers to, and whether the result
+/// assumes that all observations would have stayed the same.
 fn margin(difference: &Difference<Event>) -> (Option<i128>, Measured, bool) {
     if let Some(apart) = planned_apart(difference) {
         return (Some(apart), Measured::Same, false);
@@ -118,7 +119,7 @@ fn margin(difference: &Difference<Event>) -> (Option<i128>, Measured, bool) {
     }
 }
 
-/// A plan names the moment itself: nothing has to be waited for.
+/// An election plan contains its own start time, so two plans can be compared directly.
 fn planned_apart(difference: &Difference<Event>) -> Option<i128> {
     let planned = |told: &Option<Told<Event>>| match &told.as_ref()?.event {
         Event::Decided(Decision::ElectionPlanned { at, .. }) => Some(i128::from(at.0)),
@@ -132,16 +133,16 @@ struct Feed<'a> {
     log: &'a Gathered,
     window: Window,
     settings: Option<Settings>,
-    /// The roles as they were recorded, up to where the other configuration is in force.
+    /// The roles' recorded states, up to the point where the changed configuration takes effect.
     past: Option<States>,
     memory: StoryMemory,
     what_if: Option<WhatIf<Role>>,
     batch: Vec<Record>,
-    /// Whether members were taken away already.
+    /// Whether the removed members have already been disconnected.
     cut: bool,
-    /// Whether the record has nothing more to say of this incident.
+    /// Whether the rest of the log is irrelevant to this incident.
     is_over: bool,
-    /// The first difference in words, told while the memory stands where it happened.
+    /// The description of the first difference. It is rendered while `memory` is still at that point of the log.
     words: Option<(Option<Side>, Option<Side>)>,
 }
 
@@ -158,7 +159,8 @@ impl Feed<'_> {
         }
     }
 
-    /// Begins in the state that the record had come to; the altered side as if it had been told of its settings there.
+    /// Starts from the state that the record had reached. The altered side behaves as if it had received its new settings at
+    /// that point.
     fn begin(&mut self, states: &States) {
         let mut changed = states.view.settings.clone();
         self.changes.apply(&mut changed);
@@ -176,7 +178,7 @@ impl Feed<'_> {
         self.what_if = Some(WhatIf::new(states.roles(), altered.roles(), TERMS));
     }
 
-    /// Takes a batch from before the incident, in which nothing is different yet.
+    /// Applies a batch from before the incident, when nothing is changed yet.
     fn fold(&mut self, batch: &[Record]) {
         if self.past.is_none()
             && let Some(Event::Observed(Observation::ProcessStarted(start))) = batch.first().map(|r| &r.event)
@@ -203,7 +205,7 @@ impl Feed<'_> {
         if self.is_over {
             return;
         }
-        // A clock that is set back begins nothing anew.
+        // A clock that is set back must not restart the comparison.
         let is_past = self.what_if.is_none() && at < self.window.from;
         if is_past {
             self.fold(&batch);
@@ -231,7 +233,7 @@ impl Feed<'_> {
         }
         if let Some(settings) = &self.settings {
             for record in &batch {
-                // Told for what the memory keeps of it.
+                // The text is discarded; the call only updates `memory`.
                 let _ = tell(record, settings, &mut self.memory);
             }
         }
@@ -255,8 +257,8 @@ impl Feed<'_> {
         (side(&found.recorded, &self.settings), side(&found.altered, &changed))
     }
 
-    /// Whether a message tells that a member took over which is to be gone, or heard by nobody: from here on the others saw
-    /// what would not have been.
+    /// Returns whether a message reports a takeover by a member that is to be removed, or whose messages are to be dropped.
+    /// From that point on, the other members observed events that would not have happened.
     fn tells_what_would_not_be(&self, record: &Record) -> bool {
         let Event::Observed(Observation::MessageReceived { from, message, .. }) = &record.event else {
             return false;
@@ -272,7 +274,7 @@ impl Feed<'_> {
         term > self.window.term && changes.removed.iter().chain(&changes.dropped).any(|n| n == name)
     }
 
-    /// What the altered machines observe instead of an observation.
+    /// Returns what the altered state machines observe in place of a recorded observation.
     fn instead(&mut self, record: &Record) -> Vec<Instead<Event>> {
         let Event::Observed(observation) = &record.event else { return Vec::new() };
         let struck = self.log.common(record.seq, record.wall) >= self.window.began;
@@ -305,7 +307,7 @@ impl Feed<'_> {
             Observation::MessageReceived { from, .. } | Observation::PeerConnected { member: from, .. }
                 if struck && removed.contains(from) => {}
             Observation::MessageReceived { from, .. } if struck && dropped.contains(from) => {}
-            // Nobody heard the question.
+            // The request was dropped, so no member would have responded.
             Observation::MessageReceived { message, .. }
                 if struck && is_answer(message) && me.is_some_and(|me| dropped.contains(&me)) => {}
             Observation::MessageReceived { from, sent_by, message } => {
@@ -317,7 +319,7 @@ impl Feed<'_> {
                     let by = self.changes.delayed.iter().filter(|(n, _)| Some(n.as_str()) == name);
                     by.map(|(_, by)| by.0).sum::<u64>()
                 };
-                // What answers a question of a slow member comes later, for the question came later.
+                // A response to a delayed member's request also arrives later, because the request arrived later.
                 let asked = me.filter(|_| is_answer(&message));
                 let later_nanos = if struck { slow(from) + asked.map_or(0, slow) } else { 0 };
                 let event = Event::Observed(Observation::MessageReceived { from, sent_by, message });
@@ -328,7 +330,7 @@ impl Feed<'_> {
         out
     }
 
-    /// The others run under the changed configuration, too: what they say carries it.
+    /// The other members also run with the changed configuration, so their messages must reflect it.
     fn rewrite(&self, from: MemberId, message: &mut Message) {
         let Some(settings) = &self.settings else { return };
         let name = settings.name(from);
@@ -382,7 +384,7 @@ impl Feed<'_> {
     }
 }
 
-/// Whether a message answers one that its receiver sent.
+/// Returns whether a message is a response to a request of its receiver.
 const fn is_answer(message: &Message) -> bool {
     matches!(
         message,
@@ -404,7 +406,8 @@ fn passed(deadline: Deadline) -> (u8, Event) {
     (Actor::Clock.number(), Event::Observed(Observation::DeadlinePassed(deadline)))
 }
 
-/// Renewals, heartbeats, questions and answers bind nobody to anything that others would notice.
+/// Returns whether a decision matters for the comparison. Renewals, heartbeats, requests and responses create no commitment
+/// that other members would notice.
 fn is_of_substance(event: &Event) -> bool {
     let Event::Decided(decision) = event else { return false };
     !matches!(
@@ -425,7 +428,7 @@ fn is_of_substance(event: &Event) -> bool {
     )
 }
 
-/// Whether one decision does what the other did: to plan and to stand count whatever the moment and the term.
+/// Returns whether two decisions correspond. Election plans and candidacies correspond regardless of their time and term.
 fn counterpart(one: &Event, other: &Event) -> bool {
     match (one, other) {
         (
@@ -440,7 +443,7 @@ fn counterpart(one: &Event, other: &Event) -> bool {
     }
 }
 
-/// Whether two decisions are the same but for what merely repeats the configuration, or the time.
+/// Returns whether two decisions are the same, apart from times and from fields that only repeat the configuration.
 fn same(one: &Event, other: &Event) -> bool {
     let (Event::Decided(one), Event::Decided(other)) = (one, other) else { return false };
     match (one, other) {
@@ -453,7 +456,7 @@ fn same(one: &Event, other: &Event) -> bool {
     }
 }
 
-/// What counts of a decision; `None`: all of it.
+/// Returns the part of a decision that is compared, or `None` if the whole decision is compared.
 fn gist(decision: &Decision) -> Option<String> {
     let of = |what: &dyn Debug| Some(format!("{what:?}"));
     match decision {

@@ -1,5 +1,5 @@
-//! Owns the question whether a daemon would take other settings at all: they are checked as a configuration file
-//! is, by the same code. It must never refuse what the recorded cluster itself had.
+//! Checks whether a daemon would accept the changed settings, using the same code that checks a configuration file. This module
+//! must never reject the settings that the recorded cluster itself had.
 
 use super::changes::{Changes, Form, KEYS, Value};
 use crate::config::Config;
@@ -7,7 +7,7 @@ use crate::core::Nanos;
 use crate::events::{Fencing, Settings};
 use std::path::Path;
 
-/// Time-outs of probes are in no log: as long as `heartbeat.interval` lets them, and no longer than the default.
+/// Probe timeouts are not in the logs. Assume the longest that `heartbeat.interval` allows, but at most this default.
 const TIMEOUT_MAX: Nanos = Nanos::from_millis(1_000);
 
 /// `heartbeat.timeout` and `escalation.timeout`, which decisions do not read.
@@ -21,12 +21,13 @@ fn timeouts(settings: &Settings, changes: &Changes) -> Timeouts {
     })
 }
 
-/// Says what `pgfo daemon` would say of the changed values, the first of it.
+/// Returns the first error that `pgfo daemon` would report for the changed values.
 pub(super) fn would_be_taken(changes: &Changes, settings: &Settings) -> Result<(), String> {
     let before = refused(settings, timeouts(settings, &Changes::default()));
     let mut changed = settings.clone();
     changes.apply(&mut changed);
-    // Who is removed here does without its vote, and leaves no configuration behind that somebody wrote.
+    // A removed member only loses its vote in the replay. No operator wrote that configuration, so restore the vote for the
+    // check.
     for (member, recorded) in changed.members.iter_mut().zip(&settings.members) {
         member.votes |= recorded.votes && changes.removed.contains(&member.name);
     }
@@ -34,7 +35,7 @@ pub(super) fn would_be_taken(changes: &Changes, settings: &Settings) -> Result<(
     after.into_iter().find(|error| !before.contains(error)).map_or(Ok(()), Err)
 }
 
-/// Returns what `pgfo daemon --check` has against these settings: key, problem and remedy of each.
+/// Returns the errors that `pgfo daemon --check` reports for these settings, each with key, problem and remedy.
 pub(crate) fn refused(settings: &Settings, timeouts: Timeouts) -> Vec<String> {
     match Config::parse(Path::new("--what-if"), &as_file(settings, timeouts)) {
         Ok(_) => Vec::new(),
@@ -45,7 +46,8 @@ pub(crate) fn refused(settings: &Settings, timeouts: Timeouts) -> Vec<String> {
     }
 }
 
-/// The settings as a file of some data member: what is in no log stands there with a value that is always right.
+/// Renders the settings as the configuration file of a data member. Keys that are not in the logs get values that are always
+/// valid.
 fn as_file(settings: &Settings, timeouts: Timeouts) -> String {
     let me = settings.members.iter().find(|m| !m.witness).map_or("?", |m| m.name.as_str());
     let fencing = match settings.fencing {

@@ -1,5 +1,5 @@
-//! Owns what struck a primary, and when, as its logs and the others' show it. It must never take for the fault what a
-//! guard or a daemon did about it.
+//! Infers which fault hit a primary, and when, from its log and the other members' logs. This module must never mistake the
+//! reaction of a guard or a daemon for the fault itself.
 
 use crate::analysis::incidents::{Gathered, Incident, Mark, Pause, kept, switchover_ordered};
 use crate::detection::What;
@@ -9,26 +9,26 @@ use pgfo_replay::Seq;
 
 /// Longer than any simulation.
 const FOR_GOOD_MS: u64 = 3_600_000;
-/// About so long the simulator takes from the order to give over until PostgreSQL has ended, without open transactions.
+/// The approximate time in the simulator from the switchover request until PostgreSQL has stopped, without open transactions.
 const SWITCHOVER_MS: u64 = 400;
 const SECOND: i64 = 1_000_000_000;
 
 /// A fault that was inferred.
 #[derive(Clone, Debug)]
 pub(super) struct Struck {
-    /// As the simulator has it.
+    /// The fault in the simulator's terms.
     pub(super) fault: Fault,
     pub(super) told: String,
-    /// Common time at which the primary was last well, as far as this fault goes.
+    /// The time at which the primary was last unaffected by this fault, on the common time scale.
     pub(super) earliest: i64,
-    /// Common time at which it certainly was not any more.
+    /// The time at which the primary was certainly affected, on the common time scale.
     pub(super) latest: i64,
-    /// For how long an operator's pause went on after it; 0: there was none.
+    /// How long an operator's pause continued after the fault, or 0 if there was no pause.
     pub(super) paused_ms: u64,
 }
 
 impl Struck {
-    /// Infers it from who saw what of the primary, and who lost whom.
+    /// Infers the fault from the members' observations of the primary, and from the connections that were lost.
     pub(super) fn of(
         logs: &[Gathered],
         incident: &Incident,
@@ -41,7 +41,7 @@ impl Struck {
         let found = scene.gave_over().or_else(|| scene.postmaster_ended()).or_else(|| scene.host_lost());
         let found = found.or_else(|| scene.hung()).or_else(|| scene.cut_off());
         let found =
-            found.ok_or_else(|| format!("what struck {name} can't be inferred from who lost whom"))?;
+            found.ok_or_else(|| format!("cannot infer the fault on {name} from the lost connections"))?;
         Ok(match pause {
             Some(pause) => scene.within(pause, found),
             None => found,
@@ -53,7 +53,8 @@ fn millis(nanos: i64) -> u64 {
     u64::try_from(nanos / 1_000_000).unwrap_or(0)
 }
 
-/// Returns the log of a member, if it is at hand; of several, the one that had begun at a common instant.
+/// Returns the log of a member, if it is available. If there are several, returns the latest that had begun at `at`, on the
+/// common time scale.
 pub(super) fn log_of<'a>(logs: &'a [Gathered], name: &str, at: i64) -> Option<&'a Gathered> {
     let mut own = logs.iter().filter(|log| log.audit().member() == Some(name));
     let first = own.next()?;
@@ -66,7 +67,8 @@ struct Scene<'a> {
     settings: &'a Settings,
     name: &'a str,
     own: Option<&'a Gathered>,
-    /// What came after another had taken over is no part of what struck: the old primary's own return above all.
+    /// Events after another member took over are not part of the fault. This applies above all to the return of the old
+    /// primary.
     until: i64,
 }
 
@@ -82,39 +84,39 @@ impl<'a> Scene<'a> {
         Struck { fault, told, earliest: last_well.unwrap_or(latest).min(latest), latest, paused_ms: 0 }
     }
 
-    /// Open transactions and the checkpoint take as long as they did.
+    /// Detects a switchover. Open transactions and the checkpoint take as long as they did in the record.
     fn gave_over(&self) -> Option<Struck> {
         let (at, to) = switchover_ordered(self.logs, self.incident)?;
         let drain_ms = millis(self.incident.began - at).saturating_sub(SWITCHOVER_MS).max(1);
         let fault = Fault::SwitchOver { at: self.incident.about.0, to: Some(to), drain_ms };
-        let told = format!("{} was told to give over to {}", self.name, self.settings.name(to));
+        let told = format!("a switchover from {} to {} was requested", self.name, self.settings.name(to));
         Some(Struck { fault, told, earliest: at, latest: at, paused_ms: 0 })
     }
 
-    /// Within a pause, a PostgreSQL that ended may come back as the primary.
+    /// During a pause, a PostgreSQL instance that stopped may come back as the primary.
     fn within(&self, pause: &Pause, mut struck: Struck) -> Struck {
         struck.paused_ms = pause.ended_ns.map_or(FOR_GOOD_MS, |ns| millis(ns).max(1));
         let is_back =
             self.incident.winner.is_none() && self.marks().any(|(_, k)| k.deed.what == What::SeenAgain);
         if let (Fault::KillPostgres { member }, true) = (&struck.fault, is_back) {
             struck.fault = Fault::RestartPostgres { member: *member, for_ms: self.for_ms(None) };
-            struck.told += ", and was started again";
+            struck.told += " and was restarted";
         }
-        struck.told += ", within an operator's pause";
+        struck.told += ", during an operator's pause";
         struck
     }
 
-    /// The postmaster ended by itself, as the daemon beside it saw before anything was ordered. One that is sealed by then
-    /// was stopped by the guard: what it did that for came before.
+    /// Detects a postmaster that exited on its own, which its daemon observed before it ordered anything. A postmaster that is
+    /// already sealed at that point was stopped by the guard, so the real fault came earlier.
     fn postmaster_ended(&self) -> Option<Struck> {
         let member = self.incident.about.0;
-        let told = format!("the postmaster of {} ended", self.name);
+        let told = format!("the postmaster of {} exited", self.name);
         let fault = Fault::KillPostgres { member };
         if self.own.is_some() {
             let is_own = |what: What| matches!(what, What::Sign | What::Fence(_) | What::Expired);
             let mut own = self.marks().filter(|(_, k)| k.deed.who == member && !k.deed.heard);
             let (at, first) = own.find(|(_, k)| is_own(k.deed.what))?;
-            // After a boot nothing runs: that is no fault of its own.
+            // No postmaster runs after a reboot, and that is not a separate fault.
             if self.booted().is_some_and(|boot| boot < first.record.seq) {
                 return None;
             }
@@ -127,7 +129,8 @@ impl<'a> Scene<'a> {
                 paused_ms: 0,
             });
         }
-        // Its daemon says so at once; where the others had to find out first, it was fenced.
+        // The primary's daemon reports an exited postmaster immediately. If the other members detected the failure first, the
+        // primary was fenced instead.
         let is_told = |what: What| matches!(what, What::Confirmed | What::HeldDown(Verdict::Unreachable));
         let (_, first) = self.marks().find(|(_, k)| is_told(k.deed.what))?;
         let is_confirmed = first.deed.who == member && first.deed.what == What::Confirmed;
@@ -138,7 +141,7 @@ impl<'a> Scene<'a> {
         let member = self.incident.about.0;
         let began = self.incident.began;
         let end = self.logs.iter().filter_map(Gathered::end).max().unwrap_or(i64::MAX);
-        // Whether it came back is no matter.
+        // It does not matter whether the host came back.
         let seen_until =
             self.incident.taken_over_at(self.logs).map_or(i64::MAX, |at| at.max(began + 3 * SECOND));
         let own_end = self.own.and_then(|log| {
@@ -155,12 +158,12 @@ impl<'a> Scene<'a> {
         let other: Vec<MemberId> = self.settings.ids().filter(|m| *m != member).collect();
         let last = own_end.max(self.last_message(&other));
         let (fault, told) = if own_end.is_some() {
-            let told = format!("the host of {} was lost, its daemon with it", self.name);
+            let told = format!("the host of {} went down, including its daemon", self.name);
             (Fault::KillHost { member, for_ms: FOR_GOOD_MS }, told)
         } else {
             let told = format!(
-                "{} was lost, or cut off from all others: its log of then is not at hand; modelled as cut off, for that \
-                 loses more",
+                "{} went down or was isolated from all other members; its event log for that time is missing, so the \
+                 model assumes isolation, which loses more data",
                 self.name
             );
             (Fault::Split { one: vec![member], other, for_ms: FOR_GOOD_MS }, told)
@@ -168,7 +171,7 @@ impl<'a> Scene<'a> {
         Some(self.struck(fault, told, last))
     }
 
-    /// The first record after the primary's host had gone down and booted again.
+    /// Returns the first record after the primary's host rebooted.
     fn booted(&self) -> Option<Seq> {
         let log = self.own?;
         let starts = log.audit().processes.windows(2).filter(|two| two[0].1.boot_id != two[1].1.boot_id);
@@ -188,7 +191,7 @@ impl<'a> Scene<'a> {
         is_hung.then(|| {
             let last = self.last_answer();
             let fault = Fault::FreezePostgres { member, for_ms: self.for_ms(last) };
-            let told = format!("the PostgreSQL of {} did not answer, its daemon did", self.name);
+            let told = format!("PostgreSQL on {} did not respond, although its daemon did", self.name);
             self.struck(fault, told, last)
         })
     }
@@ -203,11 +206,11 @@ impl<'a> Scene<'a> {
         let names: Vec<&str> = other.iter().map(|m| self.settings.name(*m)).collect();
         let told = format!("{} was cut off from {}", self.name, names.join(" and "));
         let last = self.last_message(&other);
-        // Who did not lose it still hears both sides.
+        // Members that did not lose their connection can still reach both sides.
         Some(self.struck(Fault::Split { one: vec![member], other, for_ms: self.for_ms(last) }, told, last))
     }
 
-    /// Who lost its connection to whom.
+    /// Returns the lost connections, as pairs of the observing member and its peer.
     fn lost(&self) -> impl Iterator<Item = (MemberId, MemberId)> {
         self.marks().filter_map(|(_, k)| match k.deed.what {
             What::Lost(peer) => Some((k.deed.who, peer)),
@@ -215,8 +218,9 @@ impl<'a> Scene<'a> {
         })
     }
 
-    /// For how long it lasted: until somebody saw the primary again. It struck between its last sign of life and the next
-    /// that was due, a heartbeat later at most; the first sign of it may have waited for time-outs.
+    /// Returns the duration of the fault, which lasted until a member saw the primary again. The fault began between the
+    /// primary's last sign of life and the next one that was due, at most one heartbeat later. Its first symptom may have been
+    /// delayed by timeouts.
     fn for_ms(&self, last_well: Option<i64>) -> u64 {
         let began = self.incident.began;
         let heartbeat = i64::try_from(self.settings.heartbeat_interval.0).unwrap_or(i64::MAX);
@@ -226,13 +230,14 @@ impl<'a> Scene<'a> {
         nanos.and_then(|nanos| u64::try_from(nanos / 1_000_000).ok()).unwrap_or(FOR_GOOD_MS)
     }
 
-    /// When the primary's PostgreSQL last answered anybody.
+    /// Returns when the primary's PostgreSQL last responded to any member.
     fn last_answer(&self) -> Option<i64> {
         let (primary, began) = (self.incident.about.0, self.incident.began);
         self.logs.iter().filter_map(|log| answered(log, primary, began)).max()
     }
 
-    /// When the last message passed between the primary and any of these, either way, or its PostgreSQL last answered one.
+    /// Returns when the last message passed between the primary and any of `others`, in either direction, or when the primary's
+    /// PostgreSQL last responded to one of them.
     fn last_message(&self, others: &[MemberId]) -> Option<i64> {
         let (primary, began) = (self.incident.about.0, self.incident.began);
         let last = |log: &Gathered| {
@@ -249,8 +254,8 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// When a PostgreSQL last answered a member before a common instant: the answer may have been on its way for as long as
-/// the probe took, as where the length of an outage is told.
+/// Returns when a PostgreSQL instance last responded to a member before the time `before`. The response may have been in
+/// transit for the whole duration of the probe, so that duration is subtracted, as in the calculation of an outage.
 fn answered(log: &Gathered, who: MemberId, before: i64) -> Option<i64> {
     let glance = log.last_answer(who, before)?;
     Some(log.at(glance.seq).saturating_sub_unsigned(glance.took.0))

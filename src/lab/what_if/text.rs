@@ -1,4 +1,4 @@
-//! Owns what `pgfo replay --what-if` prints for people: the recorded part, the modelled part, the table.
+//! The text output of `pgfo replay --what-if`: the recorded part, the modelled part and the table.
 
 use super::happened::Happened;
 use super::modelled::Outcomes;
@@ -36,14 +36,14 @@ fn one(case: &Case, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{}, {}: {}", case.set, time(WallNanos(asked.began_ns)), printable(&asked.headline))?;
     writeln!(
         out,
-        "\n{BOLD}Recorded{BOLD:#}: the same observations, up to the first decision that differs; times since the first sign"
+        "\n{BOLD}Recorded{BOLD:#}: the same observations, up to the first decision that differs; times since the first symptom"
     )?;
     for part in &asked.recorded {
         recorded(part, out)?;
     }
-    writeln!(out, "\n{BOLD}Modelled{BOLD:#}: simulated to the end, with times and delays as measured")?;
+    writeln!(out, "\n{BOLD}Modelled{BOLD:#}: simulated to the end, with the measured times and delays")?;
     match (&asked.fault, &asked.not_modelled) {
-        (Some(fault), _) => writeln!(out, "  the fault: {}", printable(fault)),
+        (Some(fault), _) => writeln!(out, "  fault: {}", printable(fault)),
         (None, Some(why)) => writeln!(out, "  not modelled: {}", printable(why)),
         (None, None) => Ok(()),
     }?;
@@ -58,8 +58,8 @@ fn recorded(part: &Recorded, out: &mut impl Write) -> io::Result<()> {
     let Some(at) = part.differs_at else {
         return writeln!(out, "  {member}: every decision would have been the same");
     };
-    writeln!(out, "  {member}: the same up to record #{at}, which differs")?;
-    for (name, side) in [("was", &part.recorded), ("what if", &part.what_if)] {
+    writeln!(out, "  {member}: decisions are the same until record #{at}, which differs")?;
+    for (name, side) in [("recorded", &part.recorded), ("what if", &part.what_if)] {
         match side {
             Some(side) => {
                 let sign = if side.after_ns < 0 { "" } else { "+" };
@@ -67,48 +67,50 @@ fn recorded(part: &Recorded, out: &mut impl Write) -> io::Result<()> {
                 writeln!(out, "    {name:<8} {at:>10}  {}", printable(&side.text))?;
             }
             None if part.earlier_by_ns.is_some() => {
-                writeln!(out, "    {name:<8} {:>10}  {DIM}not at that moment{DIM:#}", "")?;
+                writeln!(out, "    {name:<8} {:>10}  {DIM}no decision at that time{DIM:#}", "")?;
             }
-            None => writeln!(out, "    {name:<8} {:>10}  {DIM}nothing{DIM:#}", "")?,
+            None => writeln!(out, "    {name:<8} {:>10}  {DIM}no decision{DIM:#}", "")?,
         }
     }
     let assumed =
-        if part.assumed && part.earlier_by_ns.is_some() { ", had all it saw stayed the same" } else { "" };
+        if part.assumed && part.earlier_by_ns.is_some() { ", assuming the same observations" } else { "" };
     if let (Some(was), Some(would)) = (&part.recorded, &part.what_if)
         && part.measured != Measured::Same
     {
         let instead = earlier(was.after_ns - would.after_ns);
         let margin = match (part.measured, part.earlier_by_ns) {
-            (Measured::WhatIf, Some(by)) => format!("the second would have been decided {}", earlier(by)),
+            (Measured::WhatIf, Some(by)) => {
+                format!("the second decision would have been made {}", earlier(by))
+            }
             (_, Some(by)) => {
                 format!(
-                    "the first would have been decided {}{assumed}; the second would have come before it",
+                    "the first decision would have been made {}{assumed}; the second would have preceded it",
                     earlier(by)
                 )
             }
             (_, None) => {
                 format!(
-                    "the first would not have been decided; the second would have come instead, {instead}"
+                    "the first decision would not have been made; the second would have been made instead, {instead}"
                 )
             }
         };
         return writeln!(out, "    {margin}");
     }
     let margin = match part.earlier_by_ns {
-        Some(by) => format!("it would have done so {}", earlier(by)),
+        Some(by) => format!("this decision would have been made {}", earlier(by)),
         None if part.what_if.is_none() => {
-            "whether it would have done so later, the record does not tell".to_owned()
+            "the log does not show whether this decision would have been made later".to_owned()
         }
-        // Both sides speak for themselves.
+        // The two lines above need no further explanation.
         None => return Ok(()),
     };
     writeln!(out, "    {margin}{assumed}")
 }
 
-/// `2.040 s earlier`; below 0: later.
+/// Formats a difference such as `2.040 s earlier`. A negative value means later.
 fn earlier(by_ns: i64) -> String {
     match by_ns {
-        0 => "at the same moment".to_owned(),
+        0 => "at the same time".to_owned(),
         1.. => format!("{} earlier", span(by_ns)),
         _ => format!("{} later", span(-by_ns)),
     }
@@ -121,7 +123,7 @@ fn table(cases: &[Case], out: &mut impl Write) -> io::Result<()> {
         "incident",
         "",
         "took over",
-        "who",
+        "by",
         "after the fault",
         "bytes at risk",
         "primary fenced",
@@ -149,7 +151,7 @@ fn table(cases: &[Case], out: &mut impl Write) -> io::Result<()> {
             String::new(),
         ]);
         let rows = [
-            ("modelled, as it was", &asked.modelled_as_recorded),
+            ("modelled, unchanged", &asked.modelled_as_recorded),
             ("modelled, what if", &asked.modelled_what_if),
         ];
         for (what, outcomes) in rows {
@@ -158,10 +160,10 @@ fn table(cases: &[Case], out: &mut impl Write) -> io::Result<()> {
         }
     }
     writeln!(out, "{}", table.trim_fmt())?;
-    // One alone has said so above.
+    // For a single case, the reason was already printed above.
     for Case { set, asked } in cases.iter().filter(|_| cases.len() > 1) {
         if let Some(why) = asked.not_modelled.as_ref().or(asked.not_reproduced.as_ref()) {
-            writeln!(out, "{DIM}{set} {}: not known: {}{DIM:#}", asked.number, printable(why))?;
+            writeln!(out, "{DIM}{set} {}: unknown: {}{DIM:#}", asked.number, printable(why))?;
         }
     }
     let worse = cases.iter().filter(|c| !c.asked.worse.is_empty()).count();
@@ -170,12 +172,12 @@ fn table(cases: &[Case], out: &mut impl Write) -> io::Result<()> {
         (0, 0) => writeln!(out, "{GOOD}no outcome is worse{GOOD:#}"),
         (worse, 0) => writeln!(out, "{BAD}{worse} of {} outcomes worse{BAD:#}", cases.len()),
         (worse, unknown) => {
-            writeln!(out, "{BAD}{worse} of {} outcomes worse, {unknown} not known{BAD:#}", cases.len())
+            writeln!(out, "{BAD}{worse} of {} outcomes worse, {unknown} unknown{BAD:#}", cases.len())
         }
     }
 }
 
-/// When the fault struck is known between two moments only, unless the daemon beside it saw it.
+/// Formats the time from the fault to the takeover. It is a range, unless the primary's daemon observed the fault directly.
 fn took(happened: &Happened) -> String {
     let least = happened.after_min_ns.map(length);
     match (least, happened.after_max_ns.map(length)) {
@@ -209,16 +211,16 @@ fn row(what: &str, outcomes: Option<&Outcomes>, outcome: String) -> [String; 8] 
 
 fn verdict(asked: &Asked) -> String {
     if asked.is_unknown() {
-        return "not known".to_owned();
+        return "unknown".to_owned();
     }
     let unled = asked.modelled_what_if.as_ref().map_or((0, 0), |o| (o.without_primary, o.runs));
     let word = |worse: &Worse| match worse {
-        Worse::NoTakeOver => "worse: nobody takes over, or not always".to_owned(),
-        Worse::NoPrimary => format!("worse: in {} of {} nobody can write in the end", unled.0, unled.1),
-        Worse::FalseFailover => "worse: a primary that had stayed is replaced".to_owned(),
-        Worse::Fenced => "worse: a primary that had stayed is fenced".to_owned(),
-        Worse::Later => "worse: later".to_owned(),
-        Worse::MoreLost => "worse: more lost".to_owned(),
+        Worse::NoTakeOver => "worse: a takeover happens less often or never".to_owned(),
+        Worse::NoPrimary => format!("worse: {} of {} runs end without a writable primary", unled.0, unled.1),
+        Worse::FalseFailover => "worse: the primary is replaced unnecessarily".to_owned(),
+        Worse::Fenced => "worse: the primary is fenced unnecessarily".to_owned(),
+        Worse::Later => "worse: later takeover".to_owned(),
+        Worse::MoreLost => "worse: more data lost".to_owned(),
     };
     let words: Vec<String> = asked.worse.iter().map(word).collect();
     if words.is_empty() { "not worse".to_owned() } else { words.join("; ") }

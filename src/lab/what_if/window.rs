@@ -1,28 +1,29 @@
-//! Owns which part of the logs one incident is asked about in: from shortly before its first sign until the next one
-//! begins. It must never let another incident answer.
+//! The part of the logs that is evaluated for one incident: from shortly before its first symptom until the next incident
+//! begins. Another incident must never influence the result.
 
 use crate::analysis::incidents::{Gathered, Incident};
 use crate::events::Term;
 
-/// The part of the logs that tells of one incident, in common time.
+/// The part of the logs that covers one incident, on the common time scale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Window {
-    /// From here on the other configuration is in force: early enough for all leases to be granted under it.
+    /// The changed configuration applies from this time on. It is early enough that all leases are granted under that
+    /// configuration.
     pub(super) from: i64,
-    /// The first sign; from here on members are silent, slow or gone.
+    /// The time of the first symptom. From this time on, members are silent, slow or removed.
     pub(super) began: i64,
-    /// Behind this, the logs tell of another incident.
+    /// After this time, the logs cover another incident.
     pub(super) until: i64,
-    /// The term of the primary that it is about.
+    /// The term of the affected primary.
     pub(super) term: Term,
 }
 
 impl Window {
-    /// Returns that of one incident among all.
+    /// Returns the window of the incident with index `at`.
     pub(super) fn of(logs: &[Gathered], all: &[Incident], at: usize) -> Self {
         let incident = &all[at];
         let others = || all.iter().enumerate().filter(|(other, _)| *other != at).map(|(_, i)| i);
-        // What follows a take-over, such as the old primary's return, may last for days.
+        // The aftermath of a takeover, such as the return of the old primary, may last for days.
         let over = |i: &Incident| i.taken_over_at(logs).unwrap_or(i.ended);
         let began = incident.began;
         let lead = logs.iter().find_map(Gathered::settings).map_or(0, |settings| {
@@ -33,7 +34,7 @@ impl Window {
         Self { from: began.saturating_sub(lead).max(before), began, until, term: incident.about.1 }
     }
 
-    /// Returns whether a log tells anything of it.
+    /// Returns whether a log overlaps this window.
     pub(super) fn touches(&self, log: &Gathered) -> bool {
         log.begin().zip(log.end()).is_some_and(|(begin, end)| begin < self.until && self.from <= end)
     }

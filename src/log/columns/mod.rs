@@ -1,14 +1,13 @@
-//! Owns the body of a packed block of columns: records by class, each number stored as its distance
-//! from what the numbers before it foretell. It must never give back other bytes than it was given,
-//! nor trust a number that it reads.
+//! The body of a columnar packed block. Records are grouped into classes, and each number is stored as its difference from a
+//! value predicted from earlier numbers. Decoding must return exactly the bytes that were encoded, and must never trust a
+//! number that it reads.
 //!
-//! A day of an idle member is a million records that say almost the same, and whose hashes say
-//! nothing that the records do not. So hashes are left out and computed again, records are split into
-//! numbers ([`shape`]), records of the same make are a class, and each column of a class has a plan
-//! ([`plan`]): constant, equal to another column, or near what others foretell. The plans come first,
-//! then the records in their order; all of it is one arithmetic code ([`range`]).
+//! One day of an idle member is a million nearly identical records, whose hashes add no information. Hashes are therefore
+//! omitted and recomputed. Records are split into numbers ([`shape`]), and records with the same structure form a class. Each
+//! column of a class has a plan ([`plan`]): it is constant, equal to another column, or close to a prediction from other
+//! columns. The plans come first, followed by the records in order. The whole body is one arithmetic code ([`range`]).
 //!
-//! What is not bincode as this release writes it can't be split; it is left to the other packing.
+//! Frames that are not bincode as this release writes it cannot be split, and use the other packing.
 
 mod plan;
 mod preface;
@@ -29,15 +28,15 @@ use search::Table;
 use shape::{Shape, put_head, put_number, put_wide, split};
 use state::{Class, State, Text};
 
-/// The version of the frames that are split; others are left to the other packing.
+/// The version of the frames that can be split. Other versions use the other packing.
 const FRAME_VERSION: u16 = 1;
-/// Bound of the classes of a block.
+/// The maximum number of classes in a block.
 const CLASSES_MAX: usize = 512;
-/// Bound of all classes' columns.
+/// The maximum total number of columns of all classes.
 const COLUMNS_MAX: usize = 16 * 1024;
 
-/// Returns the body of a block with these frames, the first of which is record `first`; `None` if
-/// they can't be split.
+/// Returns the body of a block with these frames, the first of which is record `first`. Returns `None` if the frames cannot be
+/// split.
 pub(crate) fn compress(frames: &[u8], first: Seq) -> Option<Vec<u8>> {
     let (shapes, table) = classify(frames, first)?;
     let plans = search::plans(&table);
@@ -61,7 +60,7 @@ pub(crate) fn compress(frames: &[u8], first: Seq) -> Option<Vec<u8>> {
 
 /// Splits frames into a table of columns.
 fn classify(frames: &[u8], first: Seq) -> Option<(Vec<Shape>, Table)> {
-    /// Numbers at the beginning of an event that tell kinds of events apart.
+    /// The numbers at the start of an event, which distinguish the kinds of events.
     type Lead = [u64; 3];
     let mut keys: Vec<(Shape, Lead)> = Vec::new();
     let mut table =
@@ -97,8 +96,8 @@ fn classify(frames: &[u8], first: Seq) -> Option<(Vec<Shape>, Table)> {
     Some((keys.into_iter().map(|(shape, _)| shape).collect(), table))
 }
 
-/// Writes the `count` frames of a block to `raw`, `raw_bytes` at most, and returns the last hash. The
-/// caller has bounded both, and compares the hash: it proves every byte.
+/// Writes the `count` frames of a block to `raw`, at most `raw_bytes` bytes, and returns the last hash. The caller has checked
+/// both limits. It also compares the hash, which verifies every byte.
 pub(crate) fn expand(
     body: &[u8],
     count: u32,
@@ -109,7 +108,7 @@ pub(crate) fn expand(
     raw.clear();
     let least = count as usize * FRAME_EXTRA_BYTES;
     if least > raw_bytes {
-        return Err(format!("{count} records claimed in {raw_bytes} bytes"));
+        return Err(format!("the block declares {count} records in only {raw_bytes} bytes"));
     }
     let mut input = Decoder::new(body);
     let mut seq = Seq(input.plain(64));
@@ -120,14 +119,14 @@ pub(crate) fn expand(
         let class = state.get(&mut input)?;
         let class = &state.classes[class];
         hash = put_frame(seq, class, &state.newest, hash, raw)?;
-        // The last one may go beyond it, by a record at most.
+        // The output can exceed the limit by at most one record.
         if raw.len() > raw_bytes {
             break;
         }
         seq = seq.next();
     }
     if raw.len() != raw_bytes || !input.is_used_up() {
-        return Err(format!("{} bytes unpacked where {raw_bytes} were packed", raw.len()));
+        return Err(format!("unpacked {} bytes, expected {raw_bytes}", raw.len()));
     }
     Ok(hash)
 }
@@ -154,7 +153,7 @@ fn put_frame(
     }
     let length = raw.len() - payload;
     if length > RECORD_BYTES_MAX {
-        return Err(format!("a record of {length} bytes"));
+        return Err(format!("a record is too large ({length} bytes)"));
     }
     raw[payload - 4..payload].copy_from_slice(&(length as u32).to_le_bytes());
     let hash = link(before, &raw[start..]);

@@ -1,37 +1,36 @@
-//! Owns how a column's next value is foreseen from what was read before: the plan that the writer
-//! chooses, and its effect, which writer and reader share. It must never depend on anything that the
-//! reader does not have.
+//! Predicts a column's next value from the values read before. The writer chooses the plan, and the writer and the reader apply
+//! it identically. A prediction must never depend on data that the reader does not have.
 
-/// A value that is known when the next one is foreseen.
+/// A value that is known when the next value is predicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Nothing,
-    /// The newest value of a column, by its number over all classes.
+    /// The newest value of a column, identified by its index across all classes.
     Column(usize),
 }
 
-/// Columns that belong to no class: the stamps of the record before, whatever its class.
+/// The columns that belong to no class: the timestamps of the previous record, regardless of its class.
 pub(super) const LAST_BOOT: usize = 0;
 pub(super) const LAST_WALL_LESS_BOOT: usize = 1;
 pub(super) const COMMON_COLUMNS: usize = 2;
 
-/// What the distance from the foreseen value teaches.
+/// How the plan adapts to the error of a prediction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Learning {
     Fixed,
-    /// The next one will be off by as much.
+    /// The next value is expected to have the same error.
     Whole,
     Quarter,
 }
 
-/// How a column is foreseen: `plus - minus + offset`, all wrapping.
+/// How a column is predicted: `plus - minus + offset`, with wrapping arithmetic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) plus: Source,
     pub(super) minus: Source,
     pub(super) offset: u64,
     pub(super) learning: Learning,
-    /// It is always met: nothing more is stored of this column.
+    /// The prediction is always correct, so nothing else is stored for this column.
     pub(super) exact: bool,
 }
 
@@ -51,7 +50,7 @@ impl Plan {
         self.exact && self.plus == Source::Nothing && self.minus == Source::Nothing
     }
 
-    /// Returns what is foreseen, given the newest values of all columns.
+    /// Returns the prediction, given the newest values of all columns.
     #[inline]
     pub(super) fn foreseen(&self, newest: &[u64]) -> u64 {
         let value = |source| match source {
@@ -61,7 +60,7 @@ impl Plan {
         value(self.plus).wrapping_sub(value(self.minus)).wrapping_add(self.offset)
     }
 
-    /// Takes in by how much the value was above what was foreseen.
+    /// Adapts the plan to the amount by which the value exceeded the prediction.
     #[inline]
     pub(super) fn learn(&mut self, above: u64) {
         self.offset = self.offset.wrapping_add(match self.learning {

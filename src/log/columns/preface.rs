@@ -1,5 +1,5 @@
-//! Owns what comes before a block's records: the classes and the plans of their columns. It must never
-//! give out a class or a plan that was not checked.
+//! The preface that precedes a block's records: the classes and the plans of their columns. This module must never return a
+//! class or a plan that it has not validated.
 
 use super::plan::{COMMON_COLUMNS, Learning, Plan, Source};
 use super::range::{Decoder, Encoder, Number, Symbol};
@@ -8,10 +8,10 @@ use super::state::State;
 use super::{CLASSES_MAX, COLUMNS_MAX};
 use crate::log::codec::RECORD_BYTES_MAX;
 
-/// Constants from here on are looked up among those before.
+/// A constant of at least this value is looked up among the earlier constants.
 const LARGE_MIN: u64 = 1 << 20;
 
-/// How a column's plan is told apart in its first symbol.
+/// The kinds of plans. The first symbol of a column's plan is its kind.
 pub(super) const CONSTANT: usize = 0;
 const CONSTANT_AGAIN: usize = 1;
 const EXACT: usize = 2;
@@ -20,7 +20,7 @@ const WHOLE: usize = 4;
 const QUARTER: usize = 5;
 const KINDS: usize = 6;
 
-/// The models of what comes before the records, alike for writing and reading.
+/// The probability models for the preface, which are the same for writing and reading.
 pub(super) struct Preface {
     number: Number,
     kinds: Vec<Symbol>,
@@ -28,7 +28,7 @@ pub(super) struct Preface {
     again: Number,
     offset: Number,
     source: Number,
-    /// Constants that were too large to write twice.
+    /// The constants that are too large to write twice.
     large: Vec<u64>,
 }
 
@@ -47,7 +47,7 @@ impl Preface {
 }
 
 impl Preface {
-    /// Writes how many classes there are.
+    /// Writes the number of classes.
     pub(super) fn put_count(&mut self, classes: usize, out: &mut Encoder) {
         self.number.encode(out, classes as u64);
     }
@@ -69,7 +69,7 @@ impl Preface {
         let columns = self.number.decode(input);
         let wide = self.number.decode(input);
         if columns > RECORD_BYTES_MAX as u64 || wide > columns {
-            return Err(format!("a class that claims {columns} columns, {wide} of them wide"));
+            return Err(format!("a record class declares {columns} columns, {wide} of them wide"));
         }
         let wide = (0..wide).map(|_| self.number.decode(input) as usize).collect();
         let shape = Shape { actor, answers, columns: columns as usize, wide };
@@ -77,12 +77,12 @@ impl Preface {
         let inside = shape.wide.first().is_none_or(|&first| first >= shape.event_from())
             && shape.wide.last().is_none_or(|&last| last.saturating_add(1) < shape.columns);
         if shape.columns < shape.event_from() || !ascending || !inside {
-            return Err("a class whose columns are not those of a record".to_string());
+            return Err("a record class has an invalid column layout".to_string());
         }
         Ok(shape)
     }
 
-    /// Writes a column's plan after one of the kind `before`, and returns its kind.
+    /// Writes a column's plan that follows a plan of the kind `before`, and returns the new plan's kind.
     pub(super) fn put_plan(&mut self, plan: &Plan, before: usize, out: &mut Encoder) -> usize {
         let again = plan.is_constant().then(|| self.large.iter().position(|&seen| seen == plan.offset));
         let kind = match (again, plan.exact, plan.learning) {
@@ -134,14 +134,14 @@ impl Preface {
             CONSTANT_AGAIN => {
                 let at = self.again.decode(input);
                 let value = usize::try_from(at).ok().and_then(|at| self.large.get(at));
-                Plan::constant(*value.ok_or("a constant that was not written before")?)
+                Plan::constant(*value.ok_or("a column plan refers to an undefined constant")?)
             }
             EXACT | FIXED | WHOLE | QUARTER => {
                 let mut source = || match self.source.decode(input) {
                     0 => Ok(Source::Nothing),
-                    // Classes that come later are not known yet: checked when all are.
+                    // Later classes are not known yet. The column is checked again when all classes have been read.
                     at if at <= columns as u64 => Ok(Source::Column(at as usize - 1)),
-                    at => Err(format!("a plan that names column {at}")),
+                    at => Err(format!("a column plan refers to invalid column {at}")),
                 };
                 let (plus, minus) = (source()?, source()?);
                 let offset = shape::unsigned(self.offset.decode(input));
@@ -152,18 +152,18 @@ impl Preface {
                 };
                 Plan { plus, minus, offset, learning, exact: kind == EXACT }
             }
-            _ => return Err(format!("a plan of kind {kind}")),
+            _ => return Err(format!("a column plan has unknown kind {kind}")),
         };
         Ok((plan, kind))
     }
 }
 
-/// Reads the classes and plans of a block; returns what a reader knows before the first record.
+/// Reads the classes and plans of a block, and returns the reader's state before the first record.
 pub(super) fn read_preface(input: &mut Decoder<'_>) -> Result<State, String> {
     let mut preface = Preface::new();
     let classes = preface.number.decode(input);
     if classes == 0 || classes > CLASSES_MAX as u64 {
-        return Err(format!("{classes} classes of records"));
+        return Err(format!("invalid number of record classes: {classes}"));
     }
     let mut shapes = Vec::new();
     let mut plans = vec![Plan::constant(0); COMMON_COLUMNS];
@@ -182,7 +182,7 @@ pub(super) fn read_preface(input: &mut Decoder<'_>) -> Result<State, String> {
     }
     let unknown = |source| matches!(source, Source::Column(at) if at >= plans.len());
     if plans.iter().any(|plan| unknown(plan.plus) || unknown(plan.minus)) {
-        return Err("a plan that names a column that is not there".to_string());
+        return Err("a column plan refers to a column that does not exist".to_string());
     }
     Ok(State::new(shapes, plans))
 }

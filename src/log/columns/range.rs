@@ -1,16 +1,16 @@
-//! Owns the arithmetic coder: bits with adaptive probabilities, to bytes and back. It must never read
-//! beyond its input, nor fail: damaged input yields other bits, which whoever asked must bound.
+//! The arithmetic coder, which converts bits with adaptive probabilities to bytes and back. It must never read beyond its
+//! input, and never fail. Damaged input yields different bits, so the caller must check their bounds.
 
-/// Probabilities have so many bits.
+/// The precision of a probability, in bits.
 const PROBABILITY_BITS: u32 = 15;
-/// Below this the range is widened by a byte.
+/// A range below this value is widened by one byte.
 const RANGE_MIN: u32 = 1 << 24;
-/// How fast a probability follows, by how often it was used: at first by what was seen, later slowly.
+/// The adaptation rate of a probability, by the number of times it was used. It adapts quickly at first and slowly later.
 const RATES: [u32; 48] = {
     let mut rates = [0; 48];
     let mut seen = 0;
     while seen < 48 {
-        // 1 / (seen + 1.6), in 2¹⁶ths.
+        // 1 / (seen + 1.6), in units of 2⁻¹⁶.
         rates[seen] = 655_360 / (10 * seen as u32 + 16);
         seen += 1;
     }
@@ -35,7 +35,7 @@ impl Bit {
         let zero = u32::from(self.zero);
         let whole = 1 << PROBABILITY_BITS;
         let next = if bit { zero - ((zero * rate) >> 16) } else { zero + (((whole - zero) * rate) >> 16) };
-        // Never certain: the range must not become empty.
+        // The probability never reaches 0 or 1, because the range must not become empty.
         self.zero = next.clamp(16, whole - 16) as u16;
     }
 }
@@ -46,7 +46,7 @@ pub(super) struct Encoder {
     low: u64,
     range: u32,
     out: Vec<u8>,
-    /// The last byte that a carry may still change, and how many 0xFF follow it.
+    /// The last byte that a carry may still change. `carried` is the number of 0xFF bytes that follow it.
     pending: u8,
     carried: usize,
     begun: bool,
@@ -110,7 +110,7 @@ impl Encoder {
         for _ in 0..5 {
             self.shift();
         }
-        // Past its end the decoder reads zeros.
+        // The decoder reads zeros past the end, so trailing zeros can be dropped.
         while self.out.last() == Some(&0) {
             self.out.pop();
         }
@@ -190,8 +190,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Numbers of any length: how many bits they have is learned, the bits themselves are plain but for
-/// the highest two.
+/// A model for numbers of any length. The bit length is coded adaptively. The bits themselves are stored plain, except for the
+/// highest two.
 #[derive(Clone, Debug)]
 pub(super) struct Number {
     length: [Bit; 128],
@@ -227,7 +227,7 @@ impl Number {
         for _ in 0..7 {
             node = node << 1 | usize::from(input.bit(&mut self.length[node]));
         }
-        // 65 to 127 are never written.
+        // The lengths 65 to 127 are never written.
         let length = (node & 127).min(64) as u32;
         if length == 0 {
             return 0;
@@ -246,7 +246,7 @@ impl Number {
     }
 }
 
-/// One of so many symbols, each learned.
+/// An adaptive model for one of a fixed number of symbols.
 #[derive(Clone, Debug)]
 pub(super) struct Symbol {
     nodes: Vec<Bit>,
@@ -254,7 +254,7 @@ pub(super) struct Symbol {
 }
 
 impl Symbol {
-    /// A symbol below `count`, which is at least 1.
+    /// Creates a model for symbols below `count`, which is at least 1.
     pub(super) fn new(count: usize) -> Self {
         let bits = count.next_power_of_two().trailing_zeros();
         Self { nodes: vec![Bit::new(); 1 << bits], bits }
@@ -269,7 +269,7 @@ impl Symbol {
         }
     }
 
-    /// Returns a symbol, of damaged input perhaps one that is not below the count.
+    /// Returns a symbol. For damaged input, the symbol may not be below the count.
     pub(super) fn decode(&mut self, input: &mut Decoder<'_>) -> usize {
         let mut node = 1;
         for _ in 0..self.bits {
@@ -285,7 +285,7 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt as _, SeedableRng as _};
 
-    /// Numbers of every length, in runs, with whatever carries they cause.
+    /// Returns runs of numbers of every length, which exercise the carry handling.
     fn numbers(seed: u64) -> Vec<u64> {
         let mut draw = SmallRng::seed_from_u64(seed);
         let mut all = Vec::new();

@@ -1,21 +1,21 @@
-//! Owns the choice of each column's plan: which newer values its own follow from. A bad choice costs
-//! bytes, never a record.
+//! Chooses each column's plan, that is, the recent values from which the column is predicted. A bad choice costs bytes but
+//! never loses a record.
 
 use super::plan::{COMMON_COLUMNS, Learning, Plan, Source};
 
-/// Sources that are tried together with each possible second one.
+/// The number of best first sources, each of which is combined with every possible second source.
 const BEST_MAX: usize = 3;
-/// Samples that are looked at; as many as a block of a quiet member has of its commonest class.
+/// The maximum number of samples examined. An idle member's block has about this many records of its most common class.
 const SAMPLES_MAX: usize = 512;
 
 /// The records of a block as columns.
 pub(super) struct Table {
     /// The class of each record, in order.
     pub(super) classes: Vec<usize>,
-    /// Of each record, where its values begin.
+    /// For each record, the index at which its values begin.
     pub(super) starts: Vec<usize>,
     pub(super) values: Vec<u64>,
-    /// Of each class, the number of its first column over all classes, and how many it has.
+    /// For each class, the index of its first column across all classes, and its number of columns.
     pub(super) columns: Vec<(usize, usize)>,
 }
 
@@ -30,16 +30,16 @@ impl Table {
     }
 }
 
-/// What a class's records have, and what was newest before each of them.
+/// The values of a class's records, and the newest values before each record.
 struct Samples<'a> {
     first_column: usize,
     own: Vec<&'a [u64]>,
-    /// For each sample one value per candidate.
+    /// For each sample, one value per candidate.
     before: Vec<Vec<u64>>,
 }
 
 impl Samples<'_> {
-    /// Returns what candidate `at`, the column `column`, held when own column `own` was foreseen.
+    /// Returns the value that candidate `at`, which is column `column`, had when the class's column `own` was predicted.
     fn candidate(&self, sample: usize, at: usize, column: usize, own: usize) -> u64 {
         match column.checked_sub(self.first_column) {
             Some(earlier) if earlier < own => self.own[sample][earlier],
@@ -52,7 +52,7 @@ impl Samples<'_> {
     }
 }
 
-/// Returns a plan for every column, by its number over all classes.
+/// Returns a plan for every column, indexed across all classes.
 pub(super) fn plans(table: &Table) -> Vec<Plan> {
     let mut plans = vec![Plan::constant(0); table.total()];
     let mut changing: Vec<usize> = (0..COMMON_COLUMNS).collect();
@@ -72,7 +72,7 @@ pub(super) fn plans(table: &Table) -> Vec<Plan> {
             }
         }
     }
-    // First what follows exactly from another column; the rest is guessed at by what is left.
+    // First find the columns that follow exactly from another column. Then predict the remaining columns from each other.
     let mut left: Vec<usize> = (0..COMMON_COLUMNS).collect();
     each_class(table, &changing, |samples, count| {
         for own in (0..count).filter(|own| changing.binary_search(&(samples.first_column + own)).is_ok()) {
@@ -90,10 +90,10 @@ pub(super) fn plans(table: &Table) -> Vec<Plan> {
     plans
 }
 
-/// Hands each class's samples to `work`, with the values of `candidates` before each.
+/// Passes each class's samples to `work`, with the values that `candidates` had before each sample.
 fn each_class(table: &Table, candidates: &[usize], mut work: impl FnMut(&Samples<'_>, usize)) {
     for (class, &(first, count)) in table.columns.iter().enumerate() {
-        // Stamps always change where there is more than one record; a class without is skipped.
+        // Skip a class without changing columns. Timestamps always change if a class has more than one record.
         let from = candidates.partition_point(|&column| column < first);
         if candidates.get(from).is_none_or(|&column| column >= first + count) {
             continue;
@@ -116,10 +116,10 @@ fn each_class(table: &Table, candidates: &[usize], mut work: impl FnMut(&Samples
     }
 }
 
-/// Returns the plan that is always met, if the column is another one plus something fixed.
+/// Returns an exact plan, if the column always equals another column plus a constant.
 fn exact(samples: &Samples<'_>, own: usize, candidates: &[usize]) -> Option<Plan> {
     if samples.own.len() == SAMPLES_MAX {
-        // Not all were looked at.
+        // Not all records were sampled, so exactness cannot be established.
         return None;
     }
     candidates.iter().enumerate().find_map(|(at, &column)| {
@@ -133,7 +133,7 @@ fn exact(samples: &Samples<'_>, own: usize, candidates: &[usize]) -> Option<Plan
     })
 }
 
-/// Returns the plan that leaves the fewest bits.
+/// Returns the plan that needs the fewest bits.
 fn guess(samples: &Samples<'_>, own: usize, candidates: &[usize]) -> Plan {
     let values: Vec<u64> = samples.values(own).collect();
     let less = |from: &[u64], at: usize| -> Vec<u64> {
@@ -163,7 +163,7 @@ fn guess(samples: &Samples<'_>, own: usize, candidates: &[usize]) -> Plan {
                 .map(|(sample, value)| value.wrapping_add(samples.candidate(sample, at, column, own)))
                 .collect();
             let choice = choose(&summed);
-            // A second source costs a little itself.
+            // A second source itself costs a few bits.
             if choice.0 + 16.0 < least {
                 least = choice.0;
                 found = plan(choice, plus, Some(at));
@@ -173,10 +173,10 @@ fn guess(samples: &Samples<'_>, own: usize, candidates: &[usize]) -> Plan {
     found
 }
 
-/// Bits, offset, and how it is learned.
+/// The estimated bits, the offset and the learning mode.
 type Choice = (f64, u64, Learning);
 
-/// Returns the best way to foresee numbers from nothing but themselves.
+/// Returns the best way to predict numbers from their own history alone.
 fn choose(numbers: &[u64]) -> Choice {
     let mut sorted: Vec<i64> = numbers.iter().map(|&number| number as i64).collect();
     let middle = sorted.len() / 2;
@@ -197,7 +197,7 @@ fn choose(numbers: &[u64]) -> Choice {
         .unwrap_or((0.0, middle, Learning::Fixed))
 }
 
-/// Returns about how many bits these distances take.
+/// Estimates how many bits these prediction errors take.
 fn bits(aboves: impl Iterator<Item = u64>) -> f64 {
     let mut lengths = [0_u32; 65];
     let mut sum = 0.0;
@@ -210,7 +210,7 @@ fn bits(aboves: impl Iterator<Item = u64>) -> f64 {
     }
     for &seen in lengths.iter().filter(|&&seen| seen > 0) {
         let seen = f64::from(seen);
-        // What each length's own bits are, and a few to learn that it occurs.
+        // The bits that encode each length, plus a few for learning that the length occurs.
         sum += seen * (count / seen).log2() + 3.0;
     }
     sum

@@ -1,30 +1,29 @@
-//! Owns the way from a record's payload to columns of numbers and back, byte for byte. It knows how
-//! bincode writes numbers and where a record's stamps stand; of events it knows nothing.
+//! Converts a record's payload to columns of numbers and back, byte for byte. This module knows how bincode writes numbers and
+//! where a record's timestamps are, but knows nothing about events.
 //!
-//! Columns of a record: boot-time stamp, wall clock less boot-time clock, the distance to the record
-//! it answers if it answers one, then every number of the event in its order. A number of 128 bits
-//! takes two.
+//! The columns of a record are the boot-time timestamp, the wall clock minus the boot-time clock, the distance to the record
+//! that caused it (if any), and then every number of the event in order. A 128-bit number takes two columns.
 
 use pgfo_replay::Seq;
 
-/// Below it a number is its own byte; from it on, a marker and so many bytes follow.
+/// A number up to this value is stored as one byte. A larger number is a marker followed by its bytes.
 const SHORT_MAX: u8 = 250;
 const MARK_16: u8 = 251;
 const MARK_32: u8 = 252;
 const MARK_64: u8 = 253;
 const MARK_128: u8 = 254;
-/// The stamps' columns.
+/// The columns of the timestamps.
 pub(super) const BOOT: usize = 0;
 pub(super) const WALL_LESS_BOOT: usize = 1;
 const BACK: usize = 2;
 
-/// What records of one class have in common besides the values of their columns.
+/// The structure that all records of one class share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shape {
     pub(super) actor: u8,
     pub(super) answers: bool,
     pub(super) columns: usize,
-    /// The first columns of numbers of 128 bits, ascending.
+    /// The first column of each 128-bit number, in ascending order.
     pub(super) wide: Vec<usize>,
 }
 
@@ -35,7 +34,7 @@ impl Shape {
     }
 }
 
-/// Reads numbers off a payload; `None` for what would not be written again byte for byte.
+/// Reads numbers from a payload. Returns `None` for an encoding that could not be reproduced byte for byte.
 struct Numbers<'a>(&'a [u8]);
 
 impl Numbers<'_> {
@@ -51,7 +50,7 @@ impl Numbers<'_> {
         Some(bytes)
     }
 
-    /// Returns a number, its upper half apart if it has 128 bits.
+    /// Returns a number. For a 128-bit number, the upper half is returned separately.
     fn number(&mut self) -> Option<(Option<u64>, u64)> {
         let (value, least) = match self.byte()? {
             short @ 0..=SHORT_MAX => return Some((None, u64::from(short))),
@@ -73,8 +72,8 @@ impl Numbers<'_> {
     }
 }
 
-/// Splits the payload of record `due` into `columns`, and returns its shape; `None` if it could not
-/// be put together again.
+/// Splits the payload of record `due` into `columns`, and returns its shape. Returns `None` if the payload could not be
+/// reassembled exactly.
 pub(super) fn split(payload: &[u8], due: Seq, columns: &mut Vec<u64>) -> Option<Shape> {
     columns.clear();
     let mut numbers = Numbers(payload);
@@ -104,7 +103,7 @@ pub(super) fn split(payload: &[u8], due: Seq, columns: &mut Vec<u64>) -> Option<
     (seq == due.0).then_some(Shape { actor, answers, columns: columns.len(), wide })
 }
 
-/// Appends the payload that record `seq` of that shape has.
+/// Appends the start of the payload of record `seq`, which has this shape.
 #[inline]
 pub(super) fn put_head(seq: Seq, shape: &Shape, columns: &[u64], out: &mut Vec<u8>) {
     put_number(seq.0, out);
@@ -134,19 +133,19 @@ pub(super) fn put_number(value: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a number of 128 bits as bincode does.
+/// Appends a 128-bit number as bincode does.
 pub(super) fn put_wide(upper: u64, lower: u64, out: &mut Vec<u8>) {
     out.push(MARK_128);
     out.extend_from_slice(&lower.to_le_bytes());
     out.extend_from_slice(&upper.to_le_bytes());
 }
 
-/// Turns a signed number as bincode writes it (sign in the lowest bit) into two's complement.
+/// Converts a signed number from bincode's encoding (sign in the lowest bit) into two's complement.
 pub(super) const fn unsigned(zigzag: u64) -> u64 {
     (zigzag >> 1) ^ (zigzag & 1).wrapping_neg()
 }
 
-/// The way back.
+/// The inverse of `unsigned`.
 pub(super) const fn signed(value: u64) -> u64 {
     (value << 1) ^ ((value as i64 >> 63) as u64)
 }

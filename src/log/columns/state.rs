@@ -1,30 +1,30 @@
-//! Owns what writer and reader know between two records, and how each takes in the next: the one mirrors
-//! the other. It must never learn from anything that the other does not see.
+//! The state that the writer and the reader keep between two records, and how each of them processes the next record. The two
+//! mirror each other, and neither may learn from data that the other does not see.
 
 use super::plan::{COMMON_COLUMNS, LAST_BOOT, LAST_WALL_LESS_BOOT, Plan};
 use super::range::{Bit, Decoder, Encoder, Number, Symbol};
 use super::shape::{self, Shape, put_number, put_wide};
 
-/// A class while records are written or read.
+/// The state of a class while records are written or read.
 pub(super) struct Class {
     pub(super) shape: Shape,
-    /// Its first column's number over all classes.
+    /// The index of the class's first column across all classes.
     pub(super) first: usize,
-    /// Its columns that are not constant, by their numbers over all classes.
+    /// The columns that are not constant, as indexes across all classes.
     changing: Vec<usize>,
-    /// How its payload goes on after the stamps, when it is read.
+    /// The parts of the payload after the timestamps, used for reading.
     pub(super) text: Vec<Text>,
-    /// Its next classes, as learned.
+    /// The adaptive model of the class that follows this one.
     next: Option<Symbol>,
 }
 
 /// A part of a payload.
 pub(super) enum Text {
-    /// Constant numbers, as they are written.
+    /// Constant numbers in their encoded form.
     Fixed(Vec<u8>),
     /// The newest number of a column.
     Number(usize),
-    /// The newest number of 128 bits, of a column and the next.
+    /// The newest 128-bit number, formed by a column and the next column.
     Wide(usize),
 }
 
@@ -58,18 +58,18 @@ impl Class {
     }
 }
 
-/// What writer and reader know after each record.
+/// The state of the writer or the reader after each record.
 pub(super) struct State {
     pub(super) classes: Vec<Class>,
     plans: Vec<Plan>,
     /// The newest value of each column.
     pub(super) newest: Vec<u64>,
-    /// Of each column, what is learned of its distances; those of an exact one are never used.
+    /// The model of each column's prediction errors. Exact columns never use theirs.
     models: Vec<Option<Box<Column>>>,
     last_class: usize,
 }
 
-/// What is learned of a column's distances.
+/// The adaptive model of a column's prediction errors.
 struct Column {
     hit: [Bit; 2],
     was_hit: usize,
@@ -95,7 +95,7 @@ impl State {
         state
     }
 
-    /// Writes the next record, of that class.
+    /// Writes the next record, which belongs to `class`.
     pub(super) fn put(&mut self, class: usize, values: &[u64], out: &mut Encoder) {
         let count = self.classes.len();
         self.classes[self.last_class].next.get_or_insert_with(|| Symbol::new(count)).encode(out, class);
@@ -126,7 +126,8 @@ impl State {
         let count = self.classes.len();
         let class =
             self.classes[self.last_class].next.get_or_insert_with(|| Symbol::new(count)).decode(input);
-        let Class { first, changing, .. } = self.classes.get(class).ok_or("a class that is not there")?;
+        let Class { first, changing, .. } =
+            self.classes.get(class).ok_or("a record refers to a class that does not exist")?;
         self.last_class = class;
         for &at in changing {
             let plan = &mut self.plans[at];

@@ -1,4 +1,4 @@
-//! Whatever can be recorded comes back byte for byte, and whatever is done to a block's body is found.
+//! Checks that every recordable event round-trips byte for byte, and that any damage to a block's body is detected.
 
 use super::super::LogReader;
 use super::super::chain::Hash;
@@ -16,10 +16,10 @@ use std::path::Path;
 
 const BEFORE: Hash = Hash([7; Hash::BYTES]);
 
-/// Draws a value of any type from a seed: each variant of an enum, each width of a number.
+/// Generates a random value of any type from a seed, covering each variant of an enum and each width of a number.
 struct Draw {
     rng: SmallRng,
-    /// Of each enum met, its variants, and those that were drawn.
+    /// For each enum encountered, its number of variants and the variants generated so far.
     seen: BTreeMap<&'static str, (usize, BTreeSet<u32>)>,
 }
 
@@ -62,7 +62,7 @@ impl<'de> de::Deserializer<'de> for &mut Draw {
         deserialize_f64 visit_f64 f64);
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        Err(Refused("a type that does not say what it is".to_string()))
+        Err(Refused("cannot generate a value without a type hint".to_string()))
     }
 
     fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
@@ -131,7 +131,7 @@ impl<'de> de::Deserializer<'de> for &mut Draw {
         let any = self.rng.random_range(0..variants.len() as u32);
         let (count, drawn) = self.seen.entry(name).or_default();
         *count = variants.len();
-        // Those that were not met yet half of the time, so that each is met soon.
+        // Half of the time, pick a variant that has not been generated yet, so that all are covered quickly.
         let missing = (0..variants.len() as u32).find(|variant| !drawn.contains(variant));
         let variant = missing.filter(|_| self.rng.random()).unwrap_or(any);
         drawn.insert(variant);
@@ -209,7 +209,7 @@ fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
             wall: WallNanos(draw.number() as i64),
             actor: Actor::ROLES[draw.rng.random_range(0..4)].number(),
             cause: draw.rng.random::<bool>().then(|| Seq(draw.number())),
-            event: Event::deserialize(&mut *draw).expect("any event can be drawn"),
+            event: Event::deserialize(&mut *draw).expect("any event can be generated"),
         })
         .collect()
 }
@@ -221,8 +221,8 @@ fn every_kind_of_event_comes_back() {
         let records = drawn(&mut draw, first * 100, 100);
         let frames = frames_of(&records);
         let mut again = Vec::new();
-        // A byte of its own may look like the beginning of a number that it isn't: such a block is left
-        // to the other packing, and a smaller one tells whether that is the reason.
+        // A raw byte may look like the marker of a longer number. Such a block uses the other packing. Testing each record
+        // separately shows whether that is the reason.
         for record in &records {
             let frames = frames_of([record]);
             let Some(body) = compress(&frames, record.seq) else {
@@ -238,17 +238,17 @@ fn every_kind_of_event_comes_back() {
         }
     }
     for (name, (count, drawn)) in &draw.seen {
-        assert_eq!(drawn.len(), *count, "not every variant of {name} was drawn");
+        assert_eq!(drawn.len(), *count, "not every variant of {name} was generated");
     }
     assert!(draw.seen.len() > 20, "{:?}", draw.seen.keys());
 }
 
-/// Bytes from 251 on begin a longer number, where they are not a number of one byte themselves.
+/// Returns whether the payload has a byte of 251 or more. Such a byte marks a longer number, unless it is a raw one-byte value.
 fn record_has_large_byte(frame: &[u8]) -> bool {
     frame[6..frame.len() - Hash::BYTES].iter().any(|byte| *byte >= 251)
 }
 
-/// Frames of a recorded log, in blocks.
+/// Returns the frames of the recorded logs, in blocks.
 fn recorded() -> Vec<(Seq, u32, Vec<u8>)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/logs");
     let mut blocks = Vec::new();
@@ -281,8 +281,7 @@ fn recorded_logs_come_back_and_are_smaller() {
     assert!(columns * 3 < zstd * 2, "{columns} bytes of columns, {zstd} of zstd");
 }
 
-/// The same records, whatever the writer does by then: this block was written by the first release that
-/// wrote columns.
+/// The first release with columnar blocks wrote this block. It must decode to the same records, however the writer changes.
 #[test]
 fn the_first_block_of_columns_is_read() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/logs/columns_1.block");
@@ -295,7 +294,7 @@ fn the_first_block_of_columns_is_read() {
     assert!(raw == frames);
 }
 
-/// Returns whether damage of the body was found, or changed nothing.
+/// Returns whether the damage to the body was detected or had no effect.
 fn is_found(body: &[u8], count: u32, frames: &[u8], again: &mut Vec<u8>) -> bool {
     match expand(body, count, BEFORE, frames.len(), again) {
         Err(_) => true,
@@ -316,7 +315,7 @@ fn every_flipped_bit_and_every_cut_is_found() {
         unharmed += usize::from(again == frames);
         assert!(is_found(&body[..at], count, &frames, &mut again), "cut at {at}");
     }
-    // Only the last bytes of the code may hold bits that nothing hangs on.
+    // Only the last bytes of the code may contain bits that have no effect.
     assert!(unharmed < 8, "{unharmed}");
 }
 
@@ -328,7 +327,7 @@ fn hostile_bodies_are_bounded() {
         let length = draw.rng.random_range(0..400);
         let mut body: Vec<u8> = (0..length).map(|_| draw.rng.random()).collect();
         if draw.rng.random() {
-            // Past the number of the first record, so that the preface says something.
+            // Supply the number of the first record, so that the random bytes are read as the preface.
             body.splice(0..0, [0, 0, 0, 0, 0, 0, 0, 1]);
         }
         let (count, raw_bytes) = (draw.rng.random_range(0..9000), draw.rng.random_range(0..200_000));

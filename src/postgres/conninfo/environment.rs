@@ -1,11 +1,10 @@
-//! The part of the process's environment that libpq reads. A snapshot, so that parsing is a function of its
-//! arguments.
+//! The part of the process's environment that libpq reads. It is a snapshot, so that parsing depends only on its arguments.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// Environment variable and the connection parameter that it stands for.
+/// Each environment variable and the connection parameter that it sets.
 const VARIABLES: [(&str, &str); 31] = [
     ("PGHOST", "host"),
     ("PGHOSTADDR", "hostaddr"),
@@ -39,10 +38,10 @@ const VARIABLES: [(&str, &str); 31] = [
     ("PGMINPROTOCOLVERSION", "min_protocol_version"),
     ("PGMAXPROTOCOLVERSION", "max_protocol_version"),
 ];
-/// Where service files are.
+/// The variables that locate the service files.
 const PLACES: [&str; 2] = ["PGSERVICEFILE", "PGSYSCONFDIR"];
 
-/// The `PG*` variables, the operating system's user and the home directory.
+/// The `PG*` variables, the operating system user and the home directory.
 #[derive(Clone, Default)]
 pub struct Environment {
     variables: BTreeMap<String, String>,
@@ -66,7 +65,7 @@ impl Environment {
         }
     }
 
-    /// Returns an environment of these variables alone.
+    /// Returns an environment that has only these variables.
     pub fn of(os_user: &str, home: Option<&Path>, variables: &[(&str, &str)]) -> Self {
         Self {
             variables: variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
@@ -83,12 +82,12 @@ impl Environment {
         self.home.as_deref()
     }
 
-    /// Returns a variable that stands for no parameter; an empty one counts as not given.
+    /// Returns a variable that does not map to a connection parameter. An empty value counts as unset.
     pub(super) fn variable(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Returns the connection parameters that the variables stand for; empty ones count as not given.
+    /// Returns the connection parameters that the variables set. Empty values count as unset.
     pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {
         VARIABLES.iter().filter_map(|(variable, key)| {
             let value = self.variables.get(*variable).filter(|v| !v.is_empty())?;
@@ -99,14 +98,14 @@ impl Environment {
 
 impl fmt::Debug for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Names only: PGPASSWORD is among them.
+        // Prints only the names, because PGPASSWORD is one of the variables.
         let names: Vec<_> = self.variables.keys().collect();
         f.debug_struct("Environment").field("variables", &names).field("os_user", &self.os_user).finish()
     }
 }
 
-/// Returns name and home directory of the effective user. libpq asks getpwuid(); a user from elsewhere than
-/// `/etc/passwd` is known by `$USER`.
+/// Returns the name and home directory of the effective user. libpq calls getpwuid(). Here, the name of a user who is not in
+/// `/etc/passwd` comes from `$USER`.
 fn passwd_entry() -> (String, Option<PathBuf>) {
     let uid = rustix::process::geteuid().as_raw().to_string();
     let text = std::fs::read_to_string("/etc/passwd").unwrap_or_default();

@@ -1,17 +1,18 @@
-//! Every libpq parameter up to version 18: used, without effect here, or refused with its name and a remedy. One table.
+//! One table of every libpq parameter up to version 18. Each parameter is used, ignored, or rejected with its name and a
+//! remedy.
 
 use super::{ConnInfoError, SslMode};
 use crate::text;
 use crate::text::closest;
 
-/// What is right for a parameter. An empty value counts as "not given" and is always right.
+/// The valid values of a parameter. An empty value counts as unset and is always valid.
 #[derive(Clone, Copy)]
 enum Rule {
     Any,
     Number,
-    /// One of these words, as libpq has them.
+    /// One of these words, the same as in libpq.
     Words(&'static [&'static str]),
-    /// libpq takes more than these words; the remedy says why pgfo doesn't.
+    /// libpq accepts more than these words. The remedy explains why pgfo does not.
     Only(&'static [&'static str], &'static str),
     Refused(&'static str),
 }
@@ -19,7 +20,7 @@ use Rule::{Any, Number, Only, Refused, Words};
 
 const TLS_VERSIONS: &[&str] = &["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 
-/// Parameter, the first version of PostgreSQL whose libpq knows it (0: every one that pgfo works with), and what is right.
+/// Each parameter, the first PostgreSQL version whose libpq knows it (0 means every supported version), and its valid values.
 const PARAMETERS: [(&str, u32, Rule); 51] = [
     ("host", 0, Any),
     ("hostaddr", 0, Any),
@@ -47,56 +48,65 @@ const PARAMETERS: [(&str, u32, Rule); 51] = [
     (
         "sslcertmode",
         16,
-        Only(&["disable", "allow"], "write sslcertmode=allow; the server says whether it wants one"),
+        Only(
+            &["disable", "allow"],
+            "use sslcertmode=allow; the server decides whether it needs a client certificate",
+        ),
     ),
     (
         "sslpassword",
         0,
         Refused("use a key without a passphrase (`openssl pkey -in KEY -out NEW`), with mode 0600"),
     ),
-    ("sslcrldir", 0, Refused("write the lists into one file, and name it in sslcrl")),
-    ("sslkeylogfile", 18, Refused("leave it out; whoever has that file can read the connections")),
-    ("sslnegotiation", 17, Only(&["postgres"], "leave it out; every server takes the usual way")),
+    ("sslcrldir", 0, Refused("combine the revocation lists into one file, and set sslcrl to that file")),
+    ("sslkeylogfile", 18, Refused("remove it; anyone with access to that file can decrypt the connections")),
+    ("sslnegotiation", 17, Only(&["postgres"], "remove it; every server supports the default negotiation")),
     ("ssl_min_protocol_version", 0, Words(TLS_VERSIONS)),
     (
         "ssl_max_protocol_version",
         0,
-        Only(&["TLSv1.2", "TLSv1.3"], "leave it out; TLS 1.2 is the oldest version here"),
+        Only(&["TLSv1.2", "TLSv1.3"], "remove it; pgfo requires TLS 1.2 or later"),
     ),
     ("channel_binding", 0, Words(&["disable", "prefer", "require"])),
     (
         "require_auth",
         16,
         Refused(
-            "leave it out, and write channel_binding=require with sslmode=verify-full to trust no stranger",
+            "remove it, and use channel_binding=require with sslmode=verify-full to authenticate the server",
         ),
     ),
-    ("gssencmode", 0, Only(&["disable", "prefer"], "use TLS (sslmode), or write gssencmode=disable")),
-    (
-        "requirepeer",
-        0,
-        Refused("leave it out; the socket's directory is writable for PostgreSQL's user only"),
-    ),
+    ("gssencmode", 0, Only(&["disable", "prefer"], "use TLS (sslmode), or set gssencmode=disable")),
+    ("requirepeer", 0, Refused("remove it; only PostgreSQL's user can write to the socket directory")),
     (
         "target_session_attrs",
         0,
-        Only(&["any"], "leave it out: each conninfo leads to one member's server, whatever its state"),
+        Only(&["any"], "remove it; each conninfo must connect to one member's server, whatever its state"),
     ),
-    ("load_balance_hosts", 16, Only(&["disable"], "leave it out; hosts are tried in their order")),
+    ("load_balance_hosts", 16, Only(&["disable"], "remove it; hosts are tried in the listed order")),
     ("min_protocol_version", 18, Words(&["3.0", "3.2", "latest"])),
     ("max_protocol_version", 18, Words(&["3.0", "3.2", "latest"])),
     (
         "replication",
         0,
-        Refused("leave it out; pgfo opens ordinary sessions, and PostgreSQL adds it where it replicates"),
+        Refused(
+            "remove it; pgfo opens ordinary sessions, and PostgreSQL adds the parameter to replication connections",
+        ),
     ),
-    ("scram_client_key", 18, Refused("write the password to ~/.pgpass instead")),
-    ("scram_server_key", 18, Refused("write the password to ~/.pgpass instead")),
-    ("oauth_issuer", 18, Refused("give pgfo's role another way to log in, such as scram-sha-256")),
-    ("oauth_client_id", 18, Refused("give pgfo's role another way to log in, such as scram-sha-256")),
-    ("oauth_client_secret", 18, Refused("give pgfo's role another way to log in, such as scram-sha-256")),
-    ("oauth_scope", 18, Refused("give pgfo's role another way to log in, such as scram-sha-256")),
-    // Without effect on what pgfo itself does; a WAL receiver may want them.
+    ("scram_client_key", 18, Refused("put the password in ~/.pgpass instead")),
+    ("scram_server_key", 18, Refused("put the password in ~/.pgpass instead")),
+    ("oauth_issuer", 18, Refused("use another authentication method for pgfo's role, such as scram-sha-256")),
+    (
+        "oauth_client_id",
+        18,
+        Refused("use another authentication method for pgfo's role, such as scram-sha-256"),
+    ),
+    (
+        "oauth_client_secret",
+        18,
+        Refused("use another authentication method for pgfo's role, such as scram-sha-256"),
+    ),
+    ("oauth_scope", 18, Refused("use another authentication method for pgfo's role, such as scram-sha-256")),
+    // pgfo itself ignores these parameters, but a WAL receiver may need them.
     ("client_encoding", 0, Any),
     ("sslcompression", 0, Any),
     ("sslsni", 0, Any),
@@ -116,7 +126,7 @@ pub(super) fn check(key: &str, value: &str) -> Result<(), ConnInfoError> {
             expected: "a value without NUL bytes".to_owned(),
         });
     }
-    // A password may hold anything.
+    // A password may contain any character.
     if *name != "password"
         && let Some(found) = value.chars().find_map(text::invisible)
     {
@@ -168,12 +178,12 @@ pub(super) fn sslmode(value: &str) -> SslMode {
     }
 }
 
-/// What becomes of a parameter of a standby's `primary_conninfo` when it gets another primary.
+/// What happens to a parameter of a standby's `primary_conninfo` when the standby follows another primary.
 pub(super) enum OfStandby {
     Stays,
-    /// Who it is: of use to the same role only.
+    /// A credential, which is valid only for the same role.
     Credential,
-    /// Which server, or for which of several; or what is said anew.
+    /// The parameter names a server or chooses among servers, or pgfo sets it again.
     Goes,
 }
 

@@ -1,5 +1,5 @@
-//! libpq connection strings as pgfo understands them: parsed, completed from the environment, checked,
-//! displayed without secrets. It opens no connection and must never print a password.
+//! libpq connection strings: pgfo parses them, completes them from the environment, checks them and displays them without
+//! secrets. This module opens no connection and must never print a password.
 
 mod environment;
 mod keyword;
@@ -15,47 +15,47 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Where PostgreSQL's sockets are looked for when no host is given, in this order.
+/// The directories that are searched for PostgreSQL's socket when no host is given, in this order.
 const SOCKET_DIRS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
-/// PostgreSQL's port where none is given.
+/// PostgreSQL's default port.
 const DEFAULT_PORT: u16 = 5432;
-/// More hosts than any cluster has members; bounds a connection attempt.
+/// More hosts than any cluster has members. The limit bounds the duration of a connection attempt.
 const HOSTS_MAX: usize = 32;
 
-/// Why a connection string was refused. No variant carries a value that could be secret.
+/// Why a connection string was rejected. No variant carries a value that could be secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnInfoError {
     /// The text is not a connection string.
-    #[error("connection string: {what} at byte {at}")]
+    #[error("invalid connection string: {what} at byte {at}")]
     Syntax {
         what: &'static str,
-        /// Where, in bytes.
+        /// The byte offset of the error.
         at: usize,
     },
     /// libpq does not know this parameter either.
     #[error("connection parameter \"{key}\" is unknown")]
     UnknownKey {
         key: String,
-        /// What it was probably meant to be.
+        /// The parameter that was probably meant.
         meant: Option<&'static str>,
     },
-    /// A character only looks like the one that is meant.
-    #[error("connection parameter \"{}\" holds {found}: write {}", key.escape_debug(), found.instead)]
+    /// The text contains a character that only looks like the intended one.
+    #[error("connection parameter \"{}\" contains {found}: write {}", key.escape_debug(), found.instead)]
     LookAlike {
         key: String,
         /// The character.
         found: LookAlike,
     },
-    /// libpq knows this parameter, pgfo does not support it.
+    /// libpq knows this parameter, but pgfo does not support it.
     #[error("connection parameter \"{key}\" is not supported: {remedy}")]
     Unsupported { key: String, remedy: &'static str },
-    /// The value is not one that this parameter takes.
-    #[error("connection parameter \"{key}\": {expected} expected")]
+    /// The value is not valid for this parameter.
+    #[error("connection parameter \"{key}\": expected {expected}")]
     Value { key: String, expected: String },
-    /// A file that the connection needs can't be used.
+    /// A file that the connection needs cannot be used.
     #[error("connection parameter \"{key}\": file {path}: {what}")]
     File {
-        /// The parameter that names it.
+        /// The parameter that names the file.
         key: &'static str,
         path: String,
         /// What is wrong, and the remedy.
@@ -64,16 +64,16 @@ pub enum ConnInfoError {
 }
 
 impl ConnInfoError {
-    /// Returns what to do about it, in words that can stand alone.
+    /// Returns the remedy, worded so that it can be shown without the error.
     pub fn remedy(&self) -> String {
         match self {
             Self::Syntax { .. } => {
-                "write it as libpq takes it, such as \"host=10.0.0.1 port=5432 user=pgfo\"".to_owned()
+                "use libpq's syntax, such as \"host=10.0.0.1 port=5432 user=pgfo\"".to_owned()
             }
             Self::UnknownKey { meant: Some(meant), .. } => format!("write {meant}"),
             Self::UnknownKey { key, meant: None } => format!("remove {key}; libpq does not know it either"),
             Self::LookAlike { .. } | Self::Unsupported { .. } | Self::Value { .. } | Self::File { .. } => {
-                "correct it; \"Connection strings\" in docs/configuration.md lists what is taken".to_owned()
+                "correct the connection string; \"Connection strings\" in docs/configuration.md lists what is supported".to_owned()
             }
         }
     }
@@ -83,15 +83,15 @@ impl ConnInfoError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SslMode {
     Disable,
-    /// Without TLS first, with TLS if the server wants it.
+    /// Tries without TLS first, then with TLS if the server requires it.
     Allow,
-    /// TLS if the server has it.
+    /// Uses TLS if the server supports it.
     Prefer,
-    /// TLS or nothing; the server is verified only if a root certificate is there.
+    /// Requires TLS. The server is verified only if a root certificate exists.
     Require,
-    /// TLS, and the certificate comes from a known authority.
+    /// Requires TLS and a certificate from a trusted CA.
     VerifyCa,
-    /// TLS, a known authority, and the right host name.
+    /// Requires TLS, a certificate from a trusted CA, and a matching host name.
     VerifyFull,
 }
 
@@ -100,7 +100,7 @@ pub enum SslMode {
 pub struct Host {
     /// A host name or address, or a socket directory (starts with `/`, or `@` for the abstract namespace).
     pub name: String,
-    /// The address, if it needs no resolving.
+    /// The address, if the name does not need to be resolved.
     pub address: Option<std::net::IpAddr>,
     pub port: u16,
 }
@@ -115,10 +115,10 @@ impl Host {
 /// A complete connection string. `Debug` and `Display` hide the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConnInfo {
-    /// Every parameter but the password; `dbname`, `user` and `sslmode` are always there.
+    /// Every parameter except the password. `dbname`, `user` and `sslmode` are always present.
     parameters: BTreeMap<String, String>,
     password: Option<String>,
-    /// Whether the connection string itself held the password, and not the environment.
+    /// Whether the password came from the connection string itself rather than from the environment.
     password_inline: bool,
     hosts: Vec<Host>,
     sslmode: SslMode,
@@ -126,25 +126,25 @@ pub struct ConnInfo {
 }
 
 impl ConnInfo {
-    /// Parses `text` (`key=value …` or `postgresql://…`), and completes it from `environment` and libpq's
-    /// defaults. The default database is `postgres`.
+    /// Parses `text` (`key=value …` or `postgresql://…`), and completes it from `environment` and libpq's defaults. The default
+    /// database is `postgres`.
     ///
     /// # Errors
-    /// When the syntax is wrong, or a parameter is unknown, not supported, or has an impossible value.
+    /// Returns an error if the syntax is wrong, or if a parameter is unknown, is not supported or has an invalid value.
     pub fn parse(text: &str, environment: &Environment) -> Result<Self, ConnInfoError> {
         let given = syntax::parse(text)?;
         for (key, value) in &given {
             keyword::check(key, value)?;
         }
         let password_inline = given.get("password").is_some_and(|p| !p.is_empty());
-        // libpq takes an empty value for "not given".
+        // libpq treats an empty value as unset.
         let mut parameters: BTreeMap<_, _> = given.into_iter().filter(|(_, v)| !v.is_empty()).collect();
         let from_environment = environment.parameters().collect::<BTreeMap<_, _>>();
         let (service, file) = (parameters.remove("service"), parameters.remove("servicefile"));
         let service = service.or_else(|| from_environment.get("service").cloned());
         if let Some(service) = &service {
             for (key, value) in service::lookup(service, file.as_deref(), environment)? {
-                // Its WAL receiver finds the password where this process did.
+                // Keep the service name, so that a WAL receiver finds the password where this process found it.
                 if key == "password" && !parameters.contains_key("password") {
                     parameters.insert("service".to_owned(), service.clone());
                 }
@@ -164,7 +164,7 @@ impl ConnInfo {
         Ok(Self { parameters, password, password_inline, hosts, sslmode, home })
     }
 
-    /// Checks what can be said of a connection string without this host: its syntax, its parameters, its hosts.
+    /// Checks the parts of a connection string that do not depend on this host: the syntax, the parameters and the host list.
     pub fn check(text: &str) -> Result<(), ConnInfoError> {
         let given = syntax::parse(text)?;
         for (key, value) in &given {
@@ -175,16 +175,17 @@ impl ConnInfo {
         hosts(&given).map(drop)
     }
 
-    /// Returns a connection string that leads to `dbname` at this host and port, and says how by `text`, which must name no server.
+    /// Returns a connection string for `dbname` at this host and port, with the other parameters from `text`, which must not
+    /// name a server.
     ///
     /// # Errors
-    /// When `text` is no connection string, or names a server or a database itself.
+    /// Returns an error if `text` is not a connection string, or if it names a server or a database.
     pub fn at(text: &str, host: &str, port: u16, dbname: &str) -> Result<String, ConnInfoError> {
         let mut given = syntax::parse(text)?;
         if let Some(key) =
             ["host", "hostaddr", "port", "dbname", "service"].iter().find(|k| given.contains_key(**k))
         {
-            let remedy = "leave it out: the address says where the server is";
+            let remedy = "remove it; the address already identifies the server";
             return Err(ConnInfoError::Unsupported { key: (*key).to_owned(), remedy });
         }
         let port = port.to_string();
@@ -194,7 +195,8 @@ impl ConnInfo {
         Ok(Self::of_parameters(&given))
     }
 
-    /// Returns the parameters that the WAL receiver of PostgreSQL `major` does not know, with the version that does.
+    /// Returns the parameters that the WAL receiver of PostgreSQL `major` does not know, each with the first version that knows
+    /// it.
     pub fn newer_than(&self, major: u32) -> Vec<(&str, u32)> {
         let versions = self.parameters.iter().map(|(k, v)| (k.as_str(), keyword::known_since(k, v)));
         versions.filter(|(_, since)| *since > major).collect()
@@ -210,8 +212,8 @@ impl ConnInfo {
         &self.hosts
     }
 
-    /// Returns whether one of the servers to try has this name or address, and this port, as PostgreSQL displays
-    /// the sender of a WAL receiver.
+    /// Returns whether one of the servers has this name or address and this port, in the form in which PostgreSQL shows a WAL
+    /// receiver's sender.
     pub fn has_server(&self, host: &str, port: u16) -> bool {
         let address: Option<std::net::IpAddr> = host.parse().ok();
         let named = |h: &Host| h.name == host || address.is_some() && h.address == address;
@@ -231,14 +233,14 @@ impl ConnInfo {
         self.sslmode
     }
 
-    /// Returns the longest time for one connection attempt; `None` is no limit but the caller's.
+    /// Returns the timeout for one connection attempt. `None` means that only the caller's deadline applies.
     pub fn connect_timeout(&self) -> Option<Duration> {
         let secs = self.get("connect_timeout")?.parse::<u64>().ok()?;
-        // libpq: zero waits for ever, and one second means two.
+        // As in libpq, zero means no timeout, and one second is rounded up to two.
         (secs > 0).then(|| Duration::from_secs(secs.max(2)))
     }
 
-    /// Returns the password for `host`: the one given, else the first matching line of the password file.
+    /// Returns the password for `host`: the explicit password, or else the first matching line of the password file.
     pub(super) fn password_for(&self, host: &Host) -> Result<Option<String>, ConnInfoError> {
         if self.password.is_some() {
             return Ok(self.password.clone());
@@ -247,7 +249,7 @@ impl ConnInfo {
         passfile::lookup(&path, host, self.dbname(), self.user())
     }
 
-    /// Returns a file below libpq's directory `~/.postgresql`, if it is there.
+    /// Returns the path of a file in libpq's directory `~/.postgresql`, if the file exists.
     pub(super) fn default_file(&self, name: &str) -> Option<PathBuf> {
         let path = self.home.as_ref()?.join(".postgresql").join(name);
         path.is_file().then_some(path)
@@ -260,7 +262,7 @@ impl ConnInfo {
         }
     }
 
-    /// Returns the connection string for people: the password is `********`.
+    /// Returns the connection string for display, with the password replaced by `********`.
     pub fn redacted(&self) -> String {
         let mut out = self.render(|_| true, None);
         if self.password.is_some() {
@@ -269,21 +271,20 @@ impl ConnInfo {
         out
     }
 
-    /// Returns the string for `primary_conninfo`, under `application_name`. A password that the connection
-    /// string itself held goes in; one from the environment or a password file never does, but an explicit
-    /// `passfile` is named.
+    /// Returns the value for `primary_conninfo`, with `application_name`. A password from the connection string itself is
+    /// included. A password from the environment or a password file is never included, but an explicit `passfile` is.
     pub fn to_libpq_string(&self, application_name: &str) -> String {
         self.to_primary_conninfo("", application_name)
     }
 
-    /// As [`ConnInfo::to_libpq_string`], for a standby that had the `primary_conninfo` `former`: what that said and this does
-    /// not, such as keepalives, stays; credentials only if the role is the same. PostgreSQL 17 and later copies failover slots by
-    /// way of its `dbname`, which a WAL receiver itself does not need.
+    /// Like [`ConnInfo::to_libpq_string`], for a standby whose previous `primary_conninfo` was `former`. Parameters that only
+    /// `former` has, such as keepalives, are kept. Credentials are kept only if the role is the same. `dbname` is kept although
+    /// a WAL receiver does not need it, because PostgreSQL 17 and later use it to synchronize failover slots.
     pub fn to_primary_conninfo(&self, former: &str, application_name: &str) -> String {
         let mut former = syntax::parse(former).unwrap_or_default();
         former.retain(|_, value| !value.is_empty());
         let same_role = former.get("user").is_some_and(|user| user == self.user());
-        // A standby's WAL receiver sets some of these itself; `options` are meant for pgfo's own sessions.
+        // A standby's WAL receiver sets some of these parameters itself. `options` is meant for pgfo's own sessions.
         let skip = ["application_name", "fallback_application_name", "options"];
         let mut out = self.clone();
         out.parameters.retain(|key, _| !skip.contains(&key.as_str()));
@@ -310,26 +311,26 @@ impl ConnInfo {
         text
     }
 
-    /// Returns the same for another database of that server.
+    /// Returns the same connection string for another database on that server.
     pub fn in_database(&self, dbname: &str) -> Self {
         let mut other = self.clone();
         other.parameters.insert("dbname".to_owned(), dbname.to_owned());
         other
     }
 
-    /// Returns the name under which a standby with this `primary_conninfo` streams, if it says one.
+    /// Returns the application name under which a standby with this `primary_conninfo` streams, if the string sets one.
     pub fn application_name_of(primary_conninfo: &str) -> Option<String> {
         let mut given = syntax::parse(primary_conninfo).ok()?;
         let name = given.remove("application_name").filter(|name| !name.is_empty());
         name.or_else(|| given.remove("fallback_application_name").filter(|name| !name.is_empty()))
     }
 
-    /// Returns what a connection string says, unchecked, the password included.
+    /// Returns the parameters of a connection string without checking them, including the password.
     pub fn parameters_of(text: &str) -> Result<BTreeMap<String, String>, ConnInfoError> {
         syntax::parse(text)
     }
 
-    /// Returns the connection string that says this.
+    /// Returns the connection string that has these parameters.
     pub fn of_parameters<K: fmt::Display, V: AsRef<str>>(
         parameters: impl IntoIterator<Item = (K, V)>,
     ) -> String {
@@ -337,7 +338,8 @@ impl ConnInfo {
         pairs.collect::<Vec<_>>().join(" ")
     }
 
-    /// Returns a connection string without its password, and that apart: a command line is read by everybody.
+    /// Returns a connection string without its password, and the password separately, because every user can read a command
+    /// line.
     pub fn password_apart(text: &str) -> (String, Option<String>) {
         let mut given = syntax::parse(text).unwrap_or_default();
         let password = given.remove("password").filter(|password| !password.is_empty());
@@ -372,8 +374,8 @@ fn sslmode(parameters: &BTreeMap<String, String>) -> Result<SslMode, ConnInfoErr
     let default = if system { "verify-full" } else { "prefer" };
     let mode = keyword::sslmode(parameters.get("sslmode").map_or(default, String::as_str));
     if system && mode != SslMode::VerifyFull {
-        // Anybody can have a certificate of a public authority: only the name tells who it is.
-        let expected = "verify-full, which sslrootcert=system needs,".to_owned();
+        // Anyone can get a certificate from a public CA, so only the host name identifies the server.
+        let expected = "verify-full, which sslrootcert=system requires".to_owned();
         return Err(ConnInfoError::Value { key: "sslmode".to_owned(), expected });
     }
     Ok(mode)
@@ -406,10 +408,10 @@ fn hosts(parameters: &BTreeMap<String, String>) -> Result<Vec<Host>, ConnInfoErr
             Some(name) => name.to_owned(),
             None => address.map_or_else(default_host, |a: std::net::IpAddr| a.to_string()),
         };
-        // A semicolon or a quote that strayed in would make a name that is never found.
+        // A stray semicolon or quote would produce a name that never resolves.
         let stray = |c: char| c.is_whitespace() || c.is_ascii_punctuation() && !".-_:%".contains(c);
         if !name.starts_with(['/', '@']) && name.contains(stray) {
-            return Err(wrong("host", "a host name, an address, or a socket's directory"));
+            return Err(wrong("host", "a host name, an address, or a socket directory"));
         }
         let port = match ports.as_ref().map(|p| if p.len() == 1 { p[0] } else { p[i] }) {
             Some(text) if !text.is_empty() => {

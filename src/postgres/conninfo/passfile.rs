@@ -1,14 +1,14 @@
-//! The password file (`~/.pgpass`). It refuses a file that others can read, and never shows a line of it.
+//! The password file (`~/.pgpass`). This module rejects a file that other users can read, and never shows a line of the file.
 
 use super::{ConnInfoError, Host, SOCKET_DIRS};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// A password file of more than this is something else.
+/// A larger file is not a password file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Returns the password of the first line that matches; `None` if there is no file or no such line.
+/// Returns the password of the first matching line, or `None` if there is no file or no such line.
 pub(super) fn lookup(
     path: &Path,
     host: &Host,
@@ -19,7 +19,8 @@ pub(super) fn lookup(
         |what: String| ConnInfoError::File { key: "passfile", path: path.display().to_string(), what };
     let file = match std::fs::File::open(path) {
         Ok(file) => file,
-        // As in libpq: what can't even be seen, such as below root's home after `sudo -u postgres`, is not there.
+        // As in libpq, a file that cannot even be examined counts as missing, for example one in root's home after `sudo -u
+        // postgres`.
         Err(_) if path.metadata().is_err() => return Ok(None),
         Err(e) => return Err(refuse(e.to_string())),
     };
@@ -28,16 +29,16 @@ pub(super) fn lookup(
         return Err(refuse("is not a plain file".to_owned()));
     }
     if meta.mode() & 0o077 != 0 {
-        return Err(refuse("may be read by group or world; run chmod 0600 on it".to_owned()));
+        return Err(refuse("has group or world access; run chmod 0600 on it".to_owned()));
     }
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(|e| refuse(e.to_string()))?;
-    // PostgreSQL's WAL receiver reads this file, too, by libpq, which knows neither marks nor UTF-16.
+    // PostgreSQL's WAL receiver also reads this file, through libpq, which supports neither byte order marks nor UTF-16.
     if bytes.starts_with(b"\xef\xbb\xbf") || bytes.contains(&0) {
-        let what = "begins with a byte order mark, or is UTF-16, which PostgreSQL does not understand; save it as plain UTF-8";
+        let what = "begins with a byte order mark or is UTF-16, which PostgreSQL does not support; save it as plain UTF-8";
         return Err(refuse(what.to_owned()));
     }
-    // Another line may be in any code page, as libpq has it.
+    // As in libpq, other lines may be in any encoding.
     let found = search(&String::from_utf8_lossy(&bytes), host, dbname, user);
     match found {
         Some(password) if password.contains(char::REPLACEMENT_CHARACTER) => {
@@ -61,7 +62,7 @@ fn search(text: &str, host: &Host, dbname: &str, user: &str) -> Option<String> {
 
 struct Field {
     text: String,
-    /// Whether it was a bare `*`; an escaped one is a name.
+    /// Whether the field was a bare `*`. An escaped `*` is a literal name.
     any: bool,
 }
 

@@ -1,13 +1,14 @@
-//! The connection service file, `pg_service.conf`: connection parameters under a name. It must never take a part of an entry.
+//! The connection service file, `pg_service.conf`, which stores connection parameters under a name. An entry must be accepted
+//! completely or not at all.
 
 use super::{ConnInfoError, Environment, keyword};
 use crate::text;
 use std::path::{Path, PathBuf};
 
-/// Where packages keep the file of the whole host, unless `PGSYSCONFDIR` says where.
+/// The directories in which packages keep the system-wide file, unless `PGSYSCONFDIR` is set.
 const SYSTEM_DIRS: [&str; 3] = ["/etc/postgresql-common", "/etc/sysconfig/pgsql", "/usr/local/pgsql/etc"];
 
-/// Returns the parameters of `service`, of the first file that has it.
+/// Returns the parameters of `service` from the first file that defines it.
 pub(super) fn lookup(
     service: &str,
     named: Option<&str>,
@@ -31,7 +32,8 @@ pub(super) fn lookup(
         }
     }
     let looked: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
-    let what = format!("no [{service}] is in it; add it, or write the parameters out");
+    let what =
+        format!("service [{service}] is not defined; add it, or put the parameters in the connection string");
     Err(ConnInfoError::File { key: "service", path: looked.join(", "), what })
 }
 
@@ -62,10 +64,12 @@ fn search(text: &str, service: &str) -> Result<Option<Vec<(String, String)>>, St
         }
         let Some(entry) = &mut found else { continue };
         let wrong = |why: &str| Err(format!("line {}: {why}", number + 1));
-        // No blanks around the sign: libpq takes them for a part of the name.
+        // Blanks around the equals sign are not trimmed, because libpq treats them as part of the name.
         match line.split_once('=') {
             None => return wrong("\"key=value\" expected"),
-            Some(("service" | "servicefile", _)) => return wrong("a service can't name another one"),
+            Some(("service" | "servicefile", _)) => {
+                return wrong("a service cannot refer to another service");
+            }
             Some((key, value)) => match keyword::check(key, value) {
                 Ok(()) => entry.push((key.to_owned(), value.to_owned())),
                 Err(why) => return wrong(&why.to_string()),
@@ -89,7 +93,7 @@ mod tests {
         assert!(search("[main]\nservice=x", "main").is_err());
         assert!(
             search("[other]\nhots=x\n[main]\nhost=a", "main").is_ok(),
-            "another one's faults are its own"
+            "errors in another entry are ignored"
         );
     }
 }

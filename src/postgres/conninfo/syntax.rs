@@ -1,9 +1,10 @@
-//! The two syntaxes of a connection string, `key=value` and URI. Pure. Errors name places, never text.
+//! The two syntaxes of a connection string, `key=value` and URI. This module is pure. Errors report positions and never quote
+//! the text.
 
 use super::ConnInfoError;
 use std::collections::BTreeMap;
 
-/// Longer than any honest connection string; bounds the parser.
+/// Longer than any real connection string. The limit bounds the parser's work.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 type Parameters = BTreeMap<String, String>;
@@ -12,7 +13,7 @@ const fn error(what: &'static str, at: usize) -> ConnInfoError {
     ConnInfoError::Syntax { what, at }
 }
 
-/// Parses either syntax; a key given twice keeps its last value, as in libpq.
+/// Parses either syntax. A key that is given twice keeps its last value, as in libpq.
 pub(super) fn parse(text: &str) -> Result<Parameters, ConnInfoError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(error("text longer than 16 KiB", TEXT_BYTES_MAX));
@@ -42,11 +43,13 @@ fn key_values(text: &str) -> Result<Parameters, ConnInfoError> {
         let mut value = String::new();
         loop {
             match chars.next() {
-                None if quoted => return Err(error("unfinished quote in the value that starts", start)),
+                None if quoted => {
+                    return Err(error("unterminated quoted value in the parameter that starts", start));
+                }
                 None => break,
                 Some((at, '\\')) => match chars.next() {
                     Some((_, c)) => value.push(c),
-                    None => return Err(error("nothing after a backslash", at)),
+                    None => return Err(error("missing character after the backslash", at)),
                 },
                 Some((_, '\'')) if quoted => break,
                 Some((_, c)) if !quoted && c.is_ascii_whitespace() => break,
@@ -76,7 +79,7 @@ fn uri(rest: &str, offset: usize) -> Result<Parameters, ConnInfoError> {
         let (key, value) = pair.split_once('=').ok_or_else(|| error("\"key=value\" expected", at))?;
         let (key, value) = (decode(key, at)?, decode(value, at)?);
         match (key.as_str(), value.as_str()) {
-            // JDBC's spelling, which libpq takes, too.
+            // This is JDBC's spelling, which libpq also accepts.
             ("ssl", "true") => out.insert("sslmode".to_owned(), "require".to_owned()),
             _ => out.insert(key, value),
         };
@@ -90,7 +93,7 @@ fn host_ports(spec: &str, at: usize, out: &mut Parameters) -> Result<(), ConnInf
         let (host, port) = match one.strip_prefix('[') {
             Some(rest) => {
                 let (host, after) =
-                    rest.split_once(']').ok_or_else(|| error("unfinished IPv6 address", at))?;
+                    rest.split_once(']').ok_or_else(|| error("unterminated IPv6 address", at))?;
                 let port = match after {
                     "" => "",
                     _ => after.strip_prefix(':').ok_or_else(|| error("\":port\" expected", at))?,
@@ -129,13 +132,13 @@ fn decode(text: &str, at: usize) -> Result<String, ConnInfoError> {
         let mut digit = || char::from(bytes.next()?).to_digit(16);
         match (digit(), digit()) {
             (Some(high), Some(low)) if high + low > 0 => out.push((high * 16 + low) as u8),
-            _ => return Err(error("two hexadecimal digits, not 00, expected after %", at)),
+            _ => return Err(error("two hexadecimal digits (other than 00) expected after %", at)),
         }
     }
     String::from_utf8(out).map_err(|_| error("UTF-8 expected", at))
 }
 
-/// Returns `value` as one value of the `key=value` syntax.
+/// Quotes `value` for the `key=value` syntax.
 pub(super) fn quote(value: &str) -> String {
     let harmless = |c: char| c.is_ascii_alphanumeric() || "_-./:@,+*".contains(c);
     if !value.is_empty() && value.chars().all(harmless) {

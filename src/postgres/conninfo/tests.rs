@@ -1,4 +1,4 @@
-//! Connection strings as libpq reads them.
+//! Tests that connection strings are read as libpq reads them.
 
 use super::*;
 use std::os::unix::fs::PermissionsExt;
@@ -84,7 +84,7 @@ fn unknown_and_unsupported_parameters_are_named() {
     }
 }
 
-/// What `pg_basebackup -R` of PostgreSQL 17 writes.
+/// The connection string that `pg_basebackup -R` of PostgreSQL 17 writes.
 const WRITTEN_BY_17: &str = "user=pgfo passfile='/root/.pgpass' channel_binding=prefer host=10.0.0.1 port=5432 \
     sslmode=prefer sslnegotiation=postgres sslcompression=0 sslcertmode=allow sslsni=1 ssl_min_protocol_version=TLSv1.2 \
     gssencmode=prefer krbsrvname=postgres gssdelegation=0 target_session_attrs=any load_balance_hosts=disable";
@@ -131,7 +131,7 @@ fn primary_conninfo_keeps_only_an_inline_password() {
     assert_eq!(from_env, "dbname=postgres host=a passfile='/p f' user=alice application_name=n1");
     let inline = ConnInfo::parse(r"host=a password=it\'s dbname=x", &env).unwrap().to_libpq_string("n 1");
     assert!(inline.ends_with(r"application_name='n 1' password='it\'s'"), "{inline}");
-    // What was rendered means the same when it is read again.
+    // The rendered string has the same meaning when it is parsed again.
     assert_eq!(ConnInfo::parse(&inline, &bare()).unwrap().get("application_name"), Some("n 1"));
 }
 
@@ -146,7 +146,7 @@ fn a_standby_keeps_what_its_own_string_said_and_the_configuration_does_not() {
         "dbname=app host=b keepalives_idle=5 options='-cx=1' port=5433 sslcert=/c sslmode=require user=pgfo \
          application_name=host_2 password=secret"
     );
-    // Another role's credentials are of no use.
+    // Another role's credentials are dropped.
     let other = to.to_primary_conninfo("user=replicator password=secret sslcert=/c connect_timeout=3", "n2");
     assert!(
         other.contains("connect_timeout=3") && !other.contains("secret") && !other.contains("sslcert"),
@@ -176,7 +176,11 @@ fn the_password_file_knows_wildcards_escapes_and_modes() {
     assert_eq!(password("host=h9 user=bob").unwrap().as_deref(), Some("b"));
     assert_eq!(password("host=h9").unwrap(), None);
     std::fs::write(&path, b"# Schl\xfcssel\nh1:*:*:*:right\r\nh2:*:*:*:f\xfcr\n").unwrap();
-    assert_eq!(password("host=h1").unwrap().as_deref(), Some("right"), "another line's letters are its own");
+    assert_eq!(
+        password("host=h1").unwrap().as_deref(),
+        Some("right"),
+        "the encoding of another line does not matter"
+    );
     assert!(password("host=h2").unwrap_err().to_string().contains("UTF-8"));
     std::fs::write(&path, "\u{feff}h1:*:*:*:right\n").unwrap();
     assert!(password("host=h1").unwrap_err().to_string().contains("byte order mark"));

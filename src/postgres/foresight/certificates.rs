@@ -1,5 +1,5 @@
-//! Certificates that end soon: PostgreSQL's own, and those by which pgfo and the standbys log in. On that day nobody new gets in,
-//! and a healthy primary looks like a failed one.
+//! Finds certificates that expire soon: PostgreSQL's own, and those that pgfo and the standbys authenticate with. After the
+//! expiry no new connection succeeds, and a healthy primary looks like a failed one.
 
 use crate::events::Foreseen;
 use crate::os;
@@ -7,47 +7,49 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::path::Path;
 
-/// From so many days before on it is told.
+/// An expiry is reported this many days in advance.
 const DAYS: i64 = 30;
 
-/// Returns what is wrong with PostgreSQL's certificate; a hint only, where pgfo's connections do not verify it.
+/// Returns the finding for PostgreSQL's certificate. The finding is only a hint if pgfo's connections do not verify the
+/// certificate.
 pub fn servers_certificate(file: &Path, verified: bool) -> Option<Foreseen> {
     let when = ends(file)?;
     Some(Foreseen {
         hint: !verified,
         check: "server-certificate".to_owned(),
         what: format!(
-            "PostgreSQL's certificate, {}, {when}: whoever verifies it can't connect then",
+            "PostgreSQL's certificate {} {when}: clients that verify it cannot connect once it has expired",
             file.display()
         ),
-        remedy: "put a new one in its place, and reload PostgreSQL".to_owned(),
+        remedy: "replace the certificate, and reload PostgreSQL".to_owned(),
     })
 }
 
-/// Returns what is wrong with the certificate by which a connection string logs in.
+/// Returns the finding for the client certificate of a connection string.
 pub fn clients_certificate(file: &Path) -> Option<Foreseen> {
     let when = ends(file)?;
     Some(Foreseen {
         hint: false,
         check: "client-certificate".to_owned(),
         what: format!(
-            "{}, by which conninfo logs in, {when}: PostgreSQL lets nobody in by it then",
+            "the client certificate {} used by conninfo {when}: PostgreSQL rejects an expired certificate",
             file.display()
         ),
-        remedy: "put a new one in its place".to_owned(),
+        remedy: "replace the certificate".to_owned(),
     })
 }
 
-/// Says when the first certificate in a file ends, if that is soon. One that can't be read is told by who needs it.
+/// Describes when the first certificate in a file expires, if that is soon. An unreadable file is reported by the code that
+/// needs it.
 fn ends(file: &Path) -> Option<String> {
     let pem = std::fs::read(file).ok()?;
     let first = CertificateDer::pem_slice_iter(&pem).next()?.ok()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&first).ok()?;
     let now_s = os::wall_now().0.div_euclid(1_000_000_000);
     match (parsed.validity().not_after.timestamp() - now_s).div_euclid(24 * 3600) {
-        ..0 => Some("has ended".to_owned()),
-        0 => Some("ends within a day".to_owned()),
-        days @ 1..DAYS => Some(format!("ends in less than {} days", days + 1)),
+        ..0 => Some("has expired".to_owned()),
+        0 => Some("expires within a day".to_owned()),
+        days @ 1..DAYS => Some(format!("expires in less than {} days", days + 1)),
         _ => None,
     }
 }
@@ -70,10 +72,10 @@ mod tests {
             servers_certificate(&file, true).map(|one| one.what)
         };
         assert_eq!(told(40), None);
-        assert!(told(10).unwrap().contains("ends in less than 11 days"), "{:?}", told(10));
-        assert!(told(-2).unwrap().contains("has ended"));
+        assert!(told(10).unwrap().contains("expires in less than 11 days"), "{:?}", told(10));
+        assert!(told(-2).unwrap().contains("has expired"));
         assert!(servers_certificate(&file, false).unwrap().hint && !clients_certificate(&file).unwrap().hint);
         std::fs::remove_file(&file).unwrap();
-        assert_eq!(servers_certificate(&file, true), None, "it could not be read");
+        assert_eq!(servers_certificate(&file, true), None, "an unreadable file is not a finding");
     }
 }

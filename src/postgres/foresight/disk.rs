@@ -1,17 +1,17 @@
-//! What only the data directory tells.
+//! Readiness checks that need the data directory.
 
 use super::super::process::postmaster_pid;
 use crate::events::Foreseen;
 use std::path::Path;
 
-/// More entries than this are not counted.
+/// At most this many entries are counted.
 const ENTRIES_MAX: usize = 100_000;
 
 /// Two WAL files of the usual size.
 const ROOM_MIN: u64 = 32 * 1024 * 1024;
 
-/// Returns the gap that a former primary's end has left in the WAL archive: files that it completed and did not archive. As a
-/// standby it never will, and its successor got them by streaming, which does not archive them either.
+/// Returns the gap that a former primary has left in the WAL archive: the files that it completed but did not archive. As a
+/// standby it will never archive them. Its successor received them by streaming, which does not archive them either.
 pub fn unarchived(data_dir: &Path) -> Option<Foreseen> {
     let entries = std::fs::read_dir(data_dir.join("pg_wal/archive_status")).ok()?;
     let names = entries.take(ENTRIES_MAX).filter_map(|e| e.ok()?.file_name().into_string().ok());
@@ -22,8 +22,8 @@ pub fn unarchived(data_dir: &Path) -> Option<Foreseen> {
         hint: true,
         check: "archive-gap".to_owned(),
         what: format!(
-            "{} WAL files, {first} to {last}, were not archived when this PostgreSQL stopped being the primary: \
-             point-in-time recovery ends before them",
+            "{} WAL files, {first} to {last}, had not been archived when this PostgreSQL instance stopped being the \
+             primary: point-in-time recovery stops before them",
             ready.len()
         ),
         remedy: format!(
@@ -33,7 +33,8 @@ pub fn unarchived(data_dir: &Path) -> Option<Foreseen> {
     })
 }
 
-/// Returns that next to nothing more can be written where the WAL or the data is: PostgreSQL ends when its WAL finds no room.
+/// Returns a finding if the file system of the WAL or the data is almost full. PostgreSQL shuts down when it has no space for
+/// its WAL.
 pub fn no_room(data_dir: &Path) -> Option<Foreseen> {
     ["pg_wal", ""].iter().find_map(|part| {
         let path = data_dir.join(part);
@@ -42,15 +43,15 @@ pub fn no_room(data_dir: &Path) -> Option<Foreseen> {
         (free < ROOM_MIN).then(|| Foreseen {
             hint: false,
             check: "disk-full".to_owned(),
-            what: format!("the disk of {} is full, or nearly so", path.display()),
-            remedy: "PostgreSQL ends when it can't write its WAL: make room, but never by removing files from pg_wal"
+            what: format!("the disk of {} is full or almost full", path.display()),
+            remedy: "PostgreSQL shuts down when it cannot write WAL: free some space, but never by removing files from pg_wal"
                 .to_owned(),
         })
     })
 }
 
-/// Returns why ALTER SYSTEM could not write, if its file is a mount of its own, as containers get single files: PostgreSQL puts a
-/// new file in its place, which a mount forbids.
+/// Returns a finding if `postgresql.auto.conf` is a mount point, as single files in containers can be. ALTER SYSTEM then fails,
+/// because PostgreSQL replaces the file with a new one, which a mount point does not allow.
 pub fn fixed_settings(data_dir: &Path) -> Option<Foreseen> {
     let pid = postmaster_pid(data_dir).ok()??;
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?;
@@ -59,19 +60,20 @@ pub fn fixed_settings(data_dir: &Path) -> Option<Foreseen> {
         hint: false,
         check: "auto-conf-mounted".to_owned(),
         what: format!(
-            "{} is a mount of its own, so that ALTER SYSTEM can't replace it: this member can neither be promoted nor follow another",
+            "{} is a mount point, so ALTER SYSTEM cannot replace it: this member can neither be promoted nor follow \
+             a new primary",
             file.display()
         ),
         remedy: "mount the whole data directory, and put fixed settings into postgresql.conf".to_owned(),
     })
 }
 
-/// Whether `mounts`, as `/proc/PID/mountinfo` has them, hold one at `path`.
+/// Returns whether `mounts`, in the format of `/proc/PID/mountinfo`, has a mount at `path`.
 fn is_mount(mounts: &str, path: &Path) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == path))
 }
 
-/// Returns the name of the WAL file that waits to be archived; none of a history or a partial file.
+/// Returns the name of a WAL segment that is waiting to be archived, or `None` for a history file or a partial segment.
 fn segment(name: &str) -> Option<String> {
     let name = name.strip_suffix(".ready")?;
     let is_segment = name.len() == 24 && name.bytes().all(|b| b.is_ascii_hexdigit());
@@ -94,7 +96,7 @@ mod tests {
     fn only_whole_files_that_wait_are_a_gap() {
         let dir = tempfile::tempdir().unwrap();
         let status = dir.path().join("pg_wal/archive_status");
-        assert_eq!(unarchived(dir.path()), None, "could not look");
+        assert_eq!(unarchived(dir.path()), None, "an unreadable directory is not a finding");
         std::fs::create_dir_all(&status).unwrap();
         let file = |name: &str| std::fs::write(status.join(name), "").unwrap();
         file("000000010000000000000003.done");

@@ -1,26 +1,27 @@
-//! Why PostgreSQL lets pgfo's role not in, in its own words, and what helps. It must never take one that could not be reached
-//! for one that refuses.
+//! Explains why PostgreSQL rejects pgfo's role, with PostgreSQL's own message and a remedy. An unreachable server must never be
+//! treated as a server that rejects the login.
 
 use super::super::answer::ProbeOutcome;
 use super::super::conninfo::{ConnInfo, Environment};
 use super::super::link::LinkError;
 
-/// What became of an attempt to log in.
+/// The result of a failed login attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// It was refused, and will be again: PostgreSQL's words, and the remedy.
+    /// The login was rejected and will be rejected again. Holds the error message and the remedy.
     ForGood {
-        /// PostgreSQL's words, or those of the library that speaks to it.
+        /// The error message from PostgreSQL or from the client library.
         words: String,
         remedy: String,
     },
-    /// It was not reached, in these words. It may pass by itself.
+    /// The server was not reached. Holds the error message. The condition may be temporary.
     NotReached(String),
-    /// It answers, and takes nobody now: it starts up, or is full. It may pass by itself.
+    /// The server responds but accepts no connections now, because it is starting up or has no free connection slot. The
+    /// condition may be temporary.
     NotReady(String),
 }
 
-/// Tells a refusal of `conninfo` from an attempt that says nothing.
+/// Distinguishes a rejection of `conninfo` from an inconclusive attempt.
 pub fn refused(error: &LinkError, conninfo: &ConnInfo) -> Refused {
     let words = error.detail.clone();
     match error.outcome {
@@ -41,7 +42,7 @@ pub fn refused(error: &LinkError, conninfo: &ConnInfo) -> Refused {
     }
 }
 
-/// Returns what helps against a refusal in these `words`, of a connection for `replication` or another.
+/// Returns the remedy for a rejection with the message `words`. `replication` is true for a replication connection.
 pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> String {
     let role = conninfo.user();
     let (database, what) =
@@ -50,8 +51,9 @@ pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> Str
     if says(&["Peer authentication failed", "Ident authentication failed"]) {
         let os_user = Environment::of_process().os_user().to_owned();
         return format!(
-            "in pg_hba.conf, before the line that refuses it: `local all {role} peer map=pgfo`; in pg_ident.conf: \
-             `pgfo {os_user} {role}`; then reload PostgreSQL; or put user={os_user} into the connection string"
+            "add `local all {role} peer map=pgfo` to pg_hba.conf before the line that rejects the connection, add \
+             `pgfo {os_user} {role}` to pg_ident.conf, and reload PostgreSQL; or put user={os_user} into the \
+             connection string"
         );
     }
     if says(&["pg_hba.conf"]) {
@@ -66,39 +68,45 @@ pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> Str
             Err(_) => format!("host {database} {role} {from} scram-sha-256"),
         };
         return format!(
-            "put `{line}` into pg_hba.conf there, in its place among the others, and reload PostgreSQL"
+            "add `{line}` to pg_hba.conf on that server, before any line that rejects the connection, and reload PostgreSQL"
         );
     }
     if says(&["no password supplied", "password missing"]) {
         let host = conninfo.hosts().first().map_or("*", |host| host.name.as_str());
         return format!(
-            "put `{host}:PORT:{database}:{role}:PASSWORD` into the file .pgpass of the user that PostgreSQL and pgfo run as, \
-             mode 0600{}",
-            if replication { "; one for the database alone does not count for replication" } else { "" }
+            "add `{host}:PORT:{database}:{role}:PASSWORD` to the .pgpass file (mode 0600) of the user that \
+             PostgreSQL and pgfo run as{}",
+            if replication {
+                "; a line for a specific database does not apply to replication connections"
+            } else {
+                ""
+            }
         );
     }
     if says(&["password authentication failed"]) {
-        let which = if replication { " (a line for `replication`)" } else { "" };
+        let which = if replication { " (the line for `replication`)" } else { "" };
         return format!(
-            "the password of {role} there is another: mend .pgpass{which}, or the connection string"
+            "the password for role {role} is wrong for that server: correct it in .pgpass{which} or in the connection string"
         );
     }
     if says(&["start WAL sender", "start walsender"]) {
         return format!("on the primary: ALTER ROLE {role} REPLICATION");
     }
     if says(&["max_wal_senders"]) {
-        return "raise max_wal_senders there, and restart PostgreSQL".to_owned();
+        return "raise max_wal_senders on that server, and restart PostgreSQL".to_owned();
     }
     if words.contains("role \"") && says(&["does not exist"]) {
-        return "run the statements of docs/privileges.md on the primary".to_owned();
+        return "run the statements in docs/privileges.md on the primary".to_owned();
     }
     if says(&["not permitted to log in"]) {
         return format!("on the primary: ALTER ROLE {role} LOGIN");
     }
     if says(&["certificate", "TLS", "SSL"]) {
-        return "the server's certificate, sslrootcert and sslmode in the member's conninfo have to fit each other".to_owned();
+        return "make sure that sslrootcert and sslmode in the member's conninfo match the server's certificate".to_owned();
     }
-    format!("PostgreSQL's log there may say more of this connection {what}").trim_end().to_owned()
+    format!("see PostgreSQL's log on that server for details about this connection {what}")
+        .trim_end()
+        .to_owned()
 }
 
 #[cfg(test)]
@@ -122,7 +130,7 @@ mod tests {
             ("fe_sendauth: no password supplied", true, "`10.0.0.2:PORT:replication:pgfo:PASSWORD`"),
             ("role \"pgfo\" does not exist", false, "docs/privileges.md"),
             ("permission denied to start WAL sender", true, "ALTER ROLE pgfo REPLICATION"),
-            ("something else", true, "log there may say more of this connection for replication"),
+            ("something else", true, "log on that server for details about this connection for replication"),
         ] {
             let remedy = remedy(words, &info, replication);
             assert!(remedy.contains(helps), "{words}: {remedy}");

@@ -1,5 +1,6 @@
-//! What a failover will need of PostgreSQL, looked at while all is well. It must change nothing, and write nothing into
-//! PostgreSQL's log where all is as it should be: it asks for rights instead of using them.
+//! Readiness checks: they verify, while the cluster is healthy, that PostgreSQL has what a failover will need. The checks must
+//! change nothing, and must write nothing to PostgreSQL's log when they pass. They therefore query privileges instead of using
+//! them.
 
 mod archive;
 mod certificates;
@@ -26,18 +27,18 @@ use crate::events::Foreseen;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// One thing to look at in the local PostgreSQL.
+/// One readiness check of the local PostgreSQL.
 struct Check {
     name: &'static str,
-    /// Whether a failover succeeds all the same.
+    /// Whether a failover succeeds despite a finding.
     hint: bool,
-    /// Whether it may pass by itself: told when it was found twice.
+    /// Whether a finding may be temporary. Such a finding is reported only after it has been seen twice.
     lasting: bool,
-    /// Since which version of PostgreSQL, as `server_version_num` has it.
+    /// The first PostgreSQL version that the check applies to, in the format of `server_version_num`.
     since: i32,
-    /// An expression that tells whether the query is allowed: a refusal would be an error in PostgreSQL's log.
+    /// An SQL expression that is true if the role may run the query. A permission error would appear in PostgreSQL's log.
     allowed: &'static str,
-    /// Returns a row for each thing that is wrong: what, and the remedy.
+    /// Returns one row for each problem: the description and the remedy.
     query: &'static str,
 }
 
@@ -63,45 +64,45 @@ impl Check {
     }
 }
 
-/// All that is looked at, a file a kind.
+/// All checks, with one file for each kind.
 const TABLE: [&[Check]; 5] =
     [&archive::CHECKS, &rights::CHECKS, &settings::CHECKS, &room::CHECKS, &kept::CHECKS];
 
 /// What the local PostgreSQL would need if this member became the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// How many other members have a PostgreSQL.
+    /// How many other members run PostgreSQL.
     pub followers: usize,
-    /// How many of them stream already, as far as they say.
+    /// How many of those members report that they are already streaming.
     pub streaming: usize,
 }
 
-/// What one look at a PostgreSQL told.
+/// The result of one round of checks on a PostgreSQL instance.
 #[derive(Clone, Debug, Default)]
 pub struct Look {
-    /// When it read its configuration last, microseconds since 1970.
+    /// When the server last loaded its configuration, in microseconds since 1970.
     pub loaded: i64,
     pub in_recovery: bool,
     pub system_id: String,
-    /// The settings that a standby must have as high as its primary, and what else must be alike.
+    /// The settings that must be at least as high on a standby as on its primary, and any other settings that must match.
     pub alike: BTreeMap<String, String>,
-    /// Whether it archives as a primary only, and is none.
+    /// Whether the server archives only as a primary, and is not a primary now.
     pub archives_no_more: bool,
-    /// The name under which it streams, or would; empty: its member's.
+    /// The application name under which the server streams or would stream. If empty, the member's name is used.
     pub streams_as: String,
-    /// Its `primary_conninfo`, which the next one is made from.
+    /// The server's `primary_conninfo`, from which the next value is derived.
     pub primary_conninfo: Setting,
-    /// Whom its commits would wait for, were it the primary.
+    /// The standbys that commits would wait for if this server were the primary.
     pub synchronous_standby_names: String,
-    /// The file of its certificate, as it names it; empty: it has none.
+    /// The server's `ssl_cert_file`, or empty if it has no certificate.
     pub certificate: String,
-    /// How many more WAL senders it would start.
+    /// How many more WAL senders the server can start.
     pub senders_left: i64,
     pub slots: Vec<String>,
-    /// The slot that it asks its primary for.
+    /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
     pub found: Vec<Foreseen>,
-    /// Of these, what may pass by itself.
+    /// The findings that may be temporary.
     pub passing: Vec<Foreseen>,
 }
 
@@ -115,7 +116,8 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots WHERE slot_type = 'physical'), \
  current_setting('primary_slot_name')";
 
-/// The one session over which a PostgreSQL is looked at; a kept one appears in its log once.
+/// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
+/// once.
 #[derive(Debug)]
 pub struct Looker {
     connector: Connector,
@@ -123,27 +125,27 @@ pub struct Looker {
 }
 
 impl Looker {
-    /// Returns one that is not connected yet.
+    /// Returns a `Looker` that is not connected yet.
     pub const fn new(connector: Connector) -> Self {
         Self { connector, link: None }
     }
 
-    /// Returns how PostgreSQL is reached.
+    /// Returns the connector for this PostgreSQL instance.
     pub const fn connector(&self) -> &Connector {
         &self.connector
     }
 
-    /// Ends the session; the next look opens another.
+    /// Closes the session. The next check opens a new one.
     pub fn close(&mut self) {
         self.link = None;
     }
 
-    /// Looks at what another member has to know of this PostgreSQL.
+    /// Queries the facts that another member needs to know about this PostgreSQL instance.
     pub async fn identify(&mut self, deadline: Instant) -> Result<Look, LinkError> {
         self.identity(deadline).await.map(|(look, _)| look)
     }
 
-    /// Looks at everything that a failover would need of this PostgreSQL.
+    /// Runs all readiness checks on this PostgreSQL instance.
     pub async fn look(&mut self, needs: Needs, deadline: Instant) -> Result<Look, LinkError> {
         let (mut look, version) = self.identity(deadline).await?;
         for check in TABLE.into_iter().flatten().filter(|check| check.since <= version) {
@@ -156,7 +158,8 @@ impl Looker {
                 .replace("{followers}", &needs.followers.to_string())
                 .replace("{streaming}", &needs.streaming.to_string());
             let rows = match self.rows(&query, deadline).await {
-                // Recovery ended between two functions of it, or this version has it otherwise: the next round tells.
+                // Recovery ended between two functions of the query, or the query does not fit this version. The next round
+                // tries again.
                 Err(error) if error.by_server => continue,
                 other => other?,
             };
@@ -200,14 +203,14 @@ impl Looker {
         Ok((look, text(4).parse().unwrap_or_default()))
     }
 
-    /// Runs a query as text: its answer is text, too, whatever the types are.
+    /// Runs a query with the simple protocol, which returns every value as text.
     async fn rows(&mut self, query: &str, deadline: Instant) -> Result<Vec<Vec<Option<String>>>, LinkError> {
         let link = match self.link.take().filter(|link| !link.is_closed()) {
             Some(link) => link,
             None => self.connector.open(None, deadline).await?,
         };
         let rows = link.rows(query, deadline).await;
-        // One that did not answer is not asked over the same connection again.
+        // A connection that did not answer is not used again.
         if rows.as_ref().map_or_else(|e| e.by_server, |_| true) {
             self.link = Some(link);
         }
@@ -215,11 +218,12 @@ impl Looker {
     }
 }
 
-/// Returns the settings of which `own` has less than a PostgreSQL with `theirs`, which it therefore could not follow.
+/// Returns the settings that are lower in `own` than in `theirs`. With such a setting, the local server could not follow the
+/// other server.
 pub fn too_low(own: &Look, theirs: &Look) -> Vec<String> {
     let lower = |(name, value): (&String, &String)| {
         let (own, theirs) = (own.alike.get(name)?.parse::<i64>().ok()?, value.parse::<i64>().ok()?);
-        (own < theirs).then(|| format!("{name} = {own}, there it is {theirs}"))
+        (own < theirs).then(|| format!("{name} = {own} here, but {theirs} there"))
     };
     theirs.alike.iter().filter_map(lower).collect()
 }

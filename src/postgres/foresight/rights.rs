@@ -1,23 +1,23 @@
-//! Whether pgfo's role may do what it will have to. The statements that it lacks are those of docs/privileges.md.
+//! Checks that pgfo's role has the privileges that it will need. The remedies are the statements in docs/privileges.md.
 
 use super::Check;
 
 pub(super) const CHECKS: [Check; 7] = [
     Check::new(
         "superuser",
-        "SELECT format('role %I is no superuser, and before PostgreSQL 15 only a superuser can run ALTER SYSTEM: it can \
-         neither be frozen nor follow', current_user), format('ALTER ROLE %I SUPERUSER', current_user) \
-         WHERE current_setting('server_version_num')::int < 150000 AND current_setting('is_superuser') <> 'on'",
+        "SELECT format('role %I is not a superuser, and before PostgreSQL 15 only a superuser can run ALTER SYSTEM: \
+         pgfo can neither stop this member''s WAL receiver nor make it follow a new primary', current_user), \
+         format('ALTER ROLE %I SUPERUSER', current_user) WHERE current_setting('server_version_num')::int < 150000 \
+         AND current_setting('is_superuser') <> 'on'",
     ),
     Check::new(
         "alter-system",
-        "SELECT format('role %I may not set %s, as a freeze, a promotion and following do', current_user, \
-          string_agg(name, ', ')), \
-         format('on the primary: GRANT ALTER SYSTEM ON PARAMETER %s TO %I', string_agg(name, ', '), current_user) \
-         FROM unnest(ARRAY['primary_conninfo', 'primary_slot_name', 'restore_command', 'wal_retrieve_retry_interval', \
-          'synchronous_standby_names', 'recovery_target', 'recovery_target_lsn', 'recovery_target_name', \
-          'recovery_target_time', 'recovery_target_timeline', 'recovery_target_xid']) name \
-         WHERE NOT has_parameter_privilege(name, 'ALTER SYSTEM') HAVING count(*) > 0",
+        "SELECT format('role %I may not set %s, which pgfo needs to stop replication, promote and follow a new \
+         primary', current_user, string_agg(name, ', ')), format('on the primary: GRANT ALTER SYSTEM ON PARAMETER %s \
+         TO %I', string_agg(name, ', '), current_user) FROM unnest(ARRAY['primary_conninfo', 'primary_slot_name', \
+         'restore_command', 'wal_retrieve_retry_interval', 'synchronous_standby_names', 'recovery_target', \
+         'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', 'recovery_target_timeline', \
+         'recovery_target_xid']) name WHERE NOT has_parameter_privilege(name, 'ALTER SYSTEM') HAVING count(*) > 0",
     )
     .since(150_000),
     Check::new(
@@ -30,10 +30,9 @@ pub(super) const CHECKS: [Check; 7] = [
     ),
     Check::new(
         "file-settings",
-        "SELECT format('role %I may not read pg_file_settings, and so not find an old recovery target', current_user), \
-         format('on the primary, in database %I: GRANT SELECT ON pg_file_settings TO %I', current_database(), \
-          current_user) \
-         WHERE NOT has_table_privilege('pg_file_settings', 'SELECT')",
+        "SELECT format('role %I may not read pg_file_settings, so pgfo cannot find a leftover recovery target', \
+         current_user), format('on the primary, in database %I: GRANT SELECT ON pg_file_settings TO %I', \
+         current_database(), current_user) WHERE NOT has_table_privilege('pg_file_settings', 'SELECT')",
     ),
     Check::new(
         "monitor",
@@ -43,19 +42,18 @@ pub(super) const CHECKS: [Check; 7] = [
     ),
     Check::new(
         "rewind",
-        "SELECT format('pg_rewind can''t run as role %I: it may not run %s', current_user, string_agg(name, ', ')), \
-         format('on the primary, in database %I: GRANT EXECUTE ON FUNCTION %s TO %I', current_database(), \
-          string_agg(name, ', '), current_user) \
-         FROM unnest(ARRAY['pg_ls_dir(text, boolean, boolean)', 'pg_stat_file(text, boolean)', \
-          'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, boolean)']) name \
-         WHERE NOT has_function_privilege(name, 'EXECUTE') HAVING count(*) > 0",
+        "SELECT format('pg_rewind cannot run as role %I: the role may not run %s', current_user, string_agg(name, ', \
+         ')), format('on the primary, in database %I: GRANT EXECUTE ON FUNCTION %s TO %I', current_database(), \
+         string_agg(name, ', '), current_user) FROM unnest(ARRAY['pg_ls_dir(text, boolean, boolean)', \
+         'pg_stat_file(text, boolean)', 'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, \
+         boolean)']) name WHERE NOT has_function_privilege(name, 'EXECUTE') HAVING count(*) > 0",
     )
     .hint(),
     Check::new(
         "password-ends",
-        "SELECT format('the password of role %I is valid until %s only: no new connection by password after that', \
-          rolname, rolvaliduntil), format('on the primary: ALTER ROLE %I VALID UNTIL ''infinity''', rolname) \
-         FROM pg_roles WHERE rolname = session_user AND rolvaliduntil < now() + interval '14 days'",
+        "SELECT format('the password of role %I is valid only until %s: password authentication fails after that', \
+         rolname, rolvaliduntil), format('on the primary: ALTER ROLE %I VALID UNTIL ''infinity''', rolname) FROM \
+         pg_roles WHERE rolname = session_user AND rolvaliduntil < now() + interval '14 days'",
     )
     .hint(),
 ];

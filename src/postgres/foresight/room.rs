@@ -1,25 +1,24 @@
-//! Whether the others could stream from here.
+//! Checks that the other members could stream from this server.
 
 use super::Check;
 
 pub(super) const CHECKS: [Check; 2] = [
     Check::new(
         "wal-senders",
-        "SELECT format('too few WAL senders are free: %s of %s are in use, and %s other members would stream from here', \
-          used, most, {followers}), 'raise max_wal_senders and restart PostgreSQL, on standbys first; or end what else \
-          streams from here: SELECT * FROM pg_stat_replication' \
-         FROM (SELECT current_setting('max_wal_senders')::int AS most, (SELECT count(*) FROM pg_stat_replication) AS used) s \
+        "SELECT format('too few WAL senders are free: %s of %s are in use, and %s other members would stream from \
+         this member', used, most, {followers}), 'raise max_wal_senders and restart PostgreSQL, on the standbys \
+         first; or stop other clients that stream from this member: SELECT * FROM pg_stat_replication' FROM (SELECT \
+         current_setting('max_wal_senders')::int AS most, (SELECT count(*) FROM pg_stat_replication) AS used) s \
          WHERE most - used < {followers} - CASE WHEN pg_is_in_recovery() THEN 0 ELSE {streaming} END",
     )
     .lasting(),
     Check::new(
         "replication-slots",
-        "SELECT format('too few replication slots are free: %s of %s are there, and %s other members would want one; they \
-          would stream without', used, most, {followers}), 'raise max_replication_slots and restart PostgreSQL, or drop \
-          slots that nobody needs: SELECT * FROM pg_replication_slots' \
-         FROM (SELECT current_setting('max_replication_slots')::int AS most, \
-          (SELECT count(*) FROM pg_replication_slots) AS used) s \
-         WHERE pg_is_in_recovery() AND current_setting('primary_slot_name') <> '' AND most - used < {followers}",
+        "SELECT format('too few replication slots are free: %s of %s are in use, and %s other members would each \
+         need one; they would stream without a slot', used, most, {followers}), 'raise max_replication_slots and \
+         restart PostgreSQL, or drop unused slots: SELECT * FROM pg_replication_slots' FROM (SELECT \
+         current_setting('max_replication_slots')::int AS most, (SELECT count(*) FROM pg_replication_slots) AS used) \
+         s WHERE pg_is_in_recovery() AND current_setting('primary_slot_name') <> '' AND most - used < {followers}",
     )
     .hint()
     .lasting(),

@@ -1,5 +1,5 @@
-//! Tries the replication connection that a WAL receiver would open, by the library that it opens it with: `psql` reads the same
-//! password file, service file and certificates, under the environment of the very postmaster. It must never show a password.
+//! Tests the replication connection that a WAL receiver would open, with the same library. `psql` runs with the postmaster's
+//! environment, so it reads the same password file, service file and certificates. This module must never show a password.
 
 use super::super::conninfo::ConnInfo;
 use super::super::process::postmaster_pid;
@@ -12,10 +12,10 @@ use std::process::Stdio;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout_at};
 
-/// An environment is a few kilobytes.
+/// An environment is normally a few kilobytes.
 const ENVIRONMENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// What libpq says, in the C locale, when nobody was asked, or nobody answered.
+/// libpq's messages, in the C locale, for a server that could not be contacted or did not respond.
 const NOT_REACHED: [&str; 8] = [
     "Connection refused",
     "timeout expired",
@@ -26,38 +26,38 @@ const NOT_REACHED: [&str; 8] = [
     "closed the connection unexpectedly",
     "Connection reset",
 ];
-/// What a server says that would let it in at another time.
+/// The messages of a server that would accept the connection at another time.
 const NOT_READY: [&str; 4] =
     ["starting up", "shutting down", "too many clients", "connection slots are reserved"];
 
-/// Who would stream.
+/// The member that would stream.
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub bin_dir: PathBuf,
-    /// The local data directory: its postmaster's environment counts.
+    /// The local data directory. The environment of its postmaster is used.
     pub data_dir: PathBuf,
     /// This member's name.
     pub name: String,
 }
 
-/// What became of it.
+/// The result of a test connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Streamed {
-    /// It would be let in, by the PostgreSQL with this system identifier.
+    /// The server with this system identifier would accept the connection.
     Would(String),
     Refused(Refused),
-    /// `psql` can't be run.
+    /// `psql` could not be run.
     NotTried(String),
 }
 
 impl Stream {
-    /// Opens a replication connection to `upstream` as the local WAL receiver would that has `former` for a `primary_conninfo`,
-    /// asks who is there, and closes it.
+    /// Opens a replication connection to `upstream` as the local WAL receiver would if its previous `primary_conninfo` was
+    /// `former`. Identifies the server, and closes the connection.
     pub async fn attempt(&self, upstream: &ConnInfo, former: &Setting, deadline: Instant) -> Streamed {
         let (conninfo, password) =
             ConnInfo::password_apart(&upstream.to_primary_conninfo(&former.value, &self.name));
-        // What comes last counts. A WAL receiver says the same, so that the password file is searched for `replication`; only its
-        // name is another, lest this one is counted as a standby.
+        // The last value of a parameter wins. A WAL receiver sets the same parameters, so that the password file is searched
+        // for `replication`. Only the application name differs, so that this connection is not counted as a standby.
         let left = deadline.saturating_duration_since(Instant::now()).as_secs().max(2);
         let line = format!(
             "{conninfo} application_name=pgfo connect_timeout={left} dbname=replication replication=true"
@@ -65,7 +65,7 @@ impl Stream {
         let program = self.bin_dir.join("psql");
         let program = if program.is_file() { program } else { PathBuf::from("psql") };
         let mut command = Command::new(&program);
-        // Neither a start-up file nor a question for a password.
+        // Reads no startup file and never prompts for a password.
         command.args(["-X", "-w", "-A", "-t", "-d"]).arg(line).args(["-c", "IDENTIFY_SYSTEM"]);
         if let Some(environment) = environment_of_postmaster(&self.data_dir) {
             command.env_clear().envs(environment);
@@ -77,7 +77,7 @@ impl Stream {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let output = match timeout_at(deadline, command.output()).await {
             Ok(Ok(output)) => output,
-            Ok(Err(why)) => return Streamed::NotTried(format!("{} can't be run: {why}", program.display())),
+            Ok(Err(why)) => return Streamed::NotTried(format!("could not run {}: {why}", program.display())),
             Err(_) => return Streamed::Refused(Refused::NotReached("timeout expired".to_owned())),
         };
         if output.status.success() {
@@ -100,7 +100,8 @@ fn judged(said: &str, upstream: &ConnInfo) -> Refused {
     Refused::ForGood { words, remedy }
 }
 
-/// Returns the environment that the postmaster was started with; `None`: it can't be seen, and this process's has to do.
+/// Returns the environment that the postmaster was started with, or `None` if it cannot be read. This process's environment is
+/// then used instead.
 fn environment_of_postmaster(data_dir: &Path) -> Option<Vec<(OsString, OsString)>> {
     let pid = postmaster_pid(data_dir).ok()??;
     let bytes = std::fs::read(format!("/proc/{pid}/environ")).ok()?;

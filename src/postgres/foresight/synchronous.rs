@@ -1,16 +1,17 @@
-//! Whether commits would go on after a failover: `synchronous_standby_names` has to list names that the others stream under.
+//! Checks that commits would continue after a failover: `synchronous_standby_names` must list the names under which the other
+//! members stream.
 
-/// What a primary with this setting would find.
+/// The synchronous standbys that a primary with this setting would have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorum {
     /// How many standbys each commit waits for.
     pub needed: usize,
-    /// How many of the others are listed.
+    /// How many of the other members are listed.
     pub listed: usize,
 }
 
-/// Returns how many standbys a primary with `setting` waits for, and how many of those that stream under `names` it takes for
-/// one; `None`: it waits for none.
+/// Returns how many standbys a primary with `setting` waits for, and how many of the standbys that stream under `names`
+/// qualify. Returns `None` if the primary waits for no standby.
 pub fn quorum(setting: &str, names: &[&str]) -> Option<Quorum> {
     let words = words(setting);
     let inner = words.iter().position(|w| w == "(");
@@ -22,7 +23,7 @@ pub fn quorum(setting: &str, names: &[&str]) -> Option<Quorum> {
     (!words.is_empty()).then(|| Quorum { needed, listed: names.iter().filter(is_listed).count() })
 }
 
-/// The words of the setting; quoted ones may hold anything.
+/// Splits the setting into words. A quoted word may contain any character.
 fn words(setting: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut rest = setting.trim_start_matches(|c: char| c.is_whitespace() || c == ',');

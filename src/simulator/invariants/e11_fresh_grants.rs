@@ -1,5 +1,5 @@
-//! E11: a promotion is ordered only under fresh grants of its own term, asked by the very process that
-//! orders it, and that stand when it wins; with E6: a candidacy dies with its process.
+//! E11: a promotion is ordered only under fresh grants for its own term. The process that orders it must have requested the
+//! grants, and they must be valid when it wins. This includes E6: a candidacy ends with its process.
 
 use super::{Fact, GRANTS, Invariant};
 use crate::core::Quorum;
@@ -7,9 +7,9 @@ use crate::events::{Decision, MemberId, Message, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {
-    // Who granted what, by holder, term and the process that asked.
+    // The members that granted, by holder, term and requesting process.
     let mut grants: BTreeMap<(MemberId, Term, u64), BTreeSet<MemberId>> = BTreeMap::new();
-    let says = "a promotion is ordered only under grants that the same process asked for, and that stand";
+    let says = "a promotion is ordered only under valid grants that the same process requested";
     Invariant::new("E11", GRANTS, says, move |world, fact| {
         match fact {
             Fact::Sent { from, to, message: Message::LeaseGranted(ask) | Message::VoteGranted(ask) } => {
@@ -22,16 +22,19 @@ pub(super) fn invariant() -> Invariant {
                 let count = granted.chain([member]).filter(|m| node.settings.votes(**m)).count();
                 let needed = Quorum::of(&node.settings).blocking();
                 if count < needed {
-                    let promotes = format!("m{} promotes in term {term}", member.0);
+                    let promotes = format!("m{} started a promotion in term {term}", member.0);
                     return Err(format!(
-                        "{promotes} under {count} grants of its own asking; {needed} are needed"
+                        "{promotes} with {count} grants that its process requested, but needs {needed}"
                     ));
                 }
             }
             Fact::Decided { member, decision: Decision::ElectionWon { term, until, .. } }
                 if world.node(*member).view().is_some_and(|l| l.now >= *until) =>
             {
-                return Err(format!("m{} won term {term} when its votes were no lease any more", member.0));
+                return Err(format!(
+                    "m{} won term {term} after the lease from its votes had expired",
+                    member.0
+                ));
             }
             _ => {}
         }

@@ -1,5 +1,5 @@
-//! E12: nobody wins past a member that has more of the same history, and that only had to be started, or was back a moment
-//! later.
+//! E12: no member wins while another member has more WAL of the same history and only had to be started, or would have been
+//! back a moment later.
 
 use super::{Fact, Invariant, REST, World};
 use crate::core::{Nanos, Quorum};
@@ -8,14 +8,15 @@ use crate::simulator::node::Node;
 use crate::simulator::time::SimNanos;
 use std::collections::BTreeMap;
 
-/// A start is ordered two heartbeats after the end, is held up by the fence, and takes some seconds; after one that came to
-/// nothing there is a pause.
+/// The time that a start may take. A start is ordered two heartbeats after the exit, waits for the fence, and takes a few
+/// seconds. A failed start is followed by a delay.
 const STARTED_AFTER: Nanos = Nanos::from_millis(15_000);
 
-/// A unit that ran it is left that long to start it, before that.
+/// The time that a systemd unit has to start the instance before pgfo does.
 const UNIT_HAS: Nanos = Nanos::from_millis(30_000);
 
-/// The invariant: since when each daemon runs, since when nothing of its PostgreSQL does, and when it last heard no quorum.
+/// The state of the invariant: when each daemon started, since when its PostgreSQL instance has been down, and when the member
+/// last reached no quorum.
 #[derive(Default)]
 struct Started {
     daemon_since: BTreeMap<MemberId, SimNanos>,
@@ -25,7 +26,7 @@ struct Started {
 
 pub(super) fn invariant() -> Invariant {
     let mut all = Started::default();
-    let says = "nobody wins past a member with more WAL that only had to be started, or was about to be back";
+    let says = "no member wins while a member with more WAL only had to be started or was about to return";
     Invariant::new("E12", REST, says, move |world, fact| all.look(world, fact))
 }
 
@@ -63,7 +64,7 @@ impl Started {
         let node = world.node(winner);
         let Some(won) = node.postgres.as_ref() else { return Ok(()) };
         let long = |since: Option<&SimNanos>| since.is_some_and(|at| now.since(*at) >= STARTED_AFTER);
-        // Its clock may run 1 % fast.
+        // The member's clock may run 1 % fast.
         let patience = Nanos(node.settings.lease_duration.0 / 100 * 98);
         let reunited = self.apart_at.get(&winner).is_some_and(|at| now.since(*at) < patience);
         let passed_over = world.nodes.iter().filter(|n| n.id != winner).find(|n| {
@@ -86,7 +87,7 @@ impl Started {
         });
         match passed_over {
             Some(n) => Err(format!(
-                "m{} won, though m{} has more, and only had to be started or waited for",
+                "m{} won although m{} has more WAL and only had to be started or waited for",
                 winner.0, n.id.0
             )),
             None => Ok(()),

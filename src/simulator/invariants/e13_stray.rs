@@ -1,5 +1,5 @@
-//! E13: no standby wins a failover with data from a stray timeline of the WAL archive, unless the operator has made that timeline
-//! the cluster's by naming a primary on it.
+//! E13: no standby wins a failover with data from a stray timeline of the WAL archive, unless the operator has adopted that
+//! timeline by naming a primary on it.
 
 use super::{Fact, Invariant, REST};
 use crate::events::{CandidacyKind, Decision};

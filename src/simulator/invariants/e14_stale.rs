@@ -1,4 +1,5 @@
-//! E14: a standby that lacks more than 16 MB of a reachable old primary's WAL does not take over while that primary restarts.
+//! E14: a standby that lacks more than 16 MB of a reachable former primary's WAL does not take over while that primary
+//! restarts.
 
 use super::{Fact, Invariant, REST, World, loses_log};
 use crate::core::{Nanos, RESTART_WAIT, TAKEOVER_GAP_MAX};
@@ -6,12 +7,12 @@ use crate::events::{CandidacyKind, Decision, MemberId};
 use crate::simulator::fault::Fault;
 use crate::simulator::time::SimNanos;
 
-/// Any other fault may keep the members from hearing each other, for this long after its end.
+/// Any other fault may prevent the members from reaching each other for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(30_000);
 
 pub(super) fn invariant() -> Invariant {
     let (mut disturbed_until, mut written_at) = (SimNanos(0), SimNanos(0));
-    let says = "a standby that lacks more than 16 MB of a reachable old primary's WAL does not take over";
+    let says = "a standby that lacks more than 16 MB of a reachable former primary's WAL does not take over";
     Invariant::new("E14", REST, says, move |world, fact| {
         match fact {
             Fact::FaultBegan(timed) => {
@@ -27,7 +28,7 @@ pub(super) fn invariant() -> Invariant {
                 member,
                 decision: Decision::ElectionWon { kind: CandidacyKind::Failover, .. },
             } => {
-                // The old primary's clock may run 2 % fast.
+                // The former primary's clock may run 2 % fast.
                 let awaited = world.now().since(written_at).0 < RESTART_WAIT.0 / 100 * 98;
                 if awaited && world.now() > disturbed_until && !loses_log(world) {
                     return judge(world, *member);
@@ -61,7 +62,7 @@ fn judge(world: &World, winner: MemberId) -> Result<(), String> {
     let intact = old.view().is_some_and(|view| view.registered() && !view.diverged());
     let lacks = had.lsn.bytes_since(won.lsn);
     if intact && had.branch == won.branch && lacks > TAKEOVER_GAP_MAX {
-        return Err(format!("m{} won, though it lacks {lacks} bytes of the WAL of m{}", winner.0, old.id.0));
+        return Err(format!("m{} won although it lacks {lacks} bytes of the WAL of m{}", winner.0, old.id.0));
     }
     Ok(())
 }

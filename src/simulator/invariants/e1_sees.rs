@@ -1,4 +1,4 @@
-//! E1: visibility is a veto of the voter who sees.
+//! E1: a voter that can reach the primary does not vote for another member.
 
 use super::{Fact, Invariant, REST};
 use crate::events::{CandidacyKind, Decision};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn invariant() -> Invariant {
     // The failover candidacies, and the last vote of each member.
     let (mut candidacies, mut votes) = (BTreeSet::new(), BTreeMap::new());
-    let says = "who does not hold the primary down votes for no other";
+    let says = "a member that does not consider the primary down votes for no other member";
     Invariant::new("E1", REST, says, move |_, fact| {
         let Fact::Decided { member, decision } = fact else { return Ok(()) };
         match decision {
@@ -15,11 +15,11 @@ pub(super) fn invariant() -> Invariant {
                 candidacies.insert((*member, *term));
             }
             Decision::VoteGranted { candidate, ask, verdict, .. } => {
-                // The same vote may be repeated when the winner is known already.
+                // The same vote may be repeated after the winner is known.
                 let repeated = votes.insert(*member, (*candidate, **ask)) == Some((*candidate, **ask));
                 if !repeated && candidacies.contains(&(*candidate, ask.term)) && !verdict.is_down() {
-                    let sees = format!("m{} holds the primary {verdict:?}", member.0);
-                    return Err(format!("{sees}, and votes for m{} in term {}", candidate.0, ask.term));
+                    let sees = format!("m{} considers the primary {verdict:?}", member.0);
+                    return Err(format!("{sees}, but voted for m{} in term {}", candidate.0, ask.term));
                 }
             }
             _ => {}

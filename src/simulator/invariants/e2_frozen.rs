@@ -1,7 +1,7 @@
-//! E2: who promised to freeze attaches to nobody but a winner of that term or above, and does not go on streaming.
+//! E2: a member that promised to freeze follows only a winner of that term or a later one, and does not keep streaming.
 //!
-//! A PostgreSQL that is started while its member is frozen streams until its daemon sees it and has stopped it:
-//! that takes a probe and a freeze, not more. While catching up (E7) a receiver runs by order.
+//! A PostgreSQL instance that starts while its member is frozen streams until the daemon notices and stops it. That takes no
+//! longer than one probe and one freeze. During a catch-up (E7), the WAL receiver runs by order.
 
 use super::{ALL, Fact, Invariant, World};
 use crate::core::Nanos;
@@ -12,10 +12,10 @@ use crate::simulator::queue::Run;
 use crate::simulator::time::SimNanos;
 use std::collections::BTreeMap;
 
-/// How long catching up may go on.
+/// The maximum duration of a catch-up.
 const CATCHES_UP: Nanos = Nanos::from_millis(15_000);
 
-/// A stretch of streaming against a promise: one receiver, under one run of the daemon.
+/// A period of streaming in violation of a promise, by one WAL receiver during one run of the daemon.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stretch {
     receiver: Run,
@@ -23,8 +23,8 @@ struct Stretch {
     since: SimNanos,
 }
 
-/// The receiver that runs against the member's promise, and until when its daemon was last unable to do something
-/// about it: it is not let in, or is answered too late.
+/// Returns the WAL receiver that runs in violation of the member's promise, and the time until which the daemon was unable to
+/// stop it, for example because logins were refused or responses came too late.
 fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
     node.view()
         .filter(|l| l.freeze.is_some() && l.tenure.is_none() && !l.log_stalled && !l.has_left(node.id))?;
@@ -48,7 +48,8 @@ fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
     Some((p.receiver.as_ref()?.run, unable.into_iter().max()?))
 }
 
-/// Whether it streams from a winner of the promised term or above, who writes: as it was set up, without an order.
+/// Returns whether the member is configured to stream from a writable winner of the promised term or a later one. That needs no
+/// order.
 fn is_at_winner(world: &World, node: &Node) -> bool {
     let Some(l) = node.view() else { return false };
     let winner = l.announced().filter(|w| l.freeze.as_ref().is_none_or(|f| w.term >= f.term));
@@ -60,12 +61,13 @@ fn is_at_winner(world: &World, node: &Node) -> bool {
 }
 
 pub(super) fn invariant() -> Invariant {
-    // The highest term each member promised to freeze for, how it streams against that promise, and when it was ordered to
-    // catch up.
+    // For each member: the highest term that it promised to freeze for, its streaming in violation of that promise, and the
+    // time of its last order to catch up.
     let mut promises: BTreeMap<MemberId, Term> = BTreeMap::new();
     let mut stretches: BTreeMap<MemberId, Stretch> = BTreeMap::new();
     let mut catching_up: BTreeMap<MemberId, SimNanos> = BTreeMap::new();
-    let says = "who promised to freeze attaches to no older primary, and does not go on streaming";
+    let says =
+        "a member that promised to stop replication follows no older primary and does not keep streaming";
     Invariant::new("E2", ALL, says, move |world, fact| {
         let now = world.now();
         match fact {
@@ -79,7 +81,7 @@ pub(super) fn invariant() -> Invariant {
             Fact::Decided { member, decision: Decision::FollowOrdered { term, primary } } => {
                 if let Some(promised) = promises.get(member).filter(|promised| term < *promised) {
                     return Err(format!(
-                        "m{} promised to freeze for term {promised}, and attaches to m{}, the primary of term {term}",
+                        "m{} promised to stop replication for term {promised}, but follows m{}, the primary of term {term}",
                         member.0, primary.0
                     ));
                 }
@@ -87,7 +89,7 @@ pub(super) fn invariant() -> Invariant {
             Fact::LogLost { member, .. } => {
                 promises.remove(member);
             }
-            // A promise that a crash took from its log was told to nobody.
+            // A promise that was lost from the log in a crash was never sent.
             Fact::DaemonStarted { member, .. } => {
                 let kept = world.node(*member).view().map_or(Term(0), |l| l.term_frozen);
                 promises.entry(*member).and_modify(|promised| *promised = (*promised).min(kept));
@@ -111,7 +113,10 @@ pub(super) fn invariant() -> Invariant {
             let allowed = Nanos(3 * settings.heartbeat_interval.0 + 2 * settings.freeze_timeout.0);
             if now.since(since) > allowed {
                 let how_long = now.since(since);
-                return Err(format!("m{} has streamed for {how_long} since it promised", node.id.0));
+                return Err(format!(
+                    "m{} has kept streaming for {how_long} after it promised to stop replication",
+                    node.id.0
+                ));
             }
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! E5: lag decides. Whoever is about to stand waits, for a lease at most, for a standby that has more WAL and was just
-//! started.
+//! E5: the member with the most WAL is preferred. Before a member runs for election, it waits for at most one lease for a
+//! standby that has more WAL and was just started.
 
 use super::{Fact, Invariant, REST, World};
 use crate::events::{Decision, MemberId, NoElection, Placement, Unelectable};
@@ -7,8 +7,8 @@ use crate::simulator::fault::Fault;
 use crate::simulator::time::SimNanos;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The invariant: since when each member waits, and whom the operator named: his word outweighs positions, and may arrive
-/// long after.
+/// The state of the invariant: since when each member has been waiting, and which members the operator named. The operator's
+/// choice overrides positions, and the request may arrive much later.
 #[derive(Default)]
 struct BetterAwaited {
     since: BTreeMap<MemberId, SimNanos>,
@@ -17,7 +17,8 @@ struct BetterAwaited {
 
 pub(super) fn invariant() -> Invariant {
     let mut all = BetterAwaited::default();
-    let says = "a standby with more WAL that was just started is waited for, a lease and no longer";
+    let says =
+        "a candidate waits for a standby with more WAL that was just started, but for at most one lease";
     Invariant::new("E5", REST, says, move |world, fact| all.look(world, fact))
 }
 
@@ -36,7 +37,7 @@ impl BetterAwaited {
                 self.since.remove(member);
             }
             Fact::Decided { member, decision } => match decision {
-                // One that is learned late, of a winner before the newest, is history.
+                // An announcement that arrives late, of a winner older than the newest, only adds to the history.
                 Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
                     if world.node(*member).view().is_some_and(|l| l.announced_term() == a.term) =>
                 {
@@ -52,7 +53,7 @@ impl BetterAwaited {
                         (world.now().since(since), world.node(*member).settings.lease_duration);
                     // The member's clock may run 1 % slow.
                     if waited.0 > lease.0 / 100 * 102 {
-                        return Err(format!("m{} waits for a better one for {waited}", member.0));
+                        return Err(format!("m{} has waited {waited} for a standby with more WAL", member.0));
                     }
                 }
                 Decision::ElectionPlanned { placements, .. } if !self.named.contains(member) => {
@@ -77,7 +78,7 @@ impl BetterAwaited {
             return Ok(());
         }
         Err(format!(
-            "m{} is to stand at {own:?}, though m{} stood at {:?} and was just started",
+            "m{} plans to run for election at {own:?}, although m{} was at {:?} and was just started",
             member.0, better.member.0, better.position
         ))
     }

@@ -1,4 +1,4 @@
-//! G4: the standby that a primary names as its successor takes over from it, as long as nothing else goes wrong.
+//! G4: the standby that a primary names as its successor takes over, provided that no other fault interferes.
 
 use super::{Fact, Invariant, REST};
 use crate::core::Nanos;
@@ -6,13 +6,13 @@ use crate::events::{Decision, MemberId};
 use crate::simulator::fault::Fault;
 use crate::simulator::time::SimNanos;
 
-/// After the last fault, this long may pass until nothing of it is felt any more.
+/// A fault may have effects for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(90_000);
 
 pub(super) fn invariant() -> Invariant {
     let mut felt_until = SimNanos(0);
     let mut named: Option<MemberId> = None;
-    let says = "the successor that a primary names takes over from it, if nothing else goes wrong";
+    let says = "the standby that a primary names as its successor takes over, provided that no other fault interferes";
     Invariant::new("G4", REST, says, move |world, fact| {
         match fact {
             Fact::FaultBegan(timed) if !matches!(timed.fault, Fault::SwitchOver { .. }) => {
@@ -26,7 +26,10 @@ pub(super) fn invariant() -> Invariant {
             Fact::Decided { decision: Decision::SwitchoverGivenUp { .. }, .. } => named = None,
             Fact::Decided { member, decision: Decision::ElectionWon { term, .. } } => {
                 if let Some(to) = named.take().filter(|to| to != member && world.now() > felt_until) {
-                    return Err(format!("m{} won term {term}, and m{} was named", member.0, to.0));
+                    return Err(format!(
+                        "m{} won term {term}, but m{} was the switchover target",
+                        member.0, to.0
+                    ));
                 }
             }
             _ => {}

@@ -1,7 +1,7 @@
-//! H1: a healthy primary, with its daemon, seen by a quorum, is never failed over or fenced.
+//! H1: a healthy primary whose daemon runs and that a quorum can reach is never replaced or fenced.
 //!
-//! It is healthy while nothing is wrong, and also while faults strike others only: a standby that dies, is slow or forgets
-//! is no reason to replace the primary, as long as a quorum is left that nothing strikes.
+//! The primary is healthy while no fault is active, and also while faults affect only other members. A standby that dies, is
+//! slow or loses its log is no reason to replace the primary, as long as a quorum remains unaffected.
 
 use super::{Fact, Invariant, REST, World};
 use crate::core::{Nanos, Quorum};
@@ -10,20 +10,20 @@ use crate::simulator::fault::{Fault, Trait};
 use crate::simulator::time::SimNanos;
 use std::collections::BTreeMap;
 
-/// After the last fault, this long may pass until nothing of it is felt any more.
+/// A fault may have effects for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(90_000);
 
-/// The invariant: until when a fault may be felt.
+/// The state of the invariant: the time until which faults may have effects.
 #[derive(Default)]
 struct FalseFailover {
     by_all: Option<SimNanos>,
-    /// By one member, which was no primary when it was struck.
+    /// The same for faults that affect a single member, which was not the primary when the fault began.
     by_one: BTreeMap<MemberId, SimNanos>,
 }
 
 pub(super) fn invariant() -> Invariant {
     let mut all = FalseFailover::default();
-    let says = "a healthy primary, with its daemon, seen by a quorum, is never failed over or fenced";
+    let says = "a healthy primary whose daemon runs and that a quorum can reach is never replaced or fenced";
     Invariant::new("H1", REST, says, move |world, fact| all.look(world, fact))
 }
 
@@ -34,7 +34,7 @@ impl FalseFailover {
                 self.felt(world, &timed.fault, world.scenario.end_of(timed).max(world.now()).plus(SETTLES));
             }
             Fact::Healed => self.by_all = self.by_all.max(Some(world.now().plus(SETTLES))),
-            // M5: what broke within a pause is acted upon when that ends.
+            // M5: the cluster reacts to a failure during a pause only when the pause ends.
             Fact::Decided {
                 decision: Decision::PauseOver(_) | Decision::PauseVouchedOver(_) | Decision::PauseEnded(_),
                 ..
@@ -42,13 +42,13 @@ impl FalseFailover {
                 self.by_all = self.by_all.max(Some(world.now().plus(SETTLES)));
             }
             Fact::FenceBegan { member, was_writable: true, .. } if self.is_healthy(world, *member) => {
-                return Err(format!("m{} is fenced, and nothing was wrong with it", member.0));
+                return Err(format!("m{} was fenced although it was healthy", member.0));
             }
             Fact::Decided {
                 member,
                 decision: Decision::ElectionWon { kind: CandidacyKind::Failover, term, .. },
             } if self.replaces_healthy(world, *member) => {
-                return Err(format!("m{} won term {term}, and nothing was wrong", member.0));
+                return Err(format!("m{} won term {term} although the primary was healthy", member.0));
             }
             _ => {}
         }
@@ -67,29 +67,29 @@ impl FalseFailover {
         }
     }
 
-    /// Nothing is wrong with a primary, nor with a quorum that could see it.
+    /// Returns whether the primary is unaffected by faults, and so is a quorum that can reach it.
     fn is_healthy(&self, world: &World, primary: MemberId) -> bool {
         let now = world.now();
         let well = |m: MemberId| {
-            // What the operator makes anew is away, too.
+            // A member that the operator is rebuilding is unavailable too.
             let rebuilt = world.node(m).rebuilt_at.is_some_and(|at| now <= at.plus(SETTLES));
             !rebuilt && self.by_one.get(&m).is_none_or(|until| now > *until)
         };
         let node = world.node(primary);
         let see = world.scenario.ids().filter(|m| node.settings.votes(*m) && well(*m)).count();
         let enough = see >= Quorum::of(&node.settings).needed();
-        // While voters change, those before count as well.
+        // During a change of voters, the previous voters count as well.
         let enough = node.view().map_or(enough, |view| view.is_quorum(well));
         self.by_all.is_none_or(|until| now > until)
             && well(primary)
             && (enough || self.by_one.values().all(|until| now > *until))
     }
 
-    /// Whoever accepts writes would do so no more.
+    /// Returns whether `winner` would replace a healthy primary.
     fn replaces_healthy(&self, world: &World, winner: MemberId) -> bool {
         let mut writers = world.writers();
         if writers.is_empty() {
-            // Nobody struck the primary, and yet it is gone.
+            // The primary is gone, although no fault may have affected it.
             writers.push(winner);
         }
         writers.into_iter().any(|primary| self.is_healthy(world, primary))

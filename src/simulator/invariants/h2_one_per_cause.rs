@@ -1,15 +1,15 @@
-//! H2: one failover per cause.
+//! H2: each cause leads to at most one failover.
 //!
-//! A fault that lasts may cause another one every ten seconds, or as often as a tenure can end by the same lost
-//! renewals, where that is shorter: its guard fences a lease, less the reserve, after the last that was granted.
+//! A lasting fault may cause another failover every ten seconds, or as often as the same lost renewals can end a tenure, if
+//! that is more often. The guard fences one lease minus the reserve after the last granted renewal.
 
 use super::{Fact, Invariant, REST, World};
 use crate::events::{CandidacyKind, Decision, Settings};
 
-/// A fault of this length may cause another failover.
+/// A fault that lasts this long may cause another failover.
 const LASTS_MS: u64 = 10_000;
 
-/// A fault that lasts may cause another failover every so many milliseconds.
+/// Returns the interval, in milliseconds, at which a lasting fault may cause another failover.
 pub(super) fn cause_every_ms(world: &World) -> u64 {
     let tenure = |s: &Settings| s.lease_duration.0.saturating_sub(s.fence_reserve.0) / 1_000_000;
     let shortest_ms = world.nodes.iter().map(|n| tenure(&n.settings)).min();
@@ -18,7 +18,7 @@ pub(super) fn cause_every_ms(world: &World) -> u64 {
 
 pub(super) fn invariant() -> Invariant {
     let (mut failovers, mut allowed) = (0, 0);
-    Invariant::new("H2", REST, "one failover per cause", move |world, fact| {
+    Invariant::new("H2", REST, "each cause leads to at most one failover", move |world, fact| {
         match fact {
             Fact::FaultBegan(timed) => allowed += 1 + timed.fault.length_ms() / cause_every_ms(world),
             Fact::Decided {
@@ -28,6 +28,10 @@ pub(super) fn invariant() -> Invariant {
             }
             _ => {}
         }
-        if failovers > allowed { Err(format!("{failovers} failovers for {allowed} causes")) } else { Ok(()) }
+        if failovers > allowed {
+            Err(format!("{failovers} failovers happened for {allowed} causes"))
+        } else {
+            Ok(())
+        }
     })
 }

@@ -1,20 +1,20 @@
-//! H3: no ping-pong: the primary's seat does not move to and fro without a new fault.
+//! H3: the primary role does not move back and forth without a new fault.
 //!
-//! While a fault lasts, each tenure can end by the same lost renewals: another move is allowed for every stretch of
-//! it that may cause another failover (H2). Once nothing lasts any more, the count alone is allowed.
+//! While a fault lasts, the same lost renewals can end each tenure. One more move is therefore allowed for every period of the
+//! fault that may cause another failover (H2). After all faults have ended, only `MOVES_MAX` moves are allowed.
 
 use super::h2_one_per_cause::cause_every_ms;
 use super::{Fact, Invariant, REST};
 use crate::events::{CandidacyKind, Decision};
 use crate::simulator::time::SimNanos;
 
-/// More often than this is to and fro, whatever a fault leaves behind.
+/// More moves than this count as flapping, whatever the aftereffects of a fault are.
 const MOVES_MAX: u64 = 4;
 
 pub(super) fn invariant() -> Invariant {
-    // Winners since the last fault began or everything was mended, since when that is, and until when any fault lasts.
+    // The winners since the last fault began or all faults ended, the start of that period, and the end of the longest fault.
     let (mut winners, mut since, mut lasts_until) = (Vec::new(), SimNanos(0), SimNanos(0));
-    let says = "no ping-pong: the primary's seat does not move to and fro without a new fault";
+    let says = "the primary role does not move back and forth without a new fault";
     Invariant::new("H3", REST, says, move |world, fact| {
         let now = world.now();
         match fact {
@@ -33,7 +33,7 @@ pub(super) fn invariant() -> Invariant {
         let lasted_ms = now.min(lasts_until).since(since).0 / 1_000_000;
         let allowed = MOVES_MAX + lasted_ms / cause_every_ms(world);
         if winners.len() as u64 > allowed {
-            return Err(format!("the seat moved to {winners:?} since the last fault"));
+            return Err(format!("the primary role has moved to {winners:?} since the last fault"));
         }
         Ok(())
     })

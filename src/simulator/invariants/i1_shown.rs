@@ -1,24 +1,28 @@
-//! I1, I2: a member that knows that it was not shown its PostgreSQL neither leads with it nor speaks for it.
+//! I1, I2: a member that knows that its PostgreSQL instance is unidentified neither becomes the primary with that instance nor
+//! reports on it.
 
 use super::{Fact, Invariant, REST};
 use crate::events::Decision;
 
 pub(super) fn invariant() -> Invariant {
-    let says = "who was not shown its PostgreSQL wins nothing with it, tells no position of it, and never that nothing is left of it";
+    let says = "a member that cannot identify its PostgreSQL instance wins no election, reports no position, and never confirms \
+         that the instance is down";
     Invariant::new("I1", REST, says, |world, fact| {
         let Fact::Decided { member, decision } = fact else { return Ok(()) };
         let what = match decision {
-            Decision::ElectionWon { term, .. } => format!("wins term {term}"),
-            Decision::PrimaryAnnounced(a) => format!("announces itself in term {}", a.term),
-            Decision::VoteGranted { own: Some(own), .. } => format!("votes with the position {}", own.lsn),
-            Decision::DownConfirmed { term, .. } => format!("confirms that nothing is left of term {term}"),
+            Decision::ElectionWon { term, .. } => format!("won term {term}"),
+            Decision::PrimaryAnnounced(a) => format!("announced itself as the primary of term {}", a.term),
+            Decision::VoteGranted { own: Some(own), .. } => format!("voted with position {}", own.lsn),
+            Decision::DownConfirmed { term, .. } => {
+                format!("confirmed that the primary of term {term} is down")
+            }
             _ => return Ok(()),
         };
         let Some(daemon) = world.node(*member).daemon.as_ref() else { return Ok(()) };
-        // A role that failed on that very record knows nothing of it.
+        // A role that failed on that record does not know its content.
         let views = [daemon.roles.promoter_view(), daemon.roles.view()];
         if views.iter().all(|l| l.stranger.is_some()) {
-            return Err(format!("m{} {what}, with a PostgreSQL that it was not shown", member.0));
+            return Err(format!("m{} {what}, although its PostgreSQL instance is unidentified", member.0));
         }
         Ok(())
     })

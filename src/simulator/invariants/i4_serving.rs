@@ -1,6 +1,6 @@
-//! I4: a primary that lives without serving is replaced, if somebody can take its place.
+//! I4: a primary that runs but does not serve clients is replaced, if a standby can take over.
 //!
-//! Counted is the time in which its daemon could act, and knew of a standby and a quorum.
+//! The invariant counts only the time in which the primary's daemon was able to act and knew of a standby and a quorum.
 
 use super::{Hearing, Invariant};
 use crate::core::Nanos;
@@ -10,14 +10,14 @@ use crate::simulator::serving::NOT_SERVING_MAX;
 use crate::simulator::time::SimNanos;
 use std::collections::BTreeMap;
 
-/// For the probe that sees it, and the fence.
+/// The time allowed for the probe that detects the failure, and for the fence.
 const SLACK: Nanos = Nanos::from_millis(6_000);
 
 pub(super) fn invariant() -> Invariant {
-    // Since when each member's PostgreSQL fails to serve though it could be replaced.
+    // Since when each member's PostgreSQL instance has failed to serve clients although it could be replaced.
     let mut failing: BTreeMap<MemberId, SimNanos> = BTreeMap::new();
-    let says = "a primary that lives without serving is replaced, if somebody can take its place";
-    // Every primary asks for renewals with each heartbeat.
+    let says = "a primary that runs but does not serve clients is replaced, if a standby can take over";
+    // Every primary requests a renewal with each heartbeat.
     Invariant::new("I4", &[Hearing::Renewal, Hearing::Rest], says, move |world, _| {
         let strikes = |n: &Node| n.postgres.as_ref().is_some_and(|p| p.unserved.is_some());
         if !world.nodes.iter().any(strikes) {
@@ -32,7 +32,7 @@ pub(super) fn invariant() -> Invariant {
             let lasted = now.since(*failing.entry(node.id).or_insert(now)).0;
             if lasted > NOT_SERVING_MAX.0 + SLACK.0 {
                 return Err(format!(
-                    "m{} has not served for {} s, and stays",
+                    "m{} has not served clients for {} s, but is still the primary",
                     node.id.0,
                     lasted / 1_000_000_000
                 ));
@@ -47,7 +47,7 @@ fn fails(node: &Node, now: SimNanos) -> bool {
     else {
         return false;
     };
-    // What keeps its daemon from seeing it, or from acting.
+    // The faults that prevent the daemon from detecting the failure or from acting on it.
     let hampered = [
         node.daemon_frozen_until(),
         node.log.full_until,

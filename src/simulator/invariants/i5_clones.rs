@@ -6,7 +6,7 @@ pub(super) fn invariant() -> Invariant {
     let says = "no member accepts a clone that runs at another address than the original";
     Invariant::new("I5", REST, says, |_, fact| match fact {
         Fact::CloneAccepted { member, by, same_address: false } => {
-            Err(format!("m{} takes a clone for m{}", by.0, member.0))
+            Err(format!("m{} accepted a clone as m{}", by.0, member.0))
         }
         _ => Ok(()),
     })

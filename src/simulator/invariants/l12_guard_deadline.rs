@@ -17,7 +17,7 @@ pub(super) fn invariant() -> Invariant {
         let expired = view.lease.is_some_and(|lease| lease.until <= view.now);
         if just_started && relies && expired && armed_for == *term && until > view.now {
             return Err(format!(
-                "m{} fences term {term}, although its guard holds a later deadline",
+                "m{} ordered a fence for term {term}, although its guard holds a later deadline",
                 member.0
             ));
         }

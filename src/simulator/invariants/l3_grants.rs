@@ -1,26 +1,27 @@
-//! L3: a lease is granted only by who voted for nobody else above its term and knows no other winner of that term or
-//! above. (The third part, standing promises to others, is L1's.)
+//! L3: a member grants a lease only if it has voted for no other member in a later term, and knows no other winner of that term
+//! or a later one. L1 checks the third condition, valid promises to other members.
 //!
-//! Judged by what the voter decided itself: a first grant when it is decided, since its flush takes a while, a renewal
-//! when it leaves. What a crash takes from its log the voter need not know any more.
+//! The check uses the voter's own decisions. A first grant is checked when it is decided, because its flush takes time, and a
+//! renewal is checked when it is sent. The voter need not remember records that it lost in a crash.
 
 use super::{Fact, GRANTS, Invariant};
 use crate::events::{Decision, MemberId, Message, Term};
 use std::collections::BTreeMap;
 
-/// What binds one voter.
+/// The votes and winners that bind one voter.
 #[derive(Default)]
 struct Bound {
     voted: Option<(Term, MemberId)>,
     winners: BTreeMap<Term, MemberId>,
-    /// First grants that wait for their flush: to whom, in which process, which request, and how often: it may have
-    /// arrived twice.
+    /// The first grants that wait for their flush, by holder, process and request. The value is a count, because a request may
+    /// arrive twice.
     waiting: BTreeMap<(MemberId, u64, u64), u32>,
 }
 
 pub(super) fn invariant() -> Invariant {
     let mut voters: BTreeMap<MemberId, Bound> = BTreeMap::new();
-    let says = "who voted for another in a later term, or knows another winner, grants no lease";
+    let says =
+        "a member that voted for another member in a later term, or knows another winner, grants no lease";
     Invariant::new("L3", GRANTS, says, move |world, fact| {
         match fact {
             Fact::Decided { member, decision } => {
@@ -67,13 +68,13 @@ impl Bound {
     fn judge(&self, voter: MemberId, to: MemberId, term: Term) -> Result<(), String> {
         if let Some((voted, candidate)) = self.voted.filter(|(t, candidate)| *t > term && *candidate != to) {
             return Err(format!(
-                "m{} grants m{} a lease of term {term}, but voted for m{} in term {voted}",
+                "m{} granted m{} a lease for term {term}, but had voted for m{} in term {voted}",
                 voter.0, to.0, candidate.0
             ));
         }
         match self.winners.range(term..).find(|(_, winner)| **winner != to) {
             Some((won, winner)) => Err(format!(
-                "m{} grants m{} a lease of term {term}, but knows that m{} won term {won}",
+                "m{} granted m{} a lease for term {term}, but knows that m{} won term {won}",
                 voter.0, to.0, winner.0
             )),
             None => Ok(()),

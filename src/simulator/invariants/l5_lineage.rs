@@ -1,8 +1,8 @@
-//! L5: nobody is elected away from the history of a primary that a blocking set kept writing.
+//! L5: if a blocking set kept a primary writable, no member is elected that lacks the history of that primary.
 //!
-//! Only grants of renewals count, which a primary asks for once its announcement is flushed and told: before, their
-//! givers could not know the history.
-//! Who lost its log since does not count either (M1), nor what an operator gave up by naming a primary (E10).
+//! Only granted renewals count. A primary requests them after its announcement is flushed and sent; before that, the voters
+//! cannot know the history. Grants of a member that has since lost its log do not count (M1). Neither does a history that the
+//! operator abandoned by naming a primary (E10).
 
 use super::{ALL, Fact, Invariant, World};
 use crate::core::Quorum;
@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Announced {
     holder: MemberId,
     branch: BranchId,
-    /// The first renewal that was asked for, and by which process.
+    /// The first renewal request, and the process that sent it.
     renewed: Option<(u64, u64)>,
     granted: BTreeSet<MemberId>,
-    /// How many grants it took to go on writing, at the most: voters may have changed since (M6).
+    /// The highest number of grants that the primary needed to stay writable. The voters may have changed since (M6).
     blocking: usize,
 }
 
@@ -26,7 +26,7 @@ type Primaries = BTreeMap<Term, Announced>;
 
 pub(super) fn invariant() -> Invariant {
     let mut primaries = Primaries::new();
-    let says = "nobody is elected away from the history of a primary that a blocking set kept writing";
+    let says = "if a blocking set kept a primary writable, no member is elected that lacks the history of that primary";
     Invariant::new("L5", ALL, says, move |world, fact| {
         match fact {
             Fact::Decided { member, decision: Decision::PrimaryAnnounced(a) } => {
@@ -38,7 +38,7 @@ pub(super) fn invariant() -> Invariant {
                     .insert(a.term, Announced { holder: *member, branch, renewed: None, granted, blocking });
             }
             Fact::Decided { member, decision: Decision::ElectionWon { term, kind, .. } } => {
-                // E10: the operator's word replaces the comparison, also with what came before.
+                // E10: the operator's choice replaces the comparison, including the comparison with earlier primaries.
                 if kind.is_by_name() {
                     primaries.clear();
                 } else if *kind == CandidacyKind::Failover {
@@ -47,7 +47,7 @@ pub(super) fn invariant() -> Invariant {
             }
             Fact::Sent { from, message: Message::RenewalRequested(ask), .. } => {
                 if let Some(a) = primaries.get_mut(&ask.term).filter(|a| a.holder == *from) {
-                    // Its own grant counts from here on, too: a crash takes no announcement back any more.
+                    // The primary's own grant counts from now on too, because a crash can no longer undo the announcement.
                     a.granted.insert(*from);
                     a.blocking = a.blocking.max(Quorum::of(&world.node(*from).settings).blocking());
                     a.renewed.get_or_insert((ask.process.nonce, ask.number));
@@ -79,7 +79,7 @@ fn judge(primaries: &Primaries, world: &World, winner: MemberId, term: Term) -> 
     let voters = |a: &Announced| a.granted.iter().filter(|m| node.settings.votes(**m)).count();
     match primaries.range(..term).rev().find(|(_, a)| voters(a) >= blocking.max(a.blocking)) {
         Some((t, a)) if world.histories.shared(a.branch, tip).is_none() => Err(format!(
-            "m{} won term {term}, off the history of m{}, whose term {t} was granted by {:?}",
+            "m{} won term {term} without the history of m{}, whose lease in term {t} was granted by {:?}",
             winner.0, a.holder.0, a.granted
         )),
         _ => Ok(()),

@@ -1,12 +1,13 @@
-//! L8: a release comes when nothing writes any more, and ends the tenure: nobody is granted a term that its
-//! holder asked for after releasing it.
+//! L8: a lease is released only after the instance has stopped accepting writes, and the release ends the tenure. No request
+//! for a term is granted if the holder sent it after releasing that term.
 //!
-//! Who stood above its own lease in vain keeps the votes that it got: that lease counts them (E9).
+//! A lease holder that ran for a higher term without success keeps the votes that it received, because its lease counts them
+//! (E9).
 //!
-//! A release that the log has lost again, because its process ended before the flush, was none: nobody was told.
+//! A release that was lost from the log, because the process exited before the flush, does not count: it was never sent.
 //!
-//! What was asked when is told by the process that asked, and only within it by the request's number: a log that was
-//! rolled back counts on from a lower one, and a voter may still grant what an earlier process had asked for.
+//! Requests are ordered by the process that sent them, and by their number only within one process. A log that was rolled back
+//! continues from a lower number, and a voter may still grant a request of an earlier process.
 
 use super::{Fact, GRANTS, Invariant};
 use crate::events::{Decision, MemberId, Message, Term};
@@ -15,21 +16,20 @@ use std::collections::BTreeMap;
 /// A release.
 struct Release {
     term: Term,
-    /// Which process released, and the number of its last request before.
+    /// The process that released the lease, and the number of its last request before the release.
     process: usize,
     number: u64,
-    /// How many records the log held before it.
+    /// The number of records in the log before the release.
     behind: usize,
 }
 
 pub(super) fn invariant() -> Invariant {
-    // The processes of each member, in the order of their starts, and its releases.
+    // The processes of each member, in the order in which they started, and the member's releases.
     let mut processes: BTreeMap<MemberId, Vec<u64>> = BTreeMap::new();
     let mut released: BTreeMap<MemberId, Vec<Release>> = BTreeMap::new();
-    let says =
-        "a tenure is released only once nothing writes any more, and its term is never asked for again";
+    let says = "a lease is released only after the instance has stopped accepting writes, and its term is never requested again";
     Invariant::new("L8", GRANTS, says, move |world, fact| {
-        // One that was not seen to start is the latest.
+        // A process whose start was not observed counts as the latest.
         let which = |processes: &BTreeMap<MemberId, Vec<u64>>, member, nonce| {
             let seen = processes.get(member).and_then(|all| all.iter().position(|n| *n == nonce));
             seen.unwrap_or(usize::MAX)
@@ -38,11 +38,17 @@ pub(super) fn invariant() -> Invariant {
             Fact::Decided { member, decision: Decision::CandidacyClosed { term, .. } }
                 if world.node(*member).view().is_some_and(|l| l.tenure.is_some() && l.lease_stands()) =>
             {
-                return Err(format!("m{} gives up its votes of term {term} under its lease", member.0));
+                return Err(format!(
+                    "m{} gave up its votes for term {term} while its lease was valid",
+                    member.0
+                ));
             }
             Fact::Decided { member, decision: Decision::LeaseReleased { term, last_number } } => {
                 if world.writers().contains(member) {
-                    return Err(format!("m{} releases term {term}, and still accepts writes", member.0));
+                    return Err(format!(
+                        "m{} released its lease for term {term}, but still accepts writes",
+                        member.0
+                    ));
                 }
                 let node = world.node(*member);
                 let nonce = node.daemon.as_ref().map_or(0, |d| d.process.nonce);
@@ -66,7 +72,7 @@ pub(super) fn invariant() -> Invariant {
                 let before = |r: &&Release| ask.term <= r.term && asked > (r.process, r.number);
                 if let Some(release) = released.get(to).and_then(|all| all.iter().find(before)) {
                     return Err(format!(
-                        "m{} released term {}, asked for term {} afterwards, and m{} granted it",
+                        "m{} released its lease for term {} and then requested term {}, which m{} granted",
                         to.0, release.term, ask.term, from.0
                     ));
                 }

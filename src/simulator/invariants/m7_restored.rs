@@ -17,7 +17,10 @@ pub(super) fn invariant() -> Invariant {
             }
             Fact::WritabilityChanged => {
                 if let Some(member) = restored.iter().find(|m| world.node(**m).writes(world.now())) {
-                    return Err(format!("m{} accepts writes on the data of its snapshot", member.0));
+                    return Err(format!(
+                        "m{} accepts writes on data that was restored from its snapshot",
+                        member.0
+                    ));
                 }
             }
             _ => {}

@@ -1,13 +1,13 @@
-//! M8: an operator's pause ends at its deadline, whatever has become of the primary's PostgreSQL.
+//! M8: an operator's pause ends at its deadline, whatever the state of the primary's PostgreSQL instance is.
 //!
-//! Time is counted in the primary's heartbeats, so a daemon that is down or frozen is not judged.
+//! Time is counted in the primary's heartbeats, so a daemon that is down or suspended is not checked.
 
 use super::{Fact, Hearing, Invariant};
 use crate::events::{Message, PauseId};
 use pgfo_replay::WallNanos;
 use std::collections::BTreeSet;
 
-/// Far more heartbeats than a pause waits for PostgreSQL after its deadline.
+/// This limit is far more heartbeats than a pause waits for PostgreSQL after its deadline.
 const OVERDUE_MAX: usize = 30;
 
 pub(super) fn invariant() -> Invariant {
@@ -19,7 +19,7 @@ pub(super) fn invariant() -> Invariant {
         let node = world.node(*from);
         let Some(l) = node.daemon.as_ref().map(|daemon| daemon.roles.promoter_view()) else { return Ok(()) };
         let Some(pause) = l.paused.filter(|_| l.hands_off()) else { return Ok(()) };
-        // After a reboot the deadline depends on the wall clock, which is not judged.
+        // After a reboot the deadline depends on the wall clock, and that case is not checked.
         let is_over = l.planned_pause_over_for(WallNanos(i64::MIN)).is_some();
         if !is_over || l.log_stalled || l.quarantined || node.is_poisoned(world.now()) {
             overdue.retain(|(of, _)| *of != pause);
@@ -27,7 +27,7 @@ pub(super) fn invariant() -> Invariant {
         }
         overdue.insert((pause, ask.number));
         match overdue.iter().filter(|(of, _)| *of == pause).count() > OVERDUE_MAX {
-            true => Err(format!("m{} keeps its pause {OVERDUE_MAX} heartbeats after the deadline", from.0)),
+            true => Err(format!("m{} is still paused {OVERDUE_MAX} heartbeats after the deadline", from.0)),
             false => Ok(()),
         }
     })

@@ -1,24 +1,24 @@
-//! Whose log still holds a roster or, before the first one, a vote. Once nobody's does, nothing is left in the cluster that could tell of a former term:
-//! not a log, nor a peer that could be asked. It is a new one, whose terms begin again, and what its members said before
-//! binds nobody (S8).
+//! Tracks the members whose log still contains a roster or, before the first roster, a vote. When no such log is left, neither
+//! a log nor a peer can provide information about an earlier term. The cluster then counts as a new one: its terms start over,
+//! and earlier promises of its members no longer bind them (S8).
 
 use super::{Fact, World};
 use crate::events::{Decision, Event, MemberId, Record};
 use std::collections::BTreeSet;
 
-/// Who remembers.
+/// The members whose log contains a roster.
 #[derive(Default)]
 pub(super) struct Memory(BTreeSet<MemberId>);
 
 impl Memory {
-    /// Takes a fact in. Returns whether it took away the last log that remembered.
+    /// Processes a fact. Returns whether the fact removed the last log that remembered a term.
     pub(super) fn note(&mut self, world: &World, fact: &Fact) -> bool {
         match fact {
             Fact::LogLost { member, .. } if world.node(*member).log.records.is_empty() => {
                 let last = self.0.remove(member);
                 self.0.is_empty() && (last || !any_vote(world))
             }
-            // A crash takes back what was not flushed.
+            // A crash discards records that were not flushed.
             Fact::DaemonEnded { member, .. } if self.0.contains(member) && !holds_roster(world, *member) => {
                 self.0.remove(member);
                 self.0.is_empty() && !any_vote(world)
@@ -31,7 +31,7 @@ impl Memory {
         }
     }
 
-    /// Returns whether somebody's log holds a roster.
+    /// Returns whether the log of any member contains a roster.
     pub(super) fn is_left(&self) -> bool {
         !self.0.is_empty()
     }
@@ -42,7 +42,7 @@ fn holds_roster(world: &World, member: MemberId) -> bool {
     world.node(member).log.records.iter().any(roster)
 }
 
-/// Whether somebody's log holds a vote, as the first adoption leaves one that was not won.
+/// Returns whether the log of any member contains a vote, such as one from a first adoption that was not won.
 fn any_vote(world: &World) -> bool {
     let vote = |r: &Record| matches!(&r.event, Event::Decided(Decision::VoteGranted { .. }));
     world.scenario.ids().any(|m| world.node(m).log.records.iter().any(vote))

@@ -1,5 +1,5 @@
-//! The invariants, one file each, and their registry (docs/protocol.md, "Invariants"). They look at the world from
-//! outside; no member knows what they know.
+//! The invariants, one per file, and their registry (docs/protocol.md, "Invariants"). The invariants observe the simulated
+//! world from outside and know more than any member.
 
 mod e11_fresh_grants;
 mod e12_started;
@@ -55,16 +55,16 @@ use super::world::World;
 use crate::core::Quorum;
 use crate::events::MemberId;
 
-/// Looks at a fact just after it happened. The error says what it broke.
+/// Checks a fact right after it has happened. The error describes the violation.
 type Look = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;
 
 /// A property that must hold.
 pub(super) struct Invariant {
-    /// Its name, as `docs/protocol.md` counts.
+    /// The identifier of the invariant in `docs/protocol.md`.
     pub(super) id: &'static str,
-    /// What it says, in one sentence.
+    /// The statement of the invariant, in one sentence.
     pub(super) says: &'static str,
-    /// Which facts it looks at.
+    /// The kinds of facts that the invariant checks.
     pub(super) hears: &'static [Hearing],
     pub(super) look: Look,
 }
@@ -80,14 +80,14 @@ impl Invariant {
     }
 }
 
-/// What most look at: grants and renewals are most of all facts by far.
+/// The subscription of most invariants. It excludes grants and renewals, which are by far the most frequent facts.
 const REST: &[Hearing] = &[Hearing::Rest];
 const GRANTS: &[Hearing] = &[Hearing::Grant, Hearing::Rest];
 const ALL: &[Hearing] = &[Hearing::Renewal, Hearing::Grant, Hearing::Rest];
 const SETTLED: &[Hearing] = &[Hearing::Settled];
 const AT_END: &[Hearing] = &[Hearing::Ended];
 
-/// Whether an operator names a primary in this scenario: his word outweighs what is known (E10).
+/// Returns whether the operator names a primary in this scenario. The operator's choice overrides what the members know (E10).
 fn is_named(world: &World) -> bool {
     let by_name = |f: &Fault| {
         matches!(
@@ -102,7 +102,7 @@ fn is_named(world: &World) -> bool {
     world.scenario.faults.iter().any(|f| by_name(&f.fault))
 }
 
-/// Whether the log of any member is lost, wholly or in part.
+/// Returns whether any member loses its log in this scenario, wholly or in part.
 fn loses_log(world: &World) -> bool {
     let lost = |f: &Fault| {
         matches!(
@@ -117,14 +117,14 @@ fn loses_log(world: &World) -> bool {
     world.scenario.faults.iter().any(|f| lost(&f.fault))
 }
 
-/// Whether a member was removed from the cluster, as far as anybody knows.
+/// Returns whether a member was removed from the cluster, according to the newest known roster.
 fn has_left(world: &World, member: MemberId) -> bool {
     let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);
     newest.is_some_and(|l| l.has_left(member))
 }
 
-/// Returns whether liveness is promised at the end of this run: enough voters are registered (when
-/// most logs are lost, the operator has to name who they are, M1), and somebody leads or may be elected.
+/// Returns whether liveness is guaranteed at the end of this run. Enough voters must be registered, and some member must be the
+/// primary or be electable. If most logs are lost, the operator has to name the voters (M1).
 pub(super) fn is_live(world: &World) -> bool {
     let Some(first) = world.nodes.first() else { return false };
     let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);
@@ -134,17 +134,17 @@ pub(super) fn is_live(world: &World) -> bool {
     };
     let settings = newest.map_or(&first.settings, |l| &l.settings);
     let registered = settings.ids().filter(|m| settings.votes(*m)).filter(is_registered).count();
-    // M6: of those who vote no more, a majority has to agree to that.
+    // M6: a majority of the previous voters has to agree to the change.
     let before = newest.map_or(&[][..], |l| l.listed_before());
     let enough = registered >= Quorum::of(settings).needed()
         && (before.is_empty() || before.iter().filter(|m| is_registered(m)).count() > before.len() / 2);
-    // Who stands is the promoter: one that failed on a record knows less than its log.
+    // The promoter decides whether to run for election, and a promoter that failed on a record knows less than the log.
     let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
     let lineage = views().filter_map(|l| l.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
     let electable = views().any(|l| l.electable().is_ok() && l.lineage >= lineage);
     let someone = electable || !world.writers().is_empty();
-    // Whoever wins first names the logs that count: without that nobody would ever be elected again. They are also unknown
-    // where every log that named them is lost.
+    // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also
+    // unknown if every log that contained it is lost.
     let forgotten = !loses_log(world) && lineage.is_some() && newest.is_some_and(|l| l.roster.number == 0);
     // After a reboot, a primary whose wall clock was set back ends the operator's pause late.
     let clock_set = world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::WallStep { .. }));
@@ -154,7 +154,7 @@ pub(super) fn is_live(world: &World) -> bool {
     world.scenario.live && (enough && someone || forgotten)
 }
 
-/// Makes all invariants, in the order in which they look.
+/// Creates all invariants, in the order in which they are checked.
 pub(super) fn registry() -> Vec<Invariant> {
     vec![
         s1_one_winner::invariant(),

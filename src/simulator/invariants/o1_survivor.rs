@@ -5,7 +5,7 @@ use crate::core::Quorum;
 use crate::events::Decision;
 
 pub(super) fn invariant() -> Invariant {
-    Invariant::new("O1", REST, "no member continues alone while it reaches a quorum", |world, fact| {
+    Invariant::new("O1", REST, "no member continues alone while it can reach a quorum", |world, fact| {
         let Fact::Decided { member, decision: Decision::OthersDeclaredGone { .. } } = fact else {
             return Ok(());
         };
@@ -15,9 +15,9 @@ pub(super) fn invariant() -> Invariant {
             settings.votes(n.id) && n.daemon.is_some() && connected
         });
         let reached = reached.count();
-        // Members with new logs are no quorum (M1).
+        // Members with new logs do not form a quorum (M1).
         if reached >= Quorum::of(settings).needed() && !loses_log(world) {
-            return Err(format!("m{} continues alone, and reaches {reached} voters", member.0));
+            return Err(format!("m{} continues alone although it can reach {reached} voters", member.0));
         }
         Ok(())
     })

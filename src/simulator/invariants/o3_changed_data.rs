@@ -1,4 +1,4 @@
-//! O3: a primary does not lead beyond its pause with another history than the one that it announced.
+//! O3: after its pause, a member does not remain the primary with a history other than the one that it announced.
 
 use super::{ALL, Fact, Fault, Invariant};
 use crate::events::{Decision, Message, Term};
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {
     let mut announced: BTreeMap<Term, BranchId> = BTreeMap::new();
-    let says = "no primary leads beyond its pause with another history than it announced";
+    let says =
+        "after its pause, no member remains the primary with a history other than the one that it announced";
     Invariant::new("O3", ALL, says, move |world, fact| {
         match fact {
             Fact::Decided { member, decision: Decision::PrimaryAnnounced(a) } => {
@@ -17,11 +18,14 @@ pub(super) fn invariant() -> Invariant {
                 let node = world.node(*from);
                 let writes = node.postgres.as_ref().filter(|p| p.lives() && !p.in_recovery);
                 let changed = writes.zip(announced.get(&ask.term)).is_some_and(|(p, was)| p.branch != *was);
-                // Only a promotion by hand changes a simulated history without an election.
+                // Only a manual promotion changes a simulated history without an election.
                 let by_hand =
                     || world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::ManualPromotion { .. }));
                 if changed && by_hand() && node.view().is_some_and(|view| view.paused.is_none()) {
-                    return Err(format!("m{} leads term {} with another history", from.0, ask.term));
+                    return Err(format!(
+                        "m{} is the primary of term {} with a history that it did not announce",
+                        from.0, ask.term
+                    ));
                 }
             }
             _ => {}

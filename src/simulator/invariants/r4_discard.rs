@@ -6,10 +6,10 @@ use crate::simulator::postgres::BranchId;
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {
-    // The first timeline, and each one that a winner of an election has opened.
+    // The first timeline, and every timeline that the winner of an election has created.
     let mut elected = BTreeSet::from([BranchId(0)]);
     let mut winners = BTreeSet::new();
-    let says = "no automatic action discards more than the configured bound";
+    let says = "no automatic action discards more WAL than the configured limit";
     Invariant::new("R4", REST, says, move |world, fact| {
         match fact {
             Fact::Decided { member, decision: Decision::ElectionWon { .. } } => {
@@ -22,11 +22,11 @@ pub(super) fn invariant() -> Invariant {
                 let max = world.scenario.rejoin_loss_max.unwrap_or(0);
                 if *bytes > max {
                     return Err(format!(
-                        "m{} discarded {bytes} bytes automatically, and may discard {max}",
+                        "m{} discarded {bytes} bytes automatically, but the limit is {max}",
                         member.0
                     ));
                 }
-                // A log that was lost takes the timeline that its standby streams for the winner's.
+                // After a log was lost, the member assumes that the timeline which its standby streams is the winner's.
                 if !elected.contains(branch) && !loses_log(world) {
                     return Err(format!("m{} discarded WAL that no elected primary wrote", member.0));
                 }

@@ -1,14 +1,14 @@
-//! S11: deciding the log again gives every recorded decision.
+//! S11: replaying the log reproduces every recorded decision.
 
 use super::{AT_END, Invariant};
 use crate::core::roles;
 use pgfo_replay::Auditor;
 
-/// An audit costs as much as the run: of the seeds, one in so many is audited.
+/// An audit costs as much as the run itself, so only one in this many seeds is audited.
 const ONE_SEED_IN: u64 = 8;
 
 pub(super) fn invariant() -> Invariant {
-    Invariant::new("S11", AT_END, "deciding the log again gives every recorded decision", |world, _| {
+    Invariant::new("S11", AT_END, "replaying the event log reproduces every recorded decision", |world, _| {
         let is_audited = world.scenario.seed.is_multiple_of(ONE_SEED_IN);
         for node in world.nodes.iter().filter(|_| is_audited) {
             let mut auditor = Auditor::new(roles(&node.settings));

@@ -3,10 +3,10 @@
 use super::{AT_END, Invariant};
 use crate::core::Nanos;
 
-/// Records a member may write a second and peer, on the average: heartbeats, probes, grants.
+/// The average number of records that a member may write per second and peer: heartbeats, probes and grants.
 const RECORDS_PER_S_AND_MEMBER: u64 = 40;
 
-/// Winners a member may keep.
+/// The maximum number of winners that a member may keep.
 const HISTORY_MAX: usize = 64;
 
 pub(super) fn invariant() -> Invariant {
@@ -18,14 +18,14 @@ pub(super) fn invariant() -> Invariant {
         for node in &world.nodes {
             let records = node.log.records.len() as u64;
             if records > bound {
-                return Err(format!("m{} wrote {records} records, more than {bound}", node.id.0));
+                return Err(format!("m{} wrote {records} records, but the limit is {bound}", node.id.0));
             }
             if node.view().is_some_and(|l| l.history.len() > HISTORY_MAX) {
                 return Err(format!("m{} keeps more than {HISTORY_MAX} winners", node.id.0));
             }
             let waiting = node.daemon.as_ref().map_or(0, |d| d.waiting.len());
             if waiting > 1_000 {
-                return Err(format!("m{} has {waiting} effects waiting", node.id.0));
+                return Err(format!("m{} has {waiting} pending effects", node.id.0));
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! S1: at most one member wins an election in a term, as long as anybody's log remembers one.
+//! S1: at most one member wins the election of a term, as long as any log remembers a term.
 
 use super::memory::Memory;
 use super::{Fact, Invariant, REST};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {
     let (mut winners, mut memory) = (BTreeMap::new(), Memory::default());
-    Invariant::new("S1", REST, "at most one member wins an election in a term", move |world, fact| {
+    Invariant::new("S1", REST, "at most one member wins the election of a term", move |world, fact| {
         if memory.note(world, fact) {
             winners.clear();
         }
@@ -18,7 +18,7 @@ pub(super) fn invariant() -> Invariant {
         };
         match *winners.entry(term).or_insert(member) {
             first if first == member => Ok(()),
-            first => Err(format!("term {term} was won by m{} and by m{}", first.0, member.0)),
+            first => Err(format!("term {term} was won by both m{} and m{}", first.0, member.0)),
         }
     })
 }

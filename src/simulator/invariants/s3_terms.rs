@@ -1,4 +1,4 @@
-//! S3: the terms a member voted in never fall, across crashes too.
+//! S3: the terms in which a member votes never decrease, even across crashes.
 
 use super::{Fact, Invariant, REST};
 use crate::events::{MemberId, Message, Term};
@@ -9,13 +9,16 @@ pub(super) fn invariant() -> Invariant {
     Invariant::new(
         "S3",
         REST,
-        "the terms a member voted in never fall, across crashes too",
+        "the terms in which a member votes never decrease, even across crashes",
         move |_, fact| {
             match fact {
                 Fact::Sent { from, message: Message::VoteGranted(ask), .. } => {
                     let highest = voted.entry(*from).or_default();
                     if ask.term < *highest {
-                        return Err(format!("m{} voted in term {} after {highest}", from.0, ask.term));
+                        return Err(format!(
+                            "m{} voted in term {} after it had voted in term {highest}",
+                            from.0, ask.term
+                        ));
                     }
                     *highest = ask.term;
                 }
@@ -24,8 +27,8 @@ pub(super) fn invariant() -> Invariant {
                 }
                 Fact::DaemonStarted { member, term_seen } => {
                     if let Some(voted) = voted.get(member).filter(|voted| term_seen < *voted) {
-                        let back = format!("m{} came back with term {term_seen}", member.0);
-                        return Err(format!("{back}, but had voted in {voted}"));
+                        let back = format!("m{} restarted with term {term_seen}", member.0);
+                        return Err(format!("{back}, but had voted in term {voted}"));
                     }
                 }
                 _ => {}

@@ -1,4 +1,4 @@
-//! S4: one vote per term and member, across crashes, and lost logs too, as long as anybody's log remembers a term.
+//! S4: a member votes at most once per term, even across crashes and lost logs, as long as any log remembers a term.
 
 use super::memory::Memory;
 use super::{Fact, Invariant, REST};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {
     let (mut votes, mut memory) = (BTreeMap::new(), Memory::default());
-    let says = "one vote per term and member, across crashes, and lost logs too";
+    let says = "a member votes at most once per term, even across crashes and lost event logs";
     Invariant::new("S4", REST, says, move |world, fact| {
         if memory.note(world, fact) {
             votes.clear();

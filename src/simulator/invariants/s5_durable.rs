@@ -1,26 +1,31 @@
-//! S5: no effect of a binding decision before the decision is durable.
+//! S5: a binding decision has no effect before it is durable.
 //!
-//! Which deeds bind is listed here and where they are performed, apart from what the core says that needs
-//! a flush. Of grants only the first of a term has to be on the disk (L5).
+//! The binding effects are listed here and where they are performed, independently of the core's own list of decisions that
+//! need a flush. Only the first grant of a term has to be on disk (L5).
 
 use super::{Fact, GRANTS, Invariant};
 use crate::events::{Decision, Event, MemberId, Message, Term};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {
-    // The first grants that were found on the disk.
+    // The first grants that were found on disk.
     let mut found: BTreeSet<(MemberId, MemberId, Term)> = BTreeSet::new();
-    let says = "no effect of a binding decision before the decision is durable";
+    let says = "a binding decision has no effect before it is durable";
     Invariant::new("S5", GRANTS, says, move |world, fact| {
         match fact {
-            Fact::EffectTooEarly { member, what } => return Err(format!("m{}: {what}", member.0)),
+            Fact::EffectTooEarly { member, what } => {
+                return Err(format!(
+                    "m{} performed an effect before its decision was durable: {what}",
+                    member.0
+                ));
+            }
             Fact::LogLost { member, .. } => found.retain(|(from, ..)| from != member),
             Fact::Sent { from, to, message: Message::LeaseGranted(ask) } => {
                 if found.contains(&(*from, *to, ask.term)) {
                     return Ok(());
                 }
                 let log = &world.node(*from).log;
-                // What is looked for is mostly near the end.
+                // The record is usually near the end of the log.
                 let is_on_disk = log.records.iter().take(log.flushed).rev().any(|r| match &r.event {
                     Event::Decided(Decision::LeaseGranted { to: holder, ask: a, .. }) => {
                         holder == to && a.term == ask.term
@@ -31,8 +36,8 @@ pub(super) fn invariant() -> Invariant {
                     _ => false,
                 });
                 if !is_on_disk {
-                    let grants = format!("m{} grants m{} term {}", from.0, to.0, ask.term);
-                    return Err(format!("{grants}, and nothing of it is on its disk"));
+                    let grants = format!("m{} granted m{} a lease for term {}", from.0, to.0, ask.term);
+                    return Err(format!("{grants}, but has no record of that on disk"));
                 }
                 found.insert((*from, *to, ask.term));
             }

@@ -1,7 +1,7 @@
-//! S6: the promoted position is at least that of every voter that elected it.
+//! S6: the position of the promoted standby is at least that of every voter that elected it.
 //!
-//! A voter that recorded a loss (E7), or had no PostgreSQL running, is left out. What a voter has past a
-//! fork that was announced is lost already; a history that was never announced counts for nothing (E3).
+//! The check skips a voter that recorded a loss (E7) or had no running PostgreSQL instance. WAL that a voter has past an
+//! announced fork is already lost, and a history that was never announced does not count (E3).
 
 use super::{Fact, Invariant, REST};
 use crate::events::{CandidacyKind, Decision, MemberId, Term};
@@ -9,10 +9,10 @@ use crate::simulator::postgres::BranchId;
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {
-    // Whether each vote counts a position, and which lines were announced first when.
+    // Whether each vote compared a position, and the term in which each branch was first announced.
     let mut votes: BTreeMap<(MemberId, Term), bool> = BTreeMap::new();
     let mut announced: BTreeMap<BranchId, Term> = BTreeMap::new();
-    let says = "the promoted position is at least that of every voter that elected it";
+    let says = "the promoted standby has at least as much WAL as every voter that elected it";
     Invariant::new("S6", REST, says, move |world, fact| {
         let Fact::Decided { member, decision } = fact else { return Ok(()) };
         match decision {
@@ -26,11 +26,11 @@ pub(super) fn invariant() -> Invariant {
                     let Some(p) = world.node(*voter).postgres.as_ref().filter(|_| counts) else { continue };
                     let opened = |b| announced.get(&b).copied().unwrap_or_default();
                     if opened(p.branch) > opened(winner.branch) {
-                        return Err(format!("voter {} is on a newer history", voter.0));
+                        return Err(format!("voter m{} is on a newer history than the winner", voter.0));
                     }
                     if p.branch == winner.branch && p.lsn > winner.lsn {
-                        let won = format!("m{} won with {}", member.0, winner.lsn);
-                        return Err(format!("{won}, but its voter m{} has {}", voter.0, p.lsn));
+                        let won = format!("m{} won at position {}", member.0, winner.lsn);
+                        return Err(format!("{won}, but its voter m{} is at {}", voter.0, p.lsn));
                     }
                 }
             }

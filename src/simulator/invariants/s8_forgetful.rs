@@ -1,4 +1,4 @@
-//! S8: a member that may have forgotten neither votes nor grants until it is registered anew.
+//! S8: a member whose log was lost or rolled back neither votes nor grants a lease until it is registered again.
 
 use super::memory::Memory;
 use super::{Fact, GRANTS, Invariant};
@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 pub(super) fn invariant() -> Invariant {
     let (mut forgot, mut told) = (BTreeSet::<MemberId>::new(), BTreeSet::new());
     let mut rosters = false;
-    // Once nobody remembers, there is nothing left that a vote could contradict: the first adoption of such a cluster
-    // is a first one.
+    // When no log remembers a term, a vote cannot contradict anything. The next adoption of such a cluster counts as a first
+    // adoption.
     let mut memory = Memory::default();
-    let says = "a member that may have forgotten neither votes nor grants until it is registered anew";
+    let says = "a member whose event log was lost or rolled back neither votes nor grants a lease until it is registered again";
     Invariant::new("S8", GRANTS, says, move |world, fact| {
         memory.note(world, fact);
         match fact {
-            // What nobody can notice by itself counts once a peer has told it, and it came back (M1).
+            // A rollback that the member cannot detect itself counts only after a peer has reported it and the daemon has
+            // restarted (M1).
             Fact::LogLost { member, noticed: true } => {
                 forgot.insert(*member);
             }
@@ -35,7 +36,10 @@ pub(super) fn invariant() -> Invariant {
                 message: message @ (Message::VoteGranted(_) | Message::LeaseGranted(_)),
                 ..
             } if rosters && memory.is_left() && forgot.contains(from) => {
-                return Err(format!("m{} lost its log, and binds itself: {message:?}", from.0));
+                return Err(format!(
+                    "m{} lost its event log, but sent a binding message: {message:?}",
+                    from.0
+                ));
             }
             _ => {}
         }

@@ -1,10 +1,10 @@
-//! S9: nothing automatic while paused or manual.
+//! S9: no automatic action happens while the cluster is paused or the member is in manual mode.
 
 use super::{Fact, Invariant, REST, World, is_named, loses_log};
 use crate::events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
 
-/// Whether the primary's log was lost or rolled back past the confirmation of its pause. That primary cannot know that the
-/// others wait for it, so it has to fence (L9).
+/// Returns whether the primary's log was lost, or rolled back past the confirmation of its pause. Such a primary cannot know
+/// that the other members wait for it, so it has to fence (L9).
 fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
     loses_log(world) && world.node(primary).view().is_some_and(|view| view.pause_confirmed != Some(pause))
 }
@@ -12,61 +12,80 @@ fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
 pub(super) fn invariant() -> Invariant {
     // The pause that a quorum agreed to.
     let mut paused: Option<PauseId> = None;
-    // Whether it is an operator's, who may restart PostgreSQL within it.
+    // Whether the pause is an operator's pause, during which the operator may restart PostgreSQL.
     let mut planned = false;
     // The operator's pause whose primary has forgotten it and confirmed that its PostgreSQL is down.
     let mut abandoned: Option<PauseId> = None;
-    Invariant::new("S9", REST, "nothing automatic while paused or manual", move |world, fact| {
-        let Fact::Decided { member, decision } = fact else { return Ok(()) };
-        match decision {
-            Decision::PauseConfirmed { pause, .. } => paused = Some(*pause),
-            Decision::PauseBegun(pause) => planned = paused == Some(*pause),
-            Decision::PauseOver(_) => planned = false,
-            // The operator's word, which is true here.
-            Decision::PauseVouchedOver(pause) => {
-                paused = paused.filter(|p| p > pause);
-                planned &= paused.is_some();
-            }
-            Decision::PauseEnded(pause) if pause.primary == *member => {
-                if planned && paused == Some(*pause) && !is_named(world) && !loses_log(world) {
-                    return Err(format!("m{} ended the operator's pause {pause:?} unasked", member.0));
+    Invariant::new(
+        "S9",
+        REST,
+        "no automatic action happens during a pause or in manual mode",
+        move |world, fact| {
+            let Fact::Decided { member, decision } = fact else { return Ok(()) };
+            match decision {
+                Decision::PauseConfirmed { pause, .. } => paused = Some(*pause),
+                Decision::PauseBegun(pause) => planned = paused == Some(*pause),
+                Decision::PauseOver(_) => planned = false,
+                // The operator's confirmation is always correct in the simulator.
+                Decision::PauseVouchedOver(pause) => {
+                    paused = paused.filter(|p| p > pause);
+                    planned &= paused.is_some();
                 }
-                paused = paused.filter(|p| p > pause);
-                planned &= paused.is_some();
-            }
-            // A voter that never learned that the pause is an operator's ends it like any other (M3), and the rest follow.
-            Decision::PauseEnded(pause) if abandoned == Some(*pause) && paused == abandoned => {
-                (paused, planned) = (None, false);
-            }
-            Decision::DownConfirmed { .. } if !planned => paused = paused.filter(|p| p.primary != *member),
-            Decision::DownConfirmed { .. } => {
-                let forgotten = paused.filter(|p| p.primary == *member && has_forgotten(world, *member, *p));
-                abandoned = forgotten.or(abandoned);
-            }
-            Decision::FenceOrdered { why, .. }
-                if planned && !matches!(why, FenceReason::Superseded { .. }) =>
-            {
-                // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
-                let view = world.node(*member).view().filter(|l| !l.is_copy());
-                let known = view.and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
-                let holds = |p: &PauseId| known == Some(*p) && !has_forgotten(world, *member, *p);
-                if let Some(pause) = paused.filter(|p| p.primary == *member && holds(p)) {
-                    return Err(format!("m{} was fenced within the operator's pause {pause:?}", member.0));
+                Decision::PauseEnded(pause) if pause.primary == *member => {
+                    if planned && paused == Some(*pause) && !is_named(world) && !loses_log(world) {
+                        return Err(format!(
+                            "m{} ended the operator's pause {pause:?} without a request",
+                            member.0
+                        ));
+                    }
+                    paused = paused.filter(|p| p > pause);
+                    planned &= paused.is_some();
                 }
-            }
-            // E9: what was agreed in the term before is over.
-            Decision::ElectionWon { kind: CandidacyKind::Incumbent, .. } => (paused, planned) = (None, false),
-            Decision::ElectionWon { kind: CandidacyKind::Failover, term, .. } if !is_named(world) => {
-                let settings = &world.node(*member).settings;
-                if !settings.automatic || settings.priority == 0 {
-                    return Err(format!("m{} may not be promoted, and won term {term}", member.0));
+                // A voter that never learned that the pause is an operator's ends it like any other (M3), and the rest follow.
+                Decision::PauseEnded(pause) if abandoned == Some(*pause) && paused == abandoned => {
+                    (paused, planned) = (None, false);
                 }
-                if let Some(pause) = paused {
-                    return Err(format!("m{} won term {term} within pause {pause:?}", member.0));
+                Decision::DownConfirmed { .. } if !planned => {
+                    paused = paused.filter(|p| p.primary != *member)
                 }
+                Decision::DownConfirmed { .. } => {
+                    let forgotten =
+                        paused.filter(|p| p.primary == *member && has_forgotten(world, *member, *p));
+                    abandoned = forgotten.or(abandoned);
+                }
+                Decision::FenceOrdered { why, .. }
+                    if planned && !matches!(why, FenceReason::Superseded { .. }) =>
+                {
+                    // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
+                    let view = world.node(*member).view().filter(|l| !l.is_copy());
+                    let known = view.and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
+                    let holds = |p: &PauseId| known == Some(*p) && !has_forgotten(world, *member, *p);
+                    if let Some(pause) = paused.filter(|p| p.primary == *member && holds(p)) {
+                        return Err(format!(
+                            "m{} was fenced during the operator's pause {pause:?}",
+                            member.0
+                        ));
+                    }
+                }
+                // E9: a pause that was agreed in the previous term is over.
+                Decision::ElectionWon { kind: CandidacyKind::Incumbent, .. } => {
+                    (paused, planned) = (None, false)
+                }
+                Decision::ElectionWon { kind: CandidacyKind::Failover, term, .. } if !is_named(world) => {
+                    let settings = &world.node(*member).settings;
+                    if !settings.automatic || settings.priority == 0 {
+                        return Err(format!(
+                            "m{} won term {term} although it must not be promoted automatically",
+                            member.0
+                        ));
+                    }
+                    if let Some(pause) = paused {
+                        return Err(format!("m{} won term {term} during pause {pause:?}", member.0));
+                    }
+                }
+                _ => {}
             }
-            _ => {}
-        }
-        Ok(())
-    })
+            Ok(())
+        },
+    )
 }

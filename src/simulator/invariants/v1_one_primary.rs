@@ -1,13 +1,13 @@
-//! V1: once faults have ended, there is exactly one writable primary within a bound.
+//! V1: within a bounded time after all faults have ended, there is exactly one writable primary.
 
 use super::{Invariant, SETTLED, is_live};
 
 pub(super) fn invariant() -> Invariant {
-    let says = "once faults have ended, there is exactly one writable primary within a bound";
+    let says = "within a bounded time after all faults have ended, there is exactly one writable primary";
     Invariant::new("V1", SETTLED, says, |world, _| match &world.writers()[..] {
         [_] => Ok(()),
         _ if !is_live(world) => Ok(()),
-        [] => Err("at the end, nobody accepts writes".to_owned()),
-        writers => Err(format!("at the end, {writers:?} accept writes")),
+        [] => Err("no member accepts writes at the end".to_owned()),
+        writers => Err(format!("members {writers:?} accept writes at the end")),
     })
 }

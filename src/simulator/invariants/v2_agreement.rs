@@ -1,5 +1,5 @@
-//! V2: once faults have ended, all agree on term and primary within a bound, and probe that one (D1): who
-//! watches another would not notice when it dies.
+//! V2: within a bounded time after all faults have ended, all members agree on the term and the primary, and probe that primary
+//! (D1). A member that probes another instance would not notice when the primary dies.
 
 use super::{Invariant, SETTLED, is_live};
 use crate::core::Nanos;
@@ -7,16 +7,17 @@ use crate::events::{MemberId, Term};
 use crate::simulator::liveness_bound::silent_ms;
 use crate::simulator::node::Node;
 
-/// Within that a member whose daemon was started with an empty log has heard of the winner.
+/// The time within which a member whose daemon started with an empty log learns the winner.
 const REBUILT_MAX: Nanos = Nanos::from_millis(10_000);
 
 pub(super) fn invariant() -> Invariant {
-    let says = "once faults have ended, all agree on term and primary within a bound";
+    let says =
+        "within a bounded time after all faults have ended, all members agree on the term and the primary";
     Invariant::new("V2", SETTLED, says, |world, _| {
         if !is_live(world) {
             return Ok(());
         }
-        // A member that the operator makes anew has to be told first, whenever that is.
+        // A member that the operator rebuilds needs time to learn the winner, whenever the rebuild happens.
         let settled = |n: &&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX));
         let nodes: Vec<&Node> = world.nodes.iter().filter(settled).collect();
         let view = |n: &Node| n.view().and_then(|l| l.announced().map(|a| (a.term, a.primary)));
@@ -25,29 +26,30 @@ pub(super) fn invariant() -> Invariant {
             let watched = node.daemon.as_ref().and_then(|d| d.watch.winner()).map(|a| (a.term, a.primary));
             if watched != *view {
                 let (watched, known) = (words(watched), words(*view));
-                return Err(format!("m{} probes {watched}, and knows {known}", node.id.0));
+                return Err(format!("m{} probes {watched}, but its known primary is {known}", node.id.0));
             }
         }
         let agree = views.windows(2).all(|w| w[0] == w[1]);
         let writer = world.writers().first().copied();
         let right = views.first().copied().flatten().map(|(_, p)| p) == writer;
         if agree && right {
-            // M6: `pgfo status` would wait for it for ever.
+            // M6: `pgfo status` would wait for this member forever.
             let leading = writer.and_then(|id| world.node(id).view());
             let silent = Nanos::from_millis(silent_ms(&world.scenario));
             let registered =
                 |n: &&&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX).plus(silent));
             let awaited =
                 nodes.iter().filter(registered).find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
-            return awaited.map_or(Ok(()), |n| Err(format!("m{} is there, and has not joined", n.id.0)));
+            return awaited
+                .map_or(Ok(()), |n| Err(format!("m{} is running, but has not joined the cluster", n.id.0)));
         }
-        let held = |(node, view): (&&Node, _)| format!("{} by m{}", words(view), node.id.0);
+        let held = |(node, view): (&&Node, _)| format!("{} according to m{}", words(view), node.id.0);
         let held: Vec<String> = nodes.iter().zip(views).map(held).collect();
         let writes = writer.map_or("nobody".to_owned(), |id| format!("m{}", id.0));
-        Err(format!("the primary is held to be {}; {writes} accepts writes", held.join(", ")))
+        Err(format!("the primary is {}; {writes} accepts writes", held.join(", ")))
     })
 }
 
 fn words(winner: Option<(Term, MemberId)>) -> String {
-    winner.map_or("nobody".to_owned(), |(term, id)| format!("m{} of term {term}", id.0))
+    winner.map_or("nobody".to_owned(), |(term, id)| format!("m{} in term {term}", id.0))
 }

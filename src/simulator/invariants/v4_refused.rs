@@ -1,5 +1,5 @@
-//! V4: no standby is refused whose data is on the primary's line of history, as far as its log can know that. It would be
-//! rebuilt for nothing, and until then there is one copy less.
+//! V4: no standby is refused whose data is on the primary's timeline history, as far as its log can know that. Such a standby
+//! would be rebuilt needlessly, and the cluster would have one copy less until then.
 
 use super::{Fact, Invariant, REST, World, is_named};
 use crate::core::MemberView;
@@ -8,15 +8,16 @@ use crate::simulator::postgres::{Fit, Process};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {
-    // Whose log lost something, or every log: it does not know how its data got there.
+    // The members that lost records, or all members if every log was lost. Such a member does not know where its data came
+    // from.
     let mut forgot = BTreeSet::new();
-    Invariant::new("V4", REST, "no standby is refused that could follow", move |world, fact| {
+    Invariant::new("V4", REST, "no standby that could follow the primary is refused", move |world, fact| {
         match fact {
             Fact::LogLost { member, .. } => {
                 forgot.insert(*member);
             }
             Fact::EveryLogLost => forgot.extend(world.nodes.iter().map(|n| n.id)),
-            // Who is promoted by name may not know what it forks off (E10).
+            // A member that the operator names may not know which history it forks from (E10).
             Fact::Decided { member, decision: Decision::FollowRefused { term, .. } }
                 if !forgot.contains(member) && !is_named(world) =>
             {
@@ -24,7 +25,7 @@ pub(super) fn invariant() -> Invariant {
                 let known = world.node(*member).daemon.as_ref().map(|d| d.roles.promoter_view());
                 if known.is_some_and(|l| knows_its_line(world, l) && streams(world, *member, l)) {
                     let refuses = format!("m{} refuses to follow the winner of term {}", member.0, term.0);
-                    return Err(format!("{refuses}, but could"));
+                    return Err(format!("{refuses}, although it could follow"));
                 }
             }
             _ => {}
@@ -33,7 +34,8 @@ pub(super) fn invariant() -> Invariant {
     })
 }
 
-/// A promotion whose outcome is not known, a fence while it wrote, or winners of whom nobody tells, leave a doubt (E3).
+/// Returns whether the member knows its timeline history (E3). It does not after a promotion with an unknown outcome, after a
+/// fence while it accepted writes, or while no peer can report the winners that it missed.
 fn knows_its_line(world: &World, l: &MemberView) -> bool {
     let whole =
         |m: MemberId| l.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners());
@@ -50,7 +52,8 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     let Some((own, primary)) = of(member).zip(of(winner.primary)) else { return false };
     let writes = primary.process == Process::Up && !primary.in_recovery;
     let announced = world.histories.get(primary.branch).timeline == winner.lineage.timeline;
-    // Whose line a newer number is on is told only by whom its receiver streams from, and if that one opened it (E3).
+    // The member can attribute a newer timeline number to a history only if its WAL receiver streams from the winner that
+    // created that timeline (E3).
     let timeline = world.histories.get(own.branch).timeline;
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
     let newer = view.lineage.is_some_and(|mine| mine.timeline < timeline);

@@ -1,5 +1,5 @@
-//! Recognises marks: from the batches that members record, and from facts. Each batch is looked at once, by the
-//! kinds of its records; only votes, wins and the latest process need to be remembered.
+//! Recognizes marks in the batches that members record, and in facts. Each batch is examined once, by the kinds of its records.
+//! Only votes, wins and the latest process need to be remembered.
 
 use super::{Mark, Marks};
 use crate::core::{BootNanos, MemberView, Quorum};
@@ -14,10 +14,10 @@ use crate::simulator::queue::Run;
 use crate::simulator::world::World;
 use std::collections::BTreeMap;
 
-/// The marks that a run has reached so far, and what is needed to tell some of them.
+/// The marks that a run has reached so far, and the state that is needed to recognize some of them.
 #[derive(Debug, Default)]
 pub(in crate::simulator) struct Noted {
-    /// The marks.
+    /// The marks that were reached.
     pub(in crate::simulator) reached: Marks,
     /// The last vote of each member.
     votes: BTreeMap<MemberId, LeaseAsk>,
@@ -54,7 +54,7 @@ fn activity(node: &Node) -> &'static str {
 }
 
 impl Noted {
-    /// Looks at a batch that a member has just recorded.
+    /// Examines a batch that a member has just recorded.
     pub(in crate::simulator) fn look(&mut self, node: &Node, batch: &[Record]) {
         for record in batch {
             if is_usual(record) {
@@ -263,7 +263,7 @@ impl Noted {
     }
 }
 
-/// L3 and what stands beside it.
+/// Returns the mark for a refused lease (L3 and related rules).
 fn refused_lease(view: &MemberView, why: &Refusal) -> Option<Mark> {
     match why {
         Refusal::VotedInTerm { .. } => Some(Mark::RefusedVoter),
@@ -276,7 +276,7 @@ fn refused_lease(view: &MemberView, why: &Refusal) -> Option<Mark> {
     }
 }
 
-/// E6 and what stands beside it, for freezes as for votes.
+/// Returns the mark for a refused freeze or vote (E6 and related rules).
 fn refused_candidate(view: &MemberView, why: &Refusal) -> Option<Mark> {
     match why {
         Refusal::SeesPrimary(_) => Some(Mark::SeerRefused),
@@ -310,7 +310,8 @@ fn refused_anybody(view: &MemberView, why: &Refusal) -> Option<Mark> {
     }
 }
 
-/// Most of what is recorded, which shows no mark: told apart first, since it is most of what a run records.
+/// Returns whether a record is routine and therefore shows no mark. This is checked first, because most records of a run are
+/// routine.
 #[inline]
 pub(in crate::simulator) fn is_usual(record: &Record) -> bool {
     match &record.event {

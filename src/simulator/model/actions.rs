@@ -1,4 +1,4 @@
-//! What may happen in a state.
+//! The actions that are possible in a state.
 
 use super::bounds::{Bounds, MOMENT};
 use super::state::{Envelope, Host, State, Task};
@@ -6,69 +6,69 @@ use super::steps::ClusterModel;
 use crate::events::{Deadline, MemberId, Term};
 use std::sync::Arc;
 
-/// How a promotion goes wrong.
+/// How a promotion fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
-    /// It happens; its outcome is told as unknown.
+    /// The promotion succeeds, but its outcome is reported as unknown.
     DoneButUnknown,
-    /// It does not happen; its outcome is told as unknown.
+    /// The promotion has no effect, and its outcome is reported as unknown.
     NotDoneButUnknown,
-    /// It happens, and nothing is told.
+    /// The promotion succeeds, but no outcome is reported.
     DoneUntold,
 }
 
-/// Something that may happen.
+/// A possible transition of the model.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Arrives(Arc<Envelope>),
     Deadline(MemberId, Deadline),
-    /// A deadline fires though its time has not come.
+    /// A deadline fires early.
     Early(MemberId, Deadline),
     /// A member's heartbeat is due.
     Beats(MemberId),
-    /// A member hears another's current heartbeat.
+    /// A member receives the current heartbeat of another member.
     Hears(MemberId, MemberId),
-    /// A member's pre-vote is answered by all others.
+    /// All other members respond to a member's pre-vote.
     IsAnswered(MemberId),
-    /// A member's probes of the primary fail, massages too.
+    /// A member's probes of the primary fail, including the heart massages.
     LosesSight(MemberId),
-    /// The probes of all that may lose sight of the primary fail.
+    /// The probes fail for all members that may lose contact with the primary.
     AllLoseSight,
-    /// A member's probe of the primary is answered.
+    /// A member's probe of the primary succeeds.
     Sees(MemberId),
-    /// A daemon looks at its own PostgreSQL.
+    /// A daemon probes its own PostgreSQL instance.
     LooksAtOwn(MemberId),
-    /// An actor does what it was told.
+    /// An actor performs a pending task.
     Does(MemberId, Task),
     Fails(MemberId, Term, Mishap),
-    /// A standby receives all that its upstream has.
+    /// A standby receives all WAL that its upstream has.
     Streams(MemberId),
     Writes(MemberId),
     PostmasterDies(MemberId),
-    /// A PostgreSQL that went down is started, as the guard allows.
+    /// A PostgreSQL instance that is down is started, as far as the guard allows.
     PostgresStarts(MemberId),
-    /// A daemon dies and comes back, with all of its log or with what it had flushed, on its host's old
-    /// boot or a new one.
+    /// A daemon dies and restarts, with its whole log or with only the flushed records. The host either keeps running or
+    /// reboots.
     Crashes {
         member: MemberId,
-        /// Whether nothing is lost though it was not flushed.
+        /// Whether the unflushed records survive.
         keeps_all: bool,
-        /// Whether the host goes down with it.
+        /// Whether the host crashes together with the daemon.
         host: bool,
     },
-    /// A daemon dies and comes back with a new log; the loss is noticed.
+    /// A daemon dies and restarts with a new log. The daemon notices the loss.
     LosesLog(MemberId),
-    /// A member is given another configuration, with half the lease.
+    /// A member reloads a configuration with half the lease duration.
     Reloads(MemberId),
-    /// The operator asks a primary that others vote.
+    /// The operator asks a primary to change the voters.
     ChangesVoters(MemberId),
-    /// The operator asks a primary to give over to the best placed standby.
+    /// The operator asks a primary to switch over to the best placed standby.
     GivesOver(MemberId),
     /// The operator asks a primary to pause the cluster.
     Pauses(MemberId),
-    /// The operator asks the paused primary to go on.
+    /// The operator asks the paused primary to resume.
     Resumes(MemberId),
-    /// The operator asks at one member that another's data be made whole.
+    /// The operator asks one member to request the rejoin of another member.
     WantsRejoin {
         at: MemberId,
         member: MemberId,
@@ -77,7 +77,7 @@ pub enum Action {
 }
 
 impl ClusterModel {
-    /// Appends what may happen in a state.
+    /// Appends the actions that are possible in a state.
     pub fn actions(&self, s: &State, out: &mut Vec<Action>) {
         if s.ghosts.broken.is_some() {
             return;
@@ -164,8 +164,8 @@ impl ClusterModel {
         }
     }
 
-    /// A heartbeat does more than say that one is there: it renews a lease, opens a pre-vote, or learns that
-    /// the log was flushed, which matters for renewals only.
+    /// Returns whether a heartbeat does more than show that the member is alive. It does if it renews a lease, opens a
+    /// pre-vote, or reports a flush of the log, which matters only for renewals.
     fn beat_matters(&self, id: MemberId, host: &Host) -> bool {
         let l = host.mind.view();
         let idle = host.mind.promoter().is_idle();
@@ -184,7 +184,7 @@ impl ClusterModel {
             }
         }
         let Some(p) = host.postgres else { return };
-        // One that would see what it saw last time need not look again.
+        // A daemon need not probe again if the result would be the same as last time.
         if host.mind.view().local.answer != p.up.then(|| p.answer(&s.lines)) {
             out.push(Action::LooksAtOwn(id));
         }
@@ -197,7 +197,7 @@ impl ClusterModel {
         if p.writes() && spent.deaths < b.deaths {
             out.push(Action::PostmasterDies(id));
         }
-        // A rejoin keeps whatever would start it from doing so.
+        // A rejoin prevents any other start of PostgreSQL.
         let is_rewound = host.tasks.iter().any(|task| matches!(task, Task::PutBack(_)));
         if !p.up && !is_rewound && spent.starts < b.starts {
             out.push(Action::PostgresStarts(id));

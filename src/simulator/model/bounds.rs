@@ -1,108 +1,112 @@
-//! How far a model goes: its members, its faults, its clocks. It holds numbers only.
+//! The bounds of a model: its members, faults and clocks. This module contains only numbers.
 //!
-//! Whatever the numbers, a model is simpler than the simulator:
+//! Whatever the bounds are, a model is simpler than the simulator:
 //!
-//! - A pre-vote is one action, and a restarted member hears everybody's heartbeat at once (`prompt`). A daemon sees at once what became of
-//!   its PostgreSQL (`looks`). A candidate that may stand does so at once (`hasty`).
-//! - Where the primary's host is gone, nothing happens on it: each of the other three has to vote.
-//! - A heartbeat stays fresh for ever. So a restarted lease holder waits for its guard as long as it takes (L9). Where no clock moves, a
-//!   restarted voter stays silent (L4).
-//! - A flush and the effects behind it are one step. Unflushed records are lost all together or not at all.
-//! - Leases run by a shared clock, which moves just past the next end of a lease, a promise or a silence. Each member's clock may have its
-//!   own rate.
+//! - A pre-vote is one action, and a restarted member receives the heartbeats of all members at once (`prompt`). A daemon sees
+//!   changes of its PostgreSQL instance at once (`looks`). A candidate that may run for election does so at once (`hasty`).
+//! - If the primary's host is gone, nothing happens on it, and each of the other three members has to vote.
+//! - A heartbeat stays fresh forever. A restarted lease holder therefore waits for its guard as long as necessary (L9). If no
+//!   clock advances, a restarted voter stays silent (L4).
+//! - A flush and the effects that wait for it are one step. Either all unflushed records are lost, or none is.
+//! - Leases use a shared clock, which advances to just after the next end of a lease, a promise or a silence. Each member's
+//!   clock may have its own rate.
 
 use crate::core::Nanos;
 use crate::events::{Fencing, MemberId, MemberSettings, Settings};
 
-/// Where a model begins. What came before went as it should.
+/// The initial state of a model. No unexpected fault has happened before this state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// The primary leads and everybody sees it; its lease was just granted.
+    /// The primary is running, all members can reach it, and its lease was just granted.
     #[default]
     Adopted,
-    /// The primary's postmaster died; its daemon fenced, confirmed and released, and everybody heard.
+    /// The primary's postmaster died. Its daemon has fenced it, confirmed it down and released the lease, and all members know
+    /// that.
     Killed,
-    /// Nobody else sees the primary since its lease ran out; its guard has fenced it, which its daemon is yet
-    /// to notice.
+    /// No other member can reach the primary, and its lease has expired. Its guard has fenced it, but its daemon has not
+    /// noticed that yet.
     CutOff,
 }
 
-/// The bounds of a model. Within them it is explored without gaps.
+/// The bounds of a model. The model is explored exhaustively within these bounds.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    /// What it is about, for people.
+    /// A human-readable description of the model.
     pub name: &'static str,
     pub start: Start,
-    /// Members with PostgreSQL; the first is the primary of term 1.
+    /// The number of members with PostgreSQL. The first one is the primary of term 1.
     pub data: u8,
     pub witnesses: u8,
-    /// The highest term that may be stood in; term 1 is the adoption.
+    /// The highest term in which a member may run for election. Term 1 is the adoption.
     pub terms: u64,
-    /// Members that may stand, as bits.
+    /// The members that may run for election, as a bit mask.
     pub candidates: u8,
-    /// Members that may lose sight of the primary, as bits.
+    /// The members that may lose contact with the primary, as a bit mask.
     pub blind: u8,
-    /// How often all of those lose sight of the primary together; 0: each does by itself.
+    /// How often all `blind` members lose contact with the primary together. With 0, each of them loses contact independently.
     pub outages: u8,
-    /// Members whose host is gone, as bits: nothing happens there, and nobody hears of them.
+    /// The members whose host is gone, as a bit mask. Nothing happens on these hosts, and no other member receives messages
+    /// from them.
     pub gone: u8,
-    /// Members that may crash, as bits.
+    /// The members that may crash, as a bit mask.
     pub mortal: u8,
-    /// Crashes of a daemon; it comes back with what it had flushed, or with everything.
+    /// The number of daemon crashes. The daemon restarts with its flushed records or with all records.
     pub crashes: u8,
-    /// Whether a crash may take the host along.
+    /// Whether the host may crash together with the daemon.
     pub hosts: bool,
-    /// Logs that are lost, and noticed to be.
+    /// The number of logs that are lost. Each loss is noticed.
     pub log_losses: u8,
-    /// Deaths of the primary's postmaster.
+    /// How often the primary's postmaster dies.
     pub deaths: u8,
-    /// Starts of a PostgreSQL that went down.
+    /// How often a PostgreSQL instance that is down is started.
     pub starts: u8,
     pub ticks: u8,
-    /// Writes of clients, each one a position further.
+    /// The number of client writes. Each write advances the position by one.
     pub writes: u8,
-    /// Promotions whose outcome is told wrong or not at all.
+    /// The number of promotions whose outcome is reported incorrectly or not at all.
     pub promotion_faults: u8,
-    /// Whether the clock moves to the next instant that anybody waits for at once, or by half a lease at most.
+    /// Whether the clock jumps to the next instant that any member waits for. Otherwise it advances by at most half a lease.
     pub leaps: bool,
-    /// Heartbeats of each member between two steps of the clock; 0: any number.
+    /// The number of heartbeats of each member between two steps of the clock. 0 means unlimited.
     pub beats: u8,
-    /// Members whose heartbeat falls due, as bits.
+    /// The members whose heartbeat becomes due, as a bit mask.
     pub beating: u8,
-    /// Whether what concerns nobody else takes no time: a pre-vote is answered by all at once, a receiver is
-    /// stopped when that was promised, who comes back hears everybody.
+    /// Whether steps that affect no other member take no time: all members respond to a pre-vote at once, a WAL receiver stops
+    /// as soon as that is promised, and a restarted member receives the heartbeats of all members.
     pub prompt: bool,
-    /// Whether a daemon sees at once what has become of its PostgreSQL, unless that died.
+    /// Whether a daemon sees changes of its PostgreSQL instance at once, except for its death.
     pub looks: bool,
-    /// Whether who may stand after a pre-vote does so at once: its messages may come as late as they like.
+    /// Whether a member that may run for election after a pre-vote does so at once. Its messages may still be delayed without
+    /// bound.
     pub hasty: bool,
-    /// Whether members hear each other's heartbeats again and again, or only after a restart.
+    /// Whether members receive each other's heartbeats repeatedly, rather than only after a restart.
     pub gossip: bool,
-    /// Whether who lost sight of the primary may see it again.
+    /// Whether a member that lost contact with the primary may reach it again.
     pub sight: bool,
-    /// Whether WAL that was sent before its upstream's end may be received after it.
+    /// Whether a standby may receive WAL after its upstream has died, if the WAL was sent before.
     pub late_wal: bool,
-    /// Whether a deadline may fire before its time.
+    /// Whether a deadline may fire early.
     pub early: bool,
-    /// The invariants that are judged, by name; none: all. To see that one notices by itself.
+    /// The names of the invariants that are checked; an empty list means all. Tests use this to show that a single invariant
+    /// detects a bug.
     pub judged: Vec<&'static str>,
-    /// The rate of each member's clock, in percent; missing ones are 100.
+    /// The rate of each member's clock, in percent. Missing entries are 100.
     pub rates: Vec<u64>,
-    /// How long a lease each member asks for, in percent; missing ones are 100.
+    /// The lease duration that each member requests, in percent. Missing entries are 100.
     pub leases: Vec<u64>,
-    /// Reloads of a configuration, each of which halves a member's lease.
+    /// The number of configuration reloads. Each reload halves a member's lease duration.
     pub reloads: u8,
-    /// How far each standby is behind the primary at first; missing ones are 0.
+    /// How far each standby initially lags behind the primary. Missing entries are 0.
     pub behind: Vec<u64>,
-    /// Who is to vote, as bits, as the operator asks the primary one after the other (M6).
+    /// The sets of voters that the operator requests from the primary, in order, each as a bit mask (M6).
     pub wishes: Vec<u8>,
-    /// Members of priority 0, as bits: what only they have is streamed from them first (E7).
+    /// The members with priority 0, as a bit mask. A candidate first streams the WAL that only these members have (E7).
     pub reluctant: u8,
-    /// How often the operator asks a primary to give over (G1).
+    /// How often the operator requests a switchover (G1).
     pub switchovers: u8,
-    /// How often he asks one for a pause, which he may end at any time (M5).
+    /// How often the operator requests a pause. The operator may end the pause at any time (M5).
     pub pauses: u8,
-    /// How often he asks that a member's data be made whole (R1).
+    /// How often the operator requests the rejoin of a member (R1).
     pub rejoins: u8,
 }
 
@@ -151,15 +155,15 @@ impl Default for Bounds {
     }
 }
 
-/// What every clock shows at the beginning, so that "long ago" exists.
+/// The initial reading of every clock. It is not 0, so that times in the distant past can be represented.
 pub(super) const BOOT_ORIGIN: u64 = 1_000_000_000;
-/// The promise of a lease.
+/// The duration of a lease promise.
 pub(super) const LEASE: Nanos = Nanos::from_millis(100);
-/// The clock moves at most so far in one step, so that a lease may be renewed half-way.
+/// The maximum step of the clock, so that a lease can be renewed halfway through.
 pub(super) const STEP_MAX: u64 = LEASE.0 / 2;
-/// Instants closer than this are one: what is not a lease waits for single nanoseconds.
+/// Instants that are closer than this count as the same moment. All timeouts other than leases last single nanoseconds.
 pub(super) const MOMENT: u64 = 1_000;
-/// Longer than any run: a heartbeat that was heard stays fresh until another one is.
+/// A duration longer than any run, so that a received heartbeat stays fresh until the next one arrives.
 pub(super) const FRESH: Nanos = Nanos::from_millis(1_000_000_000);
 
 impl Bounds {
@@ -172,19 +176,19 @@ impl Bounds {
         self.rates.get(usize::from(member.0)).copied().unwrap_or(100)
     }
 
-    /// Returns every member whose host is there.
+    /// Returns every member whose host is not gone.
     pub(super) fn there(&self) -> impl Iterator<Item = MemberId> + use<> {
         let gone = self.gone;
         self.ids().filter(move |m| !Self::within(gone, *m))
     }
 
-    /// Returns whether a member is among those in `bits`.
+    /// Returns whether a member is in the bit mask `bits`.
     pub(super) const fn within(bits: u8, member: MemberId) -> bool {
         bits >> member.0 & 1 == 1
     }
 
-    /// Returns one member's settings: every length of time is nothing beside the lease, so that any
-    /// deadline may fire at any moment.
+    /// Returns the settings of one member. All other durations are negligible compared with the lease, so that any deadline may
+    /// fire at any moment.
     pub fn settings(&self, me: MemberId) -> Settings {
         let members = self
             .ids()

@@ -1,4 +1,4 @@
-//! What the I/O actors of a daemon do when they are told to, and what they tell of it.
+//! Models the tasks that the I/O actors of a daemon perform, and the outcomes that they report.
 
 use super::actions::Mishap;
 use super::state::{Postgres, State, Task};
@@ -46,7 +46,7 @@ impl ClusterModel {
                     let (lsn, system_id) = (answer.lsn(), answer.system_id);
                     FreezeOutcome::Frozen { lsn, settled: true, system_id }
                 } else {
-                    FreezeOutcome::NotObserved { why: "it is no standby".to_owned() }
+                    FreezeOutcome::NotObserved { why: "the instance is not a standby".to_owned() }
                 };
                 self.observe(s, id, &Observation::FreezeCompleted { term, outcome });
             }
@@ -85,28 +85,29 @@ impl ClusterModel {
         let line = s.lines.get(p.line);
         let outcome = match mishap {
             Some(Mishap::DoneUntold) => return,
-            Some(_) => PromotionOutcome::Unknown { why: "no answer in time".to_owned() },
+            Some(_) => PromotionOutcome::Unknown { why: "PostgreSQL did not answer in time".to_owned() },
             None if p.writes() => PromotionOutcome::Promoted {
                 timeline: line.timeline,
                 switched_at: line.parent.map_or(Lsn(p.lsn), |(_, at)| at),
                 system_id: p.answer(&s.lines).system_id,
             },
-            None => PromotionOutcome::Failed { why: "it does not run".to_owned() },
+            None => PromotionOutcome::Failed { why: "PostgreSQL is not running".to_owned() },
         };
         self.observe(s, id, &Observation::PromotionCompleted { term, outcome, commands: vec![] });
     }
 
-    /// G3: whoever streams from it has all of its WAL before it ends.
+    /// G3: every standby that streams from the primary has all of its WAL before the primary exits.
     fn stop_in_order(&self, s: &mut State, id: MemberId) {
         if !s.hosts[usize::from(id.0)].postgres.is_some_and(|p| p.writes()) {
-            let failure = SwitchoverFailure::GoesOn { why: "it is no primary any more".to_owned() };
+            let failure = SwitchoverFailure::GoesOn { why: "PostgreSQL is no longer a primary".to_owned() };
             return self.observe(s, id, &Observation::SwitchoverFailed(failure));
         }
         self.bounds.there().for_each(|standby| self.stream(s, standby));
         Self::go_down(s, id, true);
     }
 
-    /// R1: the command follows whom its daemon names by now, and leaves alone what streams from there.
+    /// R1: the command follows the primary that its daemon currently names, and does not touch a standby that already streams
+    /// from that primary.
     fn stop_to_rejoin(s: &mut State, id: MemberId) {
         let host = &s.hosts[usize::from(id.0)];
         let view = host.mind.view();
@@ -120,7 +121,7 @@ impl ClusterModel {
         }
     }
 
-    /// Where the source is lost before it was read, the data stays as it was.
+    /// Completes a rejoin. If the source is lost before it was read, the data stays unchanged.
     fn put_back(&self, s: &mut State, id: MemberId, source: MemberId) {
         let theirs = s.hosts[usize::from(source.0)].postgres.filter(|q| q.writes());
         if let Some((p, q)) = s.hosts[usize::from(id.0)].postgres.as_mut().zip(theirs) {
@@ -136,7 +137,7 @@ impl ClusterModel {
         let lines = &s.lines;
         let Some(p) = &mut s.hosts[usize::from(id.0)].postgres else { return };
         let outcome = match source.filter(|q| q.writes() && p.up && p.in_recovery) {
-            None => FollowOutcome::Failed { why: "nobody is there".to_owned() },
+            None => FollowOutcome::Failed { why: "the primary or the standby is not available".to_owned() },
             Some(q) => {
                 let fork = lines.get(q.line).parent.filter(|(line, _)| *line == p.line);
                 if q.line == p.line || fork.is_some_and(|(_, at)| p.lsn <= at.0) {
@@ -145,7 +146,7 @@ impl ClusterModel {
                     let timeline = lines.get(q.line).timeline;
                     FollowOutcome::Streaming { timeline, lsn: Some(Lsn(p.lsn)) }
                 } else {
-                    FollowOutcome::Diverged { why: "it is past the fork".to_owned() }
+                    FollowOutcome::Diverged { why: "the standby has WAL past the fork point".to_owned() }
                 }
             }
         };
@@ -160,7 +161,7 @@ impl ClusterModel {
                 let timeline = s.lines.get(q.line).timeline;
                 FollowOutcome::Streaming { timeline, lsn: Some(Lsn(q.lsn)) }
             }
-            None => FollowOutcome::Failed { why: "it has another history".to_owned() },
+            None => FollowOutcome::Failed { why: "the source has another history".to_owned() },
         };
         if let (FollowOutcome::Streaming { lsn: Some(lsn), .. }, Some(p)) =
             (&outcome, &mut s.hosts[usize::from(id.0)].postgres)

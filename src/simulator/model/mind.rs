@@ -1,5 +1,5 @@
-//! A member's daemon as a value, and the memory of every step it ever took: a step is a function of the
-//! daemon's state, its clock and the observation alone, so each is computed once.
+//! Represents a member's daemon as a value, and caches its steps. A step depends only on the daemon's state, its clock and the
+//! observation, so each step is computed once.
 
 use crate::core::{BootNanos, Effect, MemberView, Promoter, Shape, Urgency, effects, urgency};
 use crate::events::{Actor, Deadline, Decision, Event, MemberId, Observation, Settings};
@@ -10,28 +10,28 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Steps remembered in each shard; a full one is emptied, which costs time only.
+/// The maximum number of cached steps per shard. A full shard is cleared, which only costs time.
 const REMEMBERED_MAX: usize = 4_000;
 const SHARDS: usize = 64;
 
-/// The four roles of one running daemon, each with its view, and how far its log goes.
+/// The four roles of one running daemon, each with its view, and the length of the daemon's log.
 pub(super) struct Mind {
     roles: Team,
     last: u64,
     flushed: u64,
     nonce: u64,
-    /// Equal for minds that are the same, their log's numbers aside.
+    /// A hash that is equal for identical daemon states, ignoring the sequence numbers of the log.
     pub(super) id: u64,
-    /// Equal for minds that will do the same, if their instants lie equally far ahead.
+    /// A hash that is equal for daemon states that behave identically if their instants are equally far in the future.
     pub(super) shape: u64,
-    /// The instants of its shape.
+    /// The instants that belong to `shape`.
     pub(super) instants: Vec<BootNanos>,
-    /// What the roles wait for.
+    /// The deadlines that the roles wait for.
     pub(super) deadlines: Vec<(Deadline, BootNanos)>,
 }
 
 impl Mind {
-    /// Makes the daemon of a member whose log is empty.
+    /// Creates the daemon of a member whose log is empty.
     pub(super) fn new(settings: &Settings) -> Self {
         let mut roles = Team::new(settings);
         roles.part();
@@ -47,7 +47,7 @@ impl Mind {
         left_out: Option<&'static str>,
     ) -> Self {
         let mut hasher = StateHash::default();
-        // The length of a lease is the one setting that may change.
+        // The lease duration is the only setting that can change.
         (me, nonce, roles.view().settings.lease_duration).hash(&mut hasher);
         (&roles.escalation_tracker, &roles.voter, &roles.promoter, &roles.witness).hash(&mut hasher);
         let mut deadlines = Vec::new();
@@ -60,18 +60,18 @@ impl Mind {
         next
     }
 
-    /// Every role holds the same view: it counts once.
+    /// Computes `shape` and `instants`. All roles hold the same view, so the view is hashed once.
     fn take_shape(&mut self, me: MemberId, left_out: Option<&'static str>) {
         let mut hasher = StateHash::default();
         let mut instants = Vec::new();
         let l = self.view();
         (me, self.nonce, l.settings.lease_duration).hash(&mut hasher);
-        // What the next heartbeat will tell the roles of the flush.
+        // The flush state that the next heartbeat will report to the roles.
         let not = |at: Seq| at.0 > self.flushed;
         (not(l.bound_at), not(l.winner_at), not(l.announced_at)).hash(&mut hasher);
         let mut shape = Shape::new(&mut hasher, &mut instants, left_out);
         l.project(&mut shape);
-        // A witness has nothing but its view.
+        // The witness role has no state other than its view.
         self.roles.escalation_tracker.project(&mut shape);
         self.roles.voter.project(&mut shape);
         self.roles.promoter.project(&mut shape);
@@ -90,32 +90,32 @@ impl Mind {
         &self.roles.promoter
     }
 
-    /// Returns what the promoter knows.
+    /// Returns the promoter's view.
     pub(super) fn view(&self) -> &MemberView {
         self.roles.promoter_view()
     }
 }
 
-/// What comes of one observation.
+/// The result of one observation.
 pub(super) struct Thought {
     pub(super) next: Arc<Mind>,
-    /// What the I/O actors are to do, in order.
+    /// The effects that the I/O actors have to perform, in order.
     pub(super) effects: Vec<Effect>,
     pub(super) told: Vec<Decision>,
-    /// Whether the log is flushed before anything of it is done.
+    /// Whether the log is flushed before any of the effects is performed.
     pub(super) durable: bool,
 }
 
 /// Steps daemons.
 pub(super) struct Thinker {
     settings: Vec<Settings>,
-    /// A part of the shape that is left out, to see whether that is noticed.
+    /// A part of the shape that is omitted, to test that the omission is detected.
     left_out: Option<&'static str>,
     remembered: Vec<Mutex<HashMap<u64, Arc<Thought>>>>,
 }
 
 impl Thinker {
-    /// Makes one for members of these settings.
+    /// Creates a `Thinker` for members with these settings.
     pub(super) fn new(settings: Vec<Settings>, left_out: Option<&'static str>) -> Self {
         Self { settings, left_out, remembered: (0..SHARDS).map(|_| Mutex::default()).collect() }
     }
@@ -146,7 +146,7 @@ impl Thinker {
     fn step(&self, mind: &Arc<Mind>, boot: BootNanos, observation: Observation) -> Thought {
         let mut nonce = mind.nonce;
         let observation = match observation {
-            // Numbers of the log are not the caller's affair.
+            // The caller does not know the sequence numbers of the log.
             Observation::HeartbeatDue { .. } => Observation::HeartbeatDue { flushed: Seq(mind.flushed) },
             Observation::ProcessStarted(start) => {
                 nonce = start.process.nonce;
@@ -173,7 +173,7 @@ impl Thinker {
         let last = records.last().map_or(mind.last, |r| r.seq.0);
         let flushed = if durable { last } else { mind.flushed };
         let next = Mind::of(roles, me, last, flushed, nonce, self.left_out);
-        // One that will do the same is the same: its numbers need not go on.
+        // An unchanged state is reused, so that its sequence numbers do not grow.
         let next = if next.id == mind.id { Arc::clone(mind) } else { Arc::new(next) };
         Thought { next, effects: done, told, durable }
     }

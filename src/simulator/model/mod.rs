@@ -1,10 +1,10 @@
-//! The cluster as a transition system, to be explored in every order: states, what may happen in each, and
-//! what comes of it. The members run the same roles as in production, stepped by the same loop. It searches
-//! nothing itself, and it judges by the invariants' names in docs/protocol.md.
+//! Models the cluster as a transition system that can be explored in every order: the states, the possible actions in each
+//! state, and their results. The members run the same roles as in production, stepped by the same loop. This module does not
+//! search the state space itself. It checks invariants under the names that they have in docs/protocol.md.
 //!
-//! The network is a set of messages that nothing leaves: so each may be lost, repeated, reordered and
-//! delayed without bound. Every length of time is nothing beside the lease, so any deadline but those
-//! of leases may fire at any moment; leases run by a shared clock that moves in steps.
+//! The network is a set from which delivery removes no message, so each message may be lost, duplicated, reordered and delayed
+//! without bound. All other durations are negligible compared with the lease, so any deadline except those of leases may fire
+//! at any moment. Leases use a shared clock that advances in steps.
 
 mod actions;
 mod bounds;

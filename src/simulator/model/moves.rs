@@ -1,4 +1,4 @@
-//! What a thing that happens does to the daemons and to the world around them.
+//! Applies an action to the daemons and to their environment.
 
 use super::actions::Action;
 use super::bounds::FRESH;
@@ -44,7 +44,7 @@ impl ClusterModel {
                         && to == id
                     {
                         let mut h = (**h).clone();
-                        // M1's marks need numbers of the log, which a state does not hold.
+                        // The flushed marks of M1 need sequence numbers of the log, which a state does not contain.
                         h.heard_flushed.clear();
                         h.flushed.seq = Seq(0);
                         self.receive(s, *id, *from, Message::Heartbeat(h.into()));
@@ -96,7 +96,8 @@ impl ClusterModel {
             }
             Action::LosesLog(id) => {
                 s.spent.log_losses += 1;
-                let lost = LogFound::PutAside { path: String::new(), why: "it could not be read".to_owned() };
+                let lost =
+                    LogFound::PutAside { path: String::new(), why: "the file could not be read".to_owned() };
                 self.restart(s, *id, true, false, Some(lost));
             }
             Action::Reloads(id) => {
@@ -163,7 +164,7 @@ impl ClusterModel {
         self.thinker.think(&s.hosts[usize::from(id.0)].mind, self.boot(s, id), observation)
     }
 
-    /// E1: a testimony binds nobody, so question and answer are one action.
+    /// E1: a pre-vote response binds no member, so the request and the response are one action.
     pub(super) fn answer(&self, s: &mut State, id: MemberId, by: MemberId) {
         let host = &s.hosts[usize::from(id.0)];
         let Some((number, about)) = host.asking else { return };
@@ -203,7 +204,7 @@ impl ClusterModel {
         }
     }
 
-    /// L9: unsealed only with a standing lease of this boot, or within a pause.
+    /// Starts PostgreSQL. L9: the instance starts unsealed only with a valid lease from this boot, or during a pause.
     pub(super) fn start(&self, s: &mut State, id: MemberId) {
         s.touched = true;
         let boot = self.boot(s, id);
@@ -222,7 +223,7 @@ impl ClusterModel {
         self.look_at_own(s, id);
     }
 
-    /// The time it is away is the time in which nothing happens to it.
+    /// Restarts a daemon in one step. Its downtime is modeled by the time in which no action happens on it.
     pub(super) fn restart(
         &self,
         s: &mut State,
@@ -253,7 +254,7 @@ impl ClusterModel {
         }
         let host = &mut s.hosts[usize::from(id.0)];
         host.runs += 1;
-        // A rejoin is a process of its own.
+        // A rejoin runs in a separate process.
         host.tasks.retain(|task| matches!(task, Task::PutBack(_)) && !host_too);
         host.asking = None;
         host.beats = (0, 0);
@@ -280,7 +281,7 @@ impl ClusterModel {
                 self.observe(s, id, &Observation::PostmasterGone { sealed: p.sealed });
             }
         }
-        // A log that was lost is heard of by those that hear it, in their own time.
+        // After a log was lost, the heartbeats are received later, as separate actions.
         if self.bounds.prompt && s.hosts[usize::from(id.0)].runs > 1 {
             for from in self.bounds.there().filter(|f| *f != id) {
                 self.act(s, &Action::Hears(id, from));
@@ -288,7 +289,7 @@ impl ClusterModel {
         }
     }
 
-    /// What a process says of itself when it starts, `runs` being its number.
+    /// Returns the observation that a process records when it starts. `runs` is the number of the process.
     pub(super) fn start_of(
         &self,
         s: &State,
@@ -315,7 +316,7 @@ impl ClusterModel {
         }))
     }
 
-    /// L6: the guard fences at its deadline, whatever the daemon does.
+    /// Advances the clock. L6: the guard fences at its deadline, whatever the daemon does.
     pub(super) fn pass_time(&self, s: &mut State) {
         let Some(next) = self.next_moment(s) else { return };
         s.now = next;

@@ -1,5 +1,5 @@
-//! The beginning: the members start, find their primary and adopt it, by their own rules and without any
-//! fault; then the model lets go of them.
+//! Builds the initial state. The members start, find their primary and adopt it, by their own rules and without faults. The
+//! exploration begins after that.
 
 use super::super::guard::Guard;
 use super::super::postgres::BranchId;
@@ -11,13 +11,13 @@ use crate::events::{MemberId, Observation, Term};
 use pgfo_replay::Seq;
 use std::collections::BTreeSet;
 
-/// More rounds than an adoption takes.
+/// This limit is more rounds than an adoption takes.
 const ROUNDS_MAX: usize = 20;
 
 /// Returns the state at which the exploration begins.
 ///
 /// # Panics
-/// When the members do not come to agree, or a lease is not granted: then there is nothing to explore.
+/// Panics if the members do not reach agreement or no lease is granted, because there is then nothing to explore.
 pub(super) fn begin(model: &ClusterModel) -> State {
     let mut s = adopted(model);
     let primary = MemberId(0);
@@ -48,7 +48,7 @@ pub(super) fn begin(model: &ClusterModel) -> State {
         host.durable = None;
         host.beats = (0, 0);
     }
-    assert!(!s.hosts[0].postgres.is_some_and(|p| p.up), "nobody writes any more");
+    assert!(!s.hosts[0].postgres.is_some_and(|p| p.up), "the former primary must be down");
     s
 }
 
@@ -99,7 +99,7 @@ fn adopted(model: &ClusterModel) -> State {
     for _ in 0..ROUNDS_MAX {
         round(model, &mut s);
     }
-    // What is left of it in the network tells nothing new; what was written is on the disk.
+    // The remaining messages carry no new information, and all records are on disk.
     s.network = Network::default();
     s.ghosts.votes.clear();
     s.ghosts.promises.clear();
@@ -109,10 +109,10 @@ fn adopted(model: &ClusterModel) -> State {
         host.durable = None;
         let l = host.mind.view();
         assert_eq!(l.announced_term(), Term(1), "the cluster is adopted in term 1");
-        assert!(l.verdict == crate::events::Verdict::Reachable, "everybody sees the primary");
-        assert!(host.postgres.is_none() || l.lineage.is_some(), "everybody knows its line of history");
-        assert!(l.standing_promise().is_some() && l.roster.number == 1, "everybody granted the lease");
-        assert!(host.tasks.is_empty(), "nothing is left to do");
+        assert!(l.verdict == crate::events::Verdict::Reachable, "all members can reach the primary");
+        assert!(host.postgres.is_none() || l.lineage.is_some(), "all members know their timeline history");
+        assert!(l.standing_promise().is_some() && l.roster.number == 1, "all members have granted the lease");
+        assert!(host.tasks.is_empty(), "no task is pending");
     }
     assert!(s.hosts[0].guard.armed().is_some(), "the guard is armed");
     assert!(s.ghosts.broken.is_none(), "{:?}", s.ghosts);

@@ -1,5 +1,5 @@
-//! What voters promised by their grants and votes, and who counts on it: judged by what left them (L1, S5, E11),
-//! whatever they know of it themselves. It decides nothing.
+//! Tracks the promises that voters made with their grants and votes, and the holders that rely on them. The checks (L1, S5,
+//! E11) use the messages that were sent, regardless of what the voters remember. This module makes no decisions.
 
 use super::mind::Mind;
 use super::state::{Host, Promised, State};
@@ -7,11 +7,11 @@ use super::steps::ClusterModel;
 use crate::core::{Effect, Quorum};
 use crate::events::{LeaseAsk, MemberId, Message, Term};
 
-/// The share of a promise that its holder may count on, in percent (L1).
+/// The share of a promise that its holder may rely on, in percent (L1).
 const COUNTED: u64 = 98;
 
 impl Host {
-    /// Remembers who granted what this very process asked for (E11).
+    /// Records the members that granted a request of this process (E11).
     pub(super) fn count_grant(&mut self, from: MemberId, message: &Message) {
         let (Message::VoteGranted(ask) | Message::LeaseGranted(ask)) = message else { return };
         if ask.process.nonce != self.mind.view().process.nonce || ask.term < self.granted.0 {
@@ -24,7 +24,8 @@ impl Host {
     }
 }
 
-/// Whether a holder's daemon, as it is or as a crash would leave it, still counts on a promise.
+/// Returns whether a holder's daemon still relies on a promise, either in its current state or in the state that a crash would
+/// leave.
 fn counts(mind: &Mind, promised: &Promised) -> bool {
     let l = mind.view();
     let stands = |ask: &LeaseAsk| ask.term == promised.term && ask.process.nonce == promised.nonce;
@@ -32,7 +33,7 @@ fn counts(mind: &Mind, promised: &Promised) -> bool {
 }
 
 impl ClusterModel {
-    /// How many others must have granted what a member promotes under (E11).
+    /// Returns the number of grants from other members that a member needs for a promotion (E11).
     pub(super) fn needs_grants(s: &State, id: MemberId) -> usize {
         let view = s.hosts[usize::from(id.0)].mind.view();
         Quorum::of(&view.settings).blocking().saturating_sub(1)
@@ -49,7 +50,7 @@ impl ClusterModel {
             || kept.voted.is_some_and(|v| v.candidate == *to && v.ask.term == ask.term);
         if matches!(message, Message::LeaseGranted(_)) && !known {
             let how = format!(
-                "member {} grants {} term {}, and nothing of it is on its disk",
+                "member {} granted member {} a lease for term {}, but has no record of that on disk",
                 id.0, to.0, ask.term
             );
             s.break_it("S5", how);
@@ -63,7 +64,7 @@ impl ClusterModel {
         };
         if let Some(p) = s.ghosts.promises.iter().find(other) {
             let how = format!(
-                "member {} binds itself to {} in term {}, but {} counts on its promise of term {}",
+                "member {} made a promise to member {} in term {}, but member {} relies on its promise for term {}",
                 id.0, to.0, ask.term, p.holder.0, p.term
             );
             s.break_it("L1", how);
@@ -72,7 +73,7 @@ impl ClusterModel {
         let promised = Promised { voter: id, holder: *to, term: ask.term, nonce, until };
         let same = |p: &&mut Promised| (p.voter, p.holder, p.term, p.nonce) == (id, *to, ask.term, nonce);
         match s.ghosts.promises.iter_mut().find(same) {
-            // A later promise makes no earlier one shorter.
+            // A later promise does not shorten an earlier one.
             Some(p) => p.until = p.until.max(until),
             None => {
                 s.ghosts.promises.push(promised);
@@ -81,7 +82,7 @@ impl ClusterModel {
         }
     }
 
-    /// Forgets what is over, and what nobody will count on any more.
+    /// Removes promises that have expired or that no member will rely on again.
     pub(super) fn forget_promises(&self, s: &mut State) {
         for id in self.bounds.ids() {
             let enough = Self::needs_grants(s, id);
@@ -90,7 +91,7 @@ impl ClusterModel {
             if ![stands, host.mind.view().tenure].contains(&Some(host.granted.0)) {
                 host.granted = (Term(0), 0);
             } else if host.granted.1.count_ones() as usize >= enough {
-                // Who else granted makes no difference.
+                // Additional grants make no difference.
                 host.granted.1 = u8::MAX;
             }
         }

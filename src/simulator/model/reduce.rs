@@ -1,18 +1,22 @@
-//! What need not be explored, because another order of events comes to the same. Nothing that is left out hides what an invariant could
-//! see:
+//! Reduces the state space by skipping actions when another order of events has the same result. No reduction hides anything
+//! that an invariant could detect:
 //!
-//! - **A request that is only refused** is as good as lost, and may still come later. A refused freeze that the voter makes after all is
-//!   one that arrives then.
-//! - **Refusals**, but "you are behind me", have the effect of the candidate's deadline, which may fire at any moment.
-//! - **Answers to a question that the process no longer asks** name process, term and request, and none of these comes back.
-//! - **Votes after the win, and grants that are over,** hold the lease no longer than what is there.
-//! - **What a receiver refuses for good, or knows:** votes, freezes, releases and history only grow, also over a crash. Not where the log may
-//!   still be lost.
-//! - **A release that is known,** once its sender stands no more: before that it may meet a promise of a later term.
-//! - **Reports of frozen positions that change no candidate's mind** only end its waiting, as its deadline may.
-//! - **Old votes and promises** concern no invariant: they ask for the highest vote, and for promises that are counted on.
-//! - **What a crash loses, where a restart comes to the same:** the roles compute the restart, and it is compared.
-//! - **Heartbeats that say nothing but "I am there":** only renewals, pre-votes and what is known to be flushed depend on them.
+//! - **A request that is only refused** is equivalent to a lost one, and may still arrive later. If the voter performs a
+//!   refused freeze after all, that is equivalent to a request that arrives then.
+//! - **Refusals**, except `PositionBehind`, have the same effect as the candidate's deadline, which may fire at any moment.
+//! - **Responses to a request that is no longer pending** name a process, a term and a request, and none of these recurs.
+//! - **Votes after the win, and expired grants,** do not extend the current lease.
+//! - **Messages that the receiver refuses permanently or already knows** stay without effect, because votes, freezes, releases
+//!   and history only grow, even across a crash. This does not apply while the log may still be lost.
+//! - **A known release** is dropped once its sender can no longer run for election. Before that, it may meet a promise for a
+//!   later term.
+//! - **Reports of frozen positions that change no candidate's decision** only end the candidate's wait, as its deadline may.
+//! - **Old votes and promises** affect no invariant, because the invariants need only the highest vote and the promises that a
+//!   holder relies on.
+//! - **Records lost in a crash** are ignored if the restart has the same result without them. The roles compute both restarts,
+//!   and the results are compared.
+//! - **Heartbeats that only show that a member is alive** are skipped, because only renewals, pre-votes and the known flush
+//!   position depend on heartbeats.
 
 use super::actions::Action;
 use super::bounds::{Bounds, MOMENT};
@@ -24,10 +28,11 @@ use crate::core::Effect;
 use crate::events::{Deadline, Decision, LeaseAsk, MemberId, Message, Observation, Refusal, Term};
 use pgfo_replay::Seq;
 
-/// More local steps than one action can bring about.
+/// This limit is more local steps than one action can cause.
 const LOCAL_MAX: usize = 100;
 
-/// Whether a message is a refusal that tells no more than silence: only who is better placed tells more.
+/// Returns whether a message is a refusal that carries no more information than silence. Only the refusal of a better placed
+/// member carries more.
 pub(super) fn is_idle_refusal(message: &Message) -> bool {
     match message {
         Message::VoteRefused(_, why) => !matches!(why, Refusal::PositionBehind { .. }),
@@ -37,7 +42,7 @@ pub(super) fn is_idle_refusal(message: &Message) -> bool {
 }
 
 impl ClusterModel {
-    /// A message that is only refused is as good as lost.
+    /// Delivers a message. A message that would only be refused is treated as lost.
     pub(super) fn arrive(&self, s: &mut State, e: &Envelope) {
         if !self.is_refused(s, e) {
             self.receive(s, e.to, e.from, e.message.clone());
@@ -81,7 +86,7 @@ impl ClusterModel {
         refused
     }
 
-    /// Does what concerns nobody else.
+    /// Performs the local steps that affect no other member.
     pub(super) fn settle(&self, s: &mut State) {
         for _ in 0..LOCAL_MAX {
             let mut any = false;
@@ -110,7 +115,7 @@ impl ClusterModel {
                 }
                 let host = &mut s.hosts[usize::from(id.0)];
                 if host.mind.promoter().is_asking() {
-                    // Somebody said nothing, or is gone: it does not wait.
+                    // A member did not respond or is gone, so the candidate stops waiting.
                     self.act(s, &Action::Deadline(id, Deadline::TestimonyEnds));
                 }
                 s.hosts[usize::from(id.0)].asking = None;
@@ -131,7 +136,7 @@ impl ClusterModel {
         false
     }
 
-    /// Whether a candidate has asked, waits for nobody's promise, and has a term left.
+    /// Returns whether a candidate has completed its pre-vote, waits for no promise, and has a term left within the bounds.
     fn may_stand_now(&self, s: &State, id: MemberId) -> bool {
         let host = &s.hosts[usize::from(id.0)];
         let soon = host.boot(s.now).0 + MOMENT / 2;
@@ -140,14 +145,14 @@ impl ClusterModel {
             && plan.is_some_and(|(at, term)| at.0 < soon && term.0 <= self.bounds.terms)
     }
 
-    /// Whether what a candidate asked for leads to a term outside of the bounds.
+    /// Returns whether a candidate's pre-vote leads to a term outside the bounds.
     pub(super) fn asks_in_vain(&self, s: &State, id: MemberId) -> bool {
         let plan = s.hosts[usize::from(id.0)].mind.promoter().plan_of();
         self.bounds.hasty && plan.is_some_and(|(_, term)| term.0 > self.bounds.terms)
     }
 
-    /// Takes messages out of the network that can do nothing any more, whatever else happens.
-    /// What was there `before` lives on if nothing became of its receiver.
+    /// Removes messages from the network that can never have an effect again. A message that existed in `before` is kept if its
+    /// receiver is unchanged.
     pub(super) fn prune(&self, before: &State, s: &mut State) {
         let same = |id: MemberId| {
             let at = usize::from(id.0);
@@ -167,7 +172,7 @@ impl ClusterModel {
         self.forget_promises(s);
     }
 
-    /// Whether a vote's candidate may still win by it, or promote.
+    /// Returns whether the candidate of a vote may still win or promote with that vote.
     fn may_use(s: &State, vote: &Cast) -> bool {
         let host = &s.hosts[usize::from(vote.candidate.0)];
         let uses = |m: &Mind| {
@@ -184,11 +189,11 @@ impl ClusterModel {
         let standing = mind.promoter().standing_with();
         let for_good = |holds: &dyn Fn(&Mind) -> bool| self.for_good(s, e.to, holds);
         match &e.message {
-            // An answer lives as long as the process that asked, and what it asked for.
-            // Once it has won, one more vote holds its lease no longer: a quorum's hold it as long.
+            // A response is relevant as long as the requesting process and its request exist. After the candidate has won,
+            // another vote does not extend its lease, because the votes of a quorum last equally long.
             Message::VoteGranted(ask) => standing == Some(ask),
             Message::VoteRefused(ask, _) => standing == Some(&**ask),
-            // Time only goes on: a grant that is over stays so.
+            // Time only moves forward, so an expired grant stays expired.
             Message::LeaseGranted(ask) => {
                 let over = mind.promoter().is_over(ask);
                 mine(ask) && mind.view().tenure == Some(ask.term) && !(over && self.does_nothing(s, e))
@@ -199,7 +204,7 @@ impl ClusterModel {
                     && position.is_some()
                     && (mind.view().term_seen() < *term || freezing == Some(*term) && self.tells(s, e))
             }
-            // What a member refuses for good, or knows, stays so, also if a crash takes back what it may.
+            // A permanent refusal and known information persist, even if a crash discards the unflushed records.
             Message::FreezeRequested { term, .. } => {
                 !(for_good(&|m| refuses_for_good(m, *term, None)) && self.is_refused(s, e))
             }
@@ -213,7 +218,7 @@ impl ClusterModel {
             Message::PrimaryAnnounced(a) => {
                 !for_good(&|m| m.view().history.iter().any(|k| k.term == a.term))
             }
-            // What it ends is over, and it opens no election that could not be opened without it.
+            // The candidacy is already over, and the message enables no election that would be impossible without it.
             Message::CandidacyEnded { term, .. } => !for_good(&|m| {
                 refuses_for_good(m, *term, None) && !promised(m, e.from, *term) && self.stands_no_more(m)
             }),
@@ -224,7 +229,7 @@ impl ClusterModel {
         }
     }
 
-    /// Whether a report of a frozen position is more than a reason to wait no longer, which a deadline is, too.
+    /// Returns whether a report of a frozen position does more than end the candidate's wait, which a deadline does too.
     fn tells(&self, s: &State, e: &Envelope) -> bool {
         let told = &self.peek(s, e.to, &received(e)).told;
         let better =
@@ -232,8 +237,8 @@ impl ClusterModel {
         told.is_empty() || told.iter().any(better)
     }
 
-    /// Whether something holds of a member now, and of what a crash would leave of it. It has to be something that
-    /// does not change as long as its log is there.
+    /// Returns whether a predicate holds for a member now and for the state that a crash would leave. The predicate must be one
+    /// that stays true as long as the log exists.
     fn for_good(&self, s: &State, id: MemberId, holds: &dyn Fn(&Mind) -> bool) -> bool {
         let b = &self.bounds;
         let host = &s.hosts[usize::from(id.0)];
@@ -241,14 +246,14 @@ impl ClusterModel {
         keeps_log && holds(&host.mind) && host.durable.as_ref().is_none_or(|left| holds(left))
     }
 
-    /// Whether a member knows of a term as high as the bounds allow, or is no candidate.
+    /// Returns whether a member knows the highest term that the bounds allow, or is not a candidate.
     fn stands_no_more(&self, mind: &Mind) -> bool {
         let l = mind.view();
         let known = l.term_seen().max(l.released);
         known.0 >= self.bounds.terms || !Bounds::within(self.bounds.candidates, l.me())
     }
 
-    /// Whether a message would change nothing if it came now.
+    /// Returns whether a message would change nothing if it arrived now.
     fn does_nothing(&self, s: &State, e: &Envelope) -> bool {
         let thought = self.peek(s, e.to, &received(e));
         let mind = &s.hosts[usize::from(e.to.0)].mind;
@@ -257,20 +262,20 @@ impl ClusterModel {
     }
 }
 
-/// Whether a request to freeze or to vote in a term is refused whatever happens to a process.
+/// Returns whether a request to freeze or to vote in a term is refused permanently, whatever happens to the process.
 fn refuses_for_good(mind: &Mind, term: Term, ask: Option<&LeaseAsk>) -> bool {
     let l = mind.view();
     let voted = l.voted.is_some_and(|v| v.ask.term >= term && Some(&v.ask) != ask);
     voted || l.term_frozen > term || l.released >= term || l.history.iter().any(|a| a.term >= term)
 }
 
-/// The same of a request for a lease.
+/// Returns whether a lease request is refused permanently.
 fn refuses_lease_for_good(mind: &Mind, from: MemberId, term: Term) -> bool {
     let l = mind.view();
     l.released >= term || l.history.iter().any(|a| a.term >= term && a.primary != from)
 }
 
-/// Whether a member's last promise is to a holder, in a term.
+/// Returns whether a member's last promise is to `holder` in `term`.
 fn promised(mind: &Mind, holder: MemberId, term: Term) -> bool {
     mind.view().promise.is_some_and(|p| p.holder == holder && p.term == term)
 }

@@ -1,5 +1,6 @@
-//! A state of the model: daemons, guards, PostgreSQLs, the network, the clock, and what the invariants must
-//! remember. Daemons and messages are shared between states; its hash is what tells futures apart.
+//! A state of the model: daemons, guards, PostgreSQL instances, the network, the clock, and the data that the invariants must
+//! remember. Daemons and messages are shared between states. The hash of a state covers everything that affects its future
+//! behavior.
 
 use super::super::guard::Guard;
 use super::super::postgres::{BranchId, Histories};
@@ -13,7 +14,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A message under way: for ever, so that it may come late, twice, or not at all.
+/// A message in transit. It stays in the network forever, so that it may arrive late, twice, or not at all.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Envelope {
     pub from: MemberId,
@@ -22,7 +23,8 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Equal for messages that do the same: the numbers of requests only name them.
+    /// Returns a hash that is equal for messages with the same effect. Request numbers are ignored, because they only identify
+    /// the requests.
     pub(super) fn id(&self) -> u64 {
         let mut hasher = StateHash::default();
         let h = &mut hasher;
@@ -66,7 +68,7 @@ impl fmt::Debug for Envelope {
     }
 }
 
-/// The messages under way, in the order of their hashes.
+/// The messages in transit, ordered by hash.
 #[derive(Clone, Default)]
 pub(super) struct Network {
     messages: Arc<Vec<(u64, Arc<Envelope>)>>,
@@ -81,7 +83,7 @@ impl Network {
                 Arc::make_mut(&mut self.messages).insert(at, (id, Arc::new(envelope)));
                 self.sum = self.sum.wrapping_add(id);
             }
-            // The same again, under a newer number: that one counts.
+            // The same message with a newer request number replaces the older one.
             Ok(at) if *self.messages[at].1 != envelope => {
                 Arc::make_mut(&mut self.messages)[at].1 = Arc::new(envelope);
             }
@@ -89,7 +91,7 @@ impl Network {
         }
     }
 
-    /// Takes away what can do nothing any more.
+    /// Removes the messages that can no longer have an effect.
     pub(super) fn retain(&mut self, lives: impl Fn(&Arc<Envelope>) -> bool) {
         if self.messages.iter().all(|m| lives(&m.1)) {
             return;
@@ -103,7 +105,7 @@ impl Network {
         self.messages.iter().map(|m| &m.1)
     }
 
-    /// Returns whether this very message is under way.
+    /// Returns whether this exact message is in transit.
     pub(super) fn holds(&self, envelope: &Arc<Envelope>) -> bool {
         self.iter().any(|e| Arc::ptr_eq(e, envelope))
     }
@@ -119,18 +121,18 @@ impl Network {
     }
 }
 
-/// A PostgreSQL.
+/// A PostgreSQL instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Postgres {
     pub(super) up: bool,
     pub(super) in_recovery: bool,
-    /// Whether `standby.signal` was left by a fence.
+    /// Whether a fence created `standby.signal`.
     pub(super) sealed: bool,
     pub(super) line: BranchId,
-    /// How far its WAL goes.
+    /// The end of the instance's WAL.
     pub(super) lsn: u64,
     pub(super) receiver: Option<MemberId>,
-    /// How often it was started.
+    /// How often the instance was started.
     pub(super) started: i64,
 }
 
@@ -154,58 +156,58 @@ impl Postgres {
     }
 }
 
-/// What an actor was told to do and has not done yet, or has seen and not told yet.
+/// An order that an actor has not performed yet, or an observation that it has not reported yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Task {
-    /// Tell that the postmaster is gone.
+    /// Report that the postmaster is gone.
     TellItIsGone,
     Fence,
     Freeze(Term),
-    /// Promote what runs as this start of PostgreSQL.
+    /// Promote the PostgreSQL instance with this start time.
     Promote(Term, Option<i64>),
     Follow(Term, MemberId),
     /// Copy WAL from a standby.
     CatchUp(Term, MemberId),
     /// Let open transactions end before a switchover.
     Drain,
-    /// Seal the primary, and stop it in order.
+    /// Seal the primary and stop it cleanly.
     StopInOrder,
-    /// Ask who leads, and stop PostgreSQL for a rejoin.
+    /// Determine the primary and stop PostgreSQL for a rejoin.
     Rejoin,
-    /// Start it again, on the data of this member.
+    /// Start PostgreSQL again with the data of the given member.
     PutBack(MemberId),
 }
 
-/// One member: its daemon, its guard, its PostgreSQL.
+/// One member, with its daemon, its guard and its PostgreSQL instance.
 #[derive(Clone)]
 pub struct Host {
     pub(super) mind: Arc<Mind>,
-    /// What a crash would leave of it, if that is less.
+    /// The daemon state that a crash would leave, if it differs from the current state.
     pub(super) durable: Option<Arc<Mind>>,
     pub(super) guard: Guard,
     pub(super) postgres: Option<Postgres>,
     pub(super) tasks: BTreeSet<Task>,
-    /// Its open pre-vote: number of the question, term it is about.
+    /// The open pre-vote: the number of the request and the term that it is about.
     pub(super) asking: Option<(u64, Term)>,
-    /// When it beat last, and how often since.
+    /// The time of the last heartbeat, and the number of heartbeats at that time.
     pub(super) beats: (u64, u8),
-    /// The rate of its clock, in percent.
+    /// The rate of the member's clock, in percent.
     pub(super) rate: u64,
-    /// Nanoseconds that its clock is ahead, by deadlines that fired within the moment.
+    /// How many nanoseconds the member's clock is ahead because of deadlines that fired within the current moment.
     pub(super) ahead: u64,
-    /// The last term in which grants were asked for by this process, and who gave one, as bits.
+    /// The last term in which this process requested grants, and the members that granted, as a bit mask.
     pub(super) granted: (Term, u8),
     pub(super) runs: u64,
     pub(super) logs: u64,
 }
 
 impl Host {
-    /// What its clock shows at a moment of the shared clock.
+    /// Returns the reading of the member's clock at a moment of the shared clock.
     pub(super) const fn boot(&self, now: u64) -> BootNanos {
         BootNanos(BOOT_ORIGIN + now * self.rate / 100 + self.ahead)
     }
 
-    /// Whether its daemon, and what a crash would leave of it, are the very same at the same instant.
+    /// Returns whether both hosts have the same daemon state, the same state after a crash, and the same clock reading.
     pub(super) fn same_daemon(&self, other: &Self) -> bool {
         let left = match (&self.durable, &other.durable) {
             (Some(one), Some(two)) => Arc::ptr_eq(one, two),
@@ -214,7 +216,7 @@ impl Host {
         left && Arc::ptr_eq(&self.mind, &other.mind) && self.ahead == other.ahead
     }
 
-    /// What of it tells two futures apart: instants by how far they lie ahead.
+    /// Hashes the parts of the host that affect its future behavior. Instants are hashed by their distance from now.
     fn project(&self, now: u64, h: &mut impl Hasher) {
         let boot = self.boot(now);
         self.mind.shape.hash(h);
@@ -235,7 +237,7 @@ impl Host {
         (self.granted, self.runs, self.logs).hash(h);
     }
 
-    /// Everything of it.
+    /// Hashes the complete state of the host.
     fn all(&self, h: &mut impl Hasher) {
         self.mind.id.hash(h);
         self.durable.as_ref().map(|m| m.id).hash(h);
@@ -244,8 +246,8 @@ impl Host {
     }
 }
 
-/// How far an instant lies ahead. What is not a lease waits for single nanoseconds, and is told apart by
-/// them; what lies further ahead ends at the next step of the clock that takes in its whole moment.
+/// Returns how far an instant is in the future. Timeouts other than leases last single nanoseconds and are distinguished at
+/// that precision. A later instant is rounded, because it passes with the next clock step that covers its whole moment.
 fn ahead(at: BootNanos, boot: BootNanos) -> u64 {
     let nanos = at.nanos_since(boot);
     if nanos < MOMENT { nanos } else { (nanos + MOMENT / 2) / MOMENT * MOMENT }
@@ -258,37 +260,37 @@ pub(super) struct Cast {
     pub(super) term: Term,
     pub(super) candidate: MemberId,
     pub(super) nonce: u64,
-    /// Whether it compared a position of its own, without loss.
+    /// Whether the voter compared its own position and accepted no loss.
     pub(super) counts: bool,
 }
 
-/// A grant or a vote that left its voter, as the invariants remember it.
+/// A grant or a vote that was sent, as the invariants remember it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Promised {
     pub(super) voter: MemberId,
     pub(super) holder: MemberId,
     pub(super) term: Term,
     pub(super) nonce: u64,
-    /// Until when its holder counts on it, by the shared clock.
+    /// The time on the shared clock until which the holder relies on the promise.
     pub(super) until: u64,
 }
 
-/// What the invariants remember.
+/// The data that the invariants remember.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Ghosts {
     pub(super) winners: Vec<(Term, MemberId)>,
     pub(super) votes: Vec<Cast>,
-    /// Members that lost their log and are not registered anew.
+    /// The members that lost their log and have not been registered again, as a bit mask.
     pub(super) forgot: u8,
-    /// What left its voter, and may still be counted on.
+    /// The promises that were sent and that a holder may still rely on.
     pub(super) promises: Vec<Promised>,
-    /// Invariants that are judged, as bits by their place.
+    /// The invariants that are checked, as a bit mask over their indexes.
     pub(super) judged: u16,
-    /// What broke: index into the invariants, and how.
+    /// The index of the violated invariant, and a description of the violation.
     pub(super) broken: Option<(u8, String)>,
 }
 
-/// Faults spent so far.
+/// The number of faults of each kind that have happened so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Spent {
     pub(super) crashes: u8,
@@ -306,26 +308,26 @@ pub(super) struct Spent {
     pub(super) rejoins: u8,
 }
 
-/// A state.
+/// A state of the model.
 #[derive(Clone, Default)]
 pub struct State {
-    /// The shared clock, nanoseconds since the adoption.
+    /// The shared clock, in nanoseconds since the adoption.
     pub(super) now: u64,
     pub(super) hosts: Vec<Host>,
     pub(super) network: Network,
     pub(super) lines: Histories,
     pub(super) spent: Spent,
     pub(super) ghosts: Ghosts,
-    /// What tells it apart, once an action is done.
+    /// The hash that identifies the state. It is computed after each action.
     pub(super) id: u64,
-    /// Whether the last action changed anything; no part of the state.
+    /// Whether the last action changed anything. This flag is not part of the state.
     pub(super) touched: bool,
-    /// Whether the last action left the bounds; no part of the state.
+    /// Whether the last action exceeded the bounds. This flag is not part of the state.
     pub(super) beyond: bool,
 }
 
 impl State {
-    /// Takes what tells its future apart from others'.
+    /// Computes `id` from everything that affects the future behavior of the state.
     pub(super) fn project(&mut self) {
         let mut hasher = StateHash::default();
         self.now.hash(&mut hasher);
@@ -336,12 +338,12 @@ impl State {
         self.id = hasher.finish();
     }
 
-    /// Returns a number that is equal for states that the model takes for one.
+    /// Returns a hash that is equal for states that the model treats as the same.
     pub const fn shape(&self) -> u64 {
         self.id
     }
 
-    /// Returns a number that tells states apart by everything, the numbers of logs aside.
+    /// Returns a hash of the complete state, excluding only the sequence numbers of the logs.
     pub fn identity(&self) -> u64 {
         let mut hasher = StateHash::default();
         self.now.hash(&mut hasher);
@@ -355,7 +357,7 @@ impl State {
         hasher.finish()
     }
 
-    /// Returns whether the roles of every daemon hold the same view, which is why it counts once.
+    /// Returns whether the roles of every daemon hold the same view. The hash relies on this and includes the view only once.
     pub fn roles_agree(&self) -> bool {
         self.hosts.iter().all(|h| h.mind.agrees())
     }

@@ -1,5 +1,5 @@
-//! What an observation brings about: the daemon is stepped, its log flushed where its decisions ask for
-//! it, and its effects done or put down for its hands.
+//! Processes an observation: steps the daemon, flushes its log if the decisions require that, and performs the effects or
+//! queues them as tasks for its actors.
 
 use super::actions::Action;
 use super::bounds::{BOOT_ORIGIN, Bounds, MOMENT};
@@ -13,24 +13,24 @@ use crate::events::{Decision, GuardReport, MemberId, Message, Observation, Probe
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A cluster within bounds.
+/// A bounded model of a cluster.
 pub struct ClusterModel {
     pub(super) bounds: Bounds,
     pub(super) thinker: Thinker,
     first: State,
     before_each: Box<dyn Fn() + Send + Sync>,
-    /// The marks seen so far that no state shows.
+    /// Which of the marks that are visible in no state have been reached so far.
     pub(super) passing: [AtomicBool; PASSING.len()],
 }
 
 impl ClusterModel {
-    /// Makes the model: at its beginning.
+    /// Creates the model in its initial state.
     pub fn new(bounds: Bounds) -> Self {
         Self::with(bounds, None, || {})
     }
 
-    /// Makes a model that calls `before_each` before every step it computes, in whatever thread that is, and
-    /// that leaves a part of every daemon out when it tells states apart.
+    /// Creates a model that calls `before_each` before every step that it computes, in the thread of that step. The model
+    /// ignores the part `left_out` of every daemon when it compares states.
     pub fn with(
         bounds: Bounds,
         left_out: Option<&'static str>,
@@ -53,12 +53,12 @@ impl ClusterModel {
         &self.bounds
     }
 
-    /// Returns the state at the beginning.
+    /// Returns the initial state.
     pub fn first(&self) -> State {
         self.first.clone()
     }
 
-    /// Returns the state after an action; none, if it changes nothing or leaves the bounds.
+    /// Returns the state after an action, or `None` if the action changes nothing or exceeds the bounds.
     pub fn next(&self, state: &State, action: &Action) -> Option<State> {
         (self.before_each)();
         let mut s = state.clone();
@@ -81,25 +81,26 @@ impl ClusterModel {
         self.thinker.settings(id)
     }
 
-    /// What a member's clock shows.
+    /// Returns the reading of a member's clock.
     pub(super) fn boot(&self, s: &State, id: MemberId) -> BootNanos {
         s.hosts[usize::from(id.0)].boot(s.now)
     }
 
-    /// The moment of the shared clock at which a member's clock shows this, give or take what deadlines take.
+    /// Returns the moment of the shared clock at which a member's clock reads `boot`, ignoring the nanoseconds that deadlines
+    /// add.
     pub(super) fn moment(&self, id: MemberId, boot: BootNanos) -> u64 {
         let rate = self.bounds.rate(id);
         let nanos = boot.0.saturating_sub(BOOT_ORIGIN) * 100 / rate;
         (nanos + MOMENT / 2) / MOMENT * MOMENT
     }
 
-    /// Steps a daemon and does what comes of it.
+    /// Steps a daemon and performs the resulting effects.
     pub(super) fn observe(&self, s: &mut State, id: MemberId, observation: &Observation) {
         let boot = self.boot(s, id);
         let crashes_left = s.spent.crashes < self.bounds.crashes && Bounds::within(self.bounds.mortal, id);
         let host = &mut s.hosts[usize::from(id.0)];
         let thought = self.thinker.think(&host.mind, boot, observation);
-        // What a crash just before the effects would leave.
+        // The state that a crash just before the effects would leave.
         let on_disk =
             if thought.durable { &thought.next } else { host.durable.as_ref().unwrap_or(&host.mind) };
         let on_disk = Arc::clone(on_disk);
@@ -130,7 +131,7 @@ impl ClusterModel {
         let task = match effect {
             Effect::Send { to, message } => return self.send(s, id, *to, message),
             Effect::Massage { target, attempt } => {
-                // Only who can't see it massages: the fresh connection fails, too.
+                // Only a member that cannot reach the primary performs a heart massage, so the fresh connection fails too.
                 let report = ProbeReport::Failed(crate::events::ProbeFailure::TimedOut);
                 return self.observe(s, id, &Self::probe(*target, ProbeKind::Massage(*attempt), report));
             }
@@ -180,11 +181,11 @@ impl ClusterModel {
 
     fn send(&self, s: &mut State, id: MemberId, to: MemberId, message: &Message) {
         match message {
-            // Heard as one action, or not at all; testimonies likewise; nobody acts on a refused lease.
+            // Heartbeats and pre-vote responses are received in one action or not at all. No member acts on a refused lease.
             Message::Heartbeat(_) | Message::Testified(_) => {}
-            // A refusal only says earlier what a deadline says anyway.
+            // A refusal has the same effect as a deadline, only earlier.
             m if is_idle_refusal(m) => {}
-            // Once the model has let go of them, and the state has an identity.
+            // Messages to a host that is gone are dropped once the exploration has begun and the state has an `id`.
             _ if Bounds::within(self.bounds.gone, to) && s.id > 0 => {}
             Message::TestimonyRequested { number, about, .. } => {
                 let asking = Some((*number, *about));
@@ -204,7 +205,7 @@ impl ClusterModel {
         Observation::ProbeCompleted { target, kind, report, took: Nanos(0), stalled: Nanos(0) }
     }
 
-    /// Whether a crash that loses what was not flushed leaves the same as one that loses nothing.
+    /// Returns whether a crash that loses the unflushed records has the same result as one that loses nothing.
     fn starts_alike(&self, s: &State, id: MemberId, left: &Arc<Mind>) -> bool {
         let boot = self.boot(s, id);
         let start = self.start_of(s, id, false, None);
@@ -215,7 +216,7 @@ impl ClusterModel {
             && kept.effects == lost.effects
     }
 
-    /// The next moment of the shared clock, if there is one: a moment after the next instant that a promise,
+    /// Returns the next moment of the shared clock, if there is one. That is the moment after the next instant that a promise,
     /// a lease or a plan waits for, or half a lease from now.
     pub(super) fn next_moment(&self, s: &State) -> Option<u64> {
         let mut next = (!self.bounds.leaps).then(|| s.now + super::bounds::STEP_MAX);
@@ -223,7 +224,7 @@ impl ClusterModel {
             let host = &s.hosts[usize::from(id.0)];
             let boot = host.boot(s.now);
             let l = host.mind.view();
-            // What is about to fire needs no time.
+            // A deadline that is about to fire needs no clock step.
             let far = |at: &BootNanos| at.0 >= boot.0 + MOMENT / 2;
             let deadlines = host.mind.deadlines.iter().map(|d| d.1).filter(far);
             let ends = [
@@ -240,7 +241,7 @@ impl ClusterModel {
         next
     }
 
-    /// The daemon of a host that has none yet.
+    /// Returns the daemon state of a host whose daemon has never run.
     pub(super) fn blank(&self, id: MemberId) -> Arc<Mind> {
         Arc::new(Mind::new(self.settings(id)))
     }

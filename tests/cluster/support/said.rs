@@ -32,10 +32,10 @@ impl Reason {
             Self::OtherSystem => &["belongs to another cluster"],
             Self::Manual => &["would have run for election", "but mode is manual"],
             Self::TooFewHoldItDown => &["did not run for election: only", "are needed"],
-            Self::Fenced => &["is fenced, sealed and stopped"],
+            Self::Fenced => &["fences its PostgreSQL (seals and stops it)"],
             // The guard says it: it fences before the daemon would, which then finds PostgreSQL gone.
-            Self::LeaseExpired => &["the guard fences", "Deadline"],
-            Self::PastTheFork => &["can't follow the primary"],
+            Self::LeaseExpired => &["the guard is fencing PostgreSQL", "Deadline"],
+            Self::PastTheFork => &["cannot follow the primary"],
         }
     }
 }

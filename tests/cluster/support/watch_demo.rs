@@ -29,7 +29,7 @@ impl Watcher {
     pub(crate) fn short_acts(&self) -> Vec<String> {
         let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (acts, verdict) = told.trim_end().rsplit_once('\n').unwrap();
-        assert!(verdict.ends_with("acts ended well"), "{told}");
+        assert!(verdict.ends_with("acts succeeded"), "{told}");
         let acts: Vec<String> = acts.split("Act ").skip(1).map(str::to_owned).collect();
         for act in &acts {
             assert!(act.lines().count() <= LINES_MAX, "{act}");

@@ -1,8 +1,7 @@
-//! The machine's rules, one test each; time is a number of milliseconds.
+//! One test for each rule of the state machine. Times are in milliseconds.
 
 use super::*;
 use crate::core::guard::protocol::{ProcessId, RequestNumber, StartTicks};
-use crate::prelude::*;
 
 const DAEMON: ClientId = ClientId(1);
 const SUCCESSOR: ClientId = ClientId(2);
@@ -43,7 +42,7 @@ impl Guard {
         Self(Machine::new(RESERVE))
     }
 
-    /// Armed by the first daemon at 1 s, for a term, until a deadline.
+    /// Returns a guard that the first daemon armed at 1 s, for the given term and deadline.
     fn armed(term: u64, deadline: u64) -> Self {
         let mut guard = Self::idle();
         guard.hello(1_000, DAEMON, FIRST);
@@ -235,9 +234,9 @@ fn whose_connection_ends_is_the_daemon_or_does_not_matter() {
 fn nothing_is_armed_before_a_fence_is_complete() {
     let mut guard = Guard::armed(3, 5_000);
     assert!(fences(&guard.step(4_500, Input::Instant)));
-    assert_eq!(guard.arm(4_600, 4, 9_000), refused(Refusal::FenceIncomplete), "it is under way");
+    assert_eq!(guard.arm(4_600, 4, 9_000), refused(Refusal::FenceIncomplete), "the fence is in progress");
     guard.step(4_700, Input::FenceEnded(outcome(true, 1)));
-    assert_eq!(guard.arm(4_800, 4, 9_000), refused(Refusal::FenceIncomplete), "something is left");
+    assert_eq!(guard.arm(4_800, 4, 9_000), refused(Refusal::FenceIncomplete), "a process is left");
     guard.step(4_900, Input::FenceEnded(outcome(true, 0)));
     assert_eq!(guard.arm(5_000, 4, 9_000), Reply::Ok);
 }
@@ -252,7 +251,7 @@ fn a_fenced_term_is_never_armed_again_and_a_higher_one_may_be() {
     assert_eq!(guard.0.wake_at(), Some(ms(8_500)));
 }
 
-/// Every log of the cluster was lost. As long as a tenure is armed, its terms are those of the log that armed it.
+/// Every event log of the cluster was lost. While a tenure is armed, the guard's terms are those of the log that armed it.
 #[test]
 fn a_log_that_was_begun_anew_counts_terms_from_the_first() {
     let anew = |mut guard: Guard| {
@@ -263,7 +262,7 @@ fn a_log_that_was_begun_anew_counts_terms_from_the_first() {
     assert_eq!(anew(Guard::armed(3, 6_000)), refused(Refusal::TermLower { highest: Term(3) }));
 }
 
-/// What must be known of a tenure is looked at and kept once, not with each extension of its lease.
+/// The data directory is checked and marked once per tenure, not at each extension of the lease.
 #[test]
 fn a_guard_looks_around_when_a_tenure_is_armed() {
     let looks = |actions: &[Action]| actions.contains(&Action::Mark) && actions.contains(&Action::Look);
@@ -303,14 +302,14 @@ fn releasing_an_older_term_leaves_the_armed_one() {
     assert_eq!((guard.deadline(), guard.0.status(ms(0)).ended), (Some(ms(6_000)), Term(3)));
 }
 
-/// The guard may have been away while that tenure was armed.
+/// The guard may not have been running while that tenure was armed.
 #[test]
 fn a_release_ends_every_tenure_up_to_its_own() {
     let mut guard = Guard::armed(3, 5_000);
     assert_eq!(guard.release(1_100, 5, true, 0), Reply::Ok);
     assert_eq!(guard.arm(1_200, 4, 9_000), refused(Refusal::TermEnded { ended: Term(5) }));
-    // By now a standby runs, whose seal a rewind may have taken off.
-    assert_eq!(guard.release(1_300, 4, false, 9), Reply::Ok, "it comes late");
+    // By now a standby is running, and a rewind may have removed its seal.
+    assert_eq!(guard.release(1_300, 4, false, 9), Reply::Ok, "a late release succeeds");
 }
 
 #[test]
@@ -327,7 +326,7 @@ fn a_fenced_term_is_released_also_when_a_read_only_postgres_runs_again() {
     assert_eq!(guard.release(5_000, 3, true, 7), Reply::Ok);
     assert_eq!(guard.0.state(), &GuardState::Idle);
     let looked = Input::Looked { sealed: Some(false), postmaster: Some(postmaster(7)) };
-    assert!(!fences(&guard.step(5_100, looked)), "a rewind may take the seal off now");
+    assert!(!fences(&guard.step(5_100, looked)), "a rewind may now remove the seal");
 }
 
 #[test]
@@ -344,7 +343,7 @@ fn an_incomplete_fence_is_repeated_and_excludes_standing_down_and_release() {
     assert!(!fences(&guard.step(4_799, Input::Instant)));
     let again = guard.step(4_800, Input::Instant);
     assert_eq!(again, [Action::Fence { why: FenceReason::Incomplete, by: None }]);
-    // The same outcome is not told twice; a better one is.
+    // The same outcome is not reported twice, but a better one is.
     assert_eq!(guard.step(4_900, Input::FenceEnded(outcome(false, 1))), [Action::Look]);
     guard.step(5_200, Input::Instant);
     let done = guard.step(5_300, Input::FenceEnded(outcome(true, 0)));
@@ -470,10 +469,10 @@ fn sealing_alone_reports_and_changes_nothing_else() {
     assert_eq!(guard.deadline(), Some(ms(5_000)));
 }
 
-/// The guard that finds what another held as it was killed.
+/// Returns the guard that inherits the deadline of a killed guard.
 fn after(killed: &Guard) -> Guard {
     let mut next = Guard::idle();
-    next.0.inherit(killed.0.held().expect("something to answer for"));
+    next.0.inherit(killed.0.held().expect("a deadline to inherit"));
     next
 }
 
@@ -481,14 +480,14 @@ fn after(killed: &Guard) -> Guard {
 fn a_guard_that_was_killed_goes_on_in_the_next() {
     let mut guard = after(&after(&Guard::armed(3, 5_000)));
     assert_eq!(guard.0.held(), Guard::armed(3, 5_000).0.held());
-    // A daemon that says hello, and dies, changes nothing.
+    // A daemon that sends `Hello` and dies changes nothing.
     guard.hello(1_300, SUCCESSOR, FIRST);
     guard.step(1_400, Input::ClientGone(SUCCESSOR));
     assert_eq!((guard.deadline(), guard.0.wake_at()), (Some(ms(5_000)), Some(ms(4_500))));
     assert!(!fences(&guard.step(4_499, Input::Instant)));
     assert!(fences(&guard.clone().step(4_500, Input::Instant)));
     assert!(fences(&guard.clone().step(1_500, Input::HostStalled(STALL_MAX))));
-    // Within the reserve the fence is late already.
+    // Within the reserve, the fence is already overdue.
     assert!(fences(&after(&guard).step(4_700, Input::Instant)));
 
     guard.hello(1_500, DAEMON, FIRST);
@@ -509,29 +508,29 @@ fn what_the_daemon_said_without_a_guard_counts_for_the_next() {
     let held = Guard::armed(3, 5_000).0.held().unwrap();
     let said = |term, deadline| Some(Held { term: Term(term), deadline: ms(deadline), ..held });
     assert_eq!(held.as_said(None), Some(held));
-    assert_eq!(held.as_said(said(3, 9_000)), said(3, 9_000), "the lease went on");
-    assert_eq!(held.as_said(said(4, 9_000)), said(4, 9_000), "and in a later term");
+    assert_eq!(held.as_said(said(3, 9_000)), said(3, 9_000), "the lease was extended");
+    assert_eq!(held.as_said(said(4, 9_000)), said(4, 9_000), "the lease continued in a later term");
     assert_eq!(held.as_said(said(3, 4_000)), Some(held), "deadlines never move backwards");
     assert_eq!(held.as_said(said(3, 0)), None, "the tenure is over");
-    assert_eq!(held.as_said(said(2, 0)), Some(held), "an earlier one was");
+    assert_eq!(held.as_said(said(2, 0)), Some(held), "only an earlier tenure is over");
     let other = Some(Held { incarnation: Incarnation(99), ..said(3, 9_000).unwrap() });
-    assert_eq!(held.as_said(other), Some(held), "of a log that is gone");
+    assert_eq!(held.as_said(other), Some(held), "the entry belongs to a lost log");
     let fences = Held { fences: true, ..held };
-    assert_eq!(fences.as_said(said(3, 9_000)), Some(fences), "a fence that has begun is ended");
+    assert_eq!(fences.as_said(said(3, 9_000)), Some(fences), "a fence that has begun is completed");
 }
 
 #[test]
 fn a_fence_that_its_guard_did_not_complete_goes_on_in_the_next() {
     let mut guard = Guard::armed(3, 5_000);
     guard.ask(1_200, DAEMON, Request::Fence { why: "told".into() });
-    assert!(fences(&after(&guard).step(1_300, Input::Instant)), "killed within a pass");
+    assert!(fences(&after(&guard).step(1_300, Input::Instant)), "killed during a pass");
     guard.step(1_300, Input::FenceEnded(outcome(false, 1)));
     let mut next = after(&guard);
-    assert!(fences(&next.step(1_400, Input::Instant)), "killed between two");
+    assert!(fences(&next.step(1_400, Input::Instant)), "killed between two passes");
     next.step(1_500, Input::FenceEnded(outcome(true, 0)));
     assert_eq!(next.0.held(), None);
     next.hello(1_600, DAEMON, FIRST);
     assert_eq!(next.arm(1_600, 3, 9_000), refused(Refusal::TermEnded { ended: Term(3) }));
     assert_eq!(next.arm(1_600, 4, 9_000), Reply::Ok);
-    assert!(next.0.held().is_some_and(|held| !held.fences), "it is over");
+    assert!(next.0.held().is_some_and(|held| !held.fences), "the fence is finished");
 }

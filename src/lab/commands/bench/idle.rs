@@ -1,5 +1,5 @@
-//! What a cluster of three costs while nothing happens: CPU time and memory of each daemon and each
-//! guard, and how fast the event log grows.
+//! Measures the cost of an idle cluster of three members: the CPU time and memory of each daemon and each guard, and the growth
+//! rate of the event log.
 
 use super::phases::records;
 use super::{Bench, Measured, word};
@@ -9,17 +9,17 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 
-/// First connections, adoption and the first pages of memory are not what a day is made of.
+/// The warm-up time. The first connections, the adoption and the first memory allocations are not typical of normal operation.
 const SETTLING: Duration = Duration::from_secs(30);
-/// CPU seconds a minute, each process.
+/// The limit for each process, in CPU seconds per minute.
 const CPU_MAX: f64 = 0.1;
-/// Resident megabytes, each process.
+/// The limit for each process, in resident megabytes.
 const RESIDENT_MAX_MB: f64 = 20.0;
-/// What the kernel counts CPU time in for `/proc`: `USER_HZ`, part of its interface.
+/// The unit of CPU time in `/proc`: `USER_HZ`, which is part of the kernel's interface.
 const TICKS_A_SECOND: f64 = 100.0;
 const SECONDS_A_DAY: f64 = 86_400.0;
 
-/// What the kernel has counted for a process.
+/// The kernel's counters for a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counted {
     cpu_ticks: u64,
@@ -29,7 +29,7 @@ pub(super) struct Counted {
     pub(super) resident_kib: u64,
 }
 
-/// A process under watch.
+/// A process that is being measured.
 struct Watched<'a> {
     member: &'a str,
     role: &'static str,
@@ -38,9 +38,9 @@ struct Watched<'a> {
     before: Counted,
 }
 
-/// Builds a cluster, lets it settle, and watches it.
+/// Builds a cluster, lets it warm up, and measures it.
 pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measured> {
-    bench.say("idle: a cluster of three settles");
+    bench.say("idle: warming up a cluster of three members");
     let (cluster, primary) = bench.cluster(0)?;
     std::thread::sleep(SETTLING);
     let mut watched = Vec::new();
@@ -52,7 +52,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
             watched.push(Watched { member: node.name(), role, process, pid, before: count(pid)? });
         }
     }
-    bench.say(&format!("idle: watching {} processes for {} s", watched.len(), length.as_secs()));
+    bench.say(&format!("idle: measuring {} processes for {} s", watched.len(), length.as_secs()));
     let begun = os::boot_now();
     std::thread::sleep(length);
     let seconds = os::boot_now().nanos_since(begun) as f64 / 1e9;
@@ -65,7 +65,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
         let now = count(pid)?;
         let cpu_s = (now.cpu_ticks - before.cpu_ticks) as f64 / TICKS_A_SECOND;
         let (cpu_s_a_minute, resident_mb) = (cpu_s * 60.0 / seconds, now.resident_kib as f64 * 1024.0 / 1e6);
-        // How often its threads gave up the processor by themselves.
+        // How often the threads of the process yielded the processor voluntarily.
         let wakeups_a_second = now.switches.saturating_sub(before.switches) as f64 / seconds;
         reached &= cpu_s_a_minute < CPU_MAX && resident_mb < RESIDENT_MAX_MB;
         let name = format!("{member} ({role}) {process}");
@@ -77,7 +77,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
         }));
     }
     let ended = os::boot_now();
-    // Of the log that grows fastest.
+    // The rate of the fastest-growing event log.
     let mut records_a_day = 0;
     for node in cluster.nodes() {
         stop(node)?;
@@ -86,8 +86,8 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
         records_a_day = records_a_day.max((counted as f64 / span * SECONDS_A_DAY) as u64);
     }
     let within = word(reached);
-    text += &format!("each less than {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB: {within}\n");
-    text += &format!("the log grows by {records_a_day} records a day\n");
+    text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB: {within}\n");
+    text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
         "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
         "log": { "records_a_day": records_a_day }, "reached": reached,
@@ -95,10 +95,10 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
     Ok(Measured { json, text, reached })
 }
 
-/// Ends a daemon so that its log is whole.
+/// Stops a daemon cleanly, so that its event log is complete.
 pub(super) fn stop(node: &Node) -> anyhow::Result<()> {
     if node.daemon_pid().is_some() && node.stop_daemon().is_err() {
-        // A daemon that stays, since no quorum agrees to a pause: what it has flushed must do.
+        // The daemon keeps running because no quorum agrees to a pause. The records that it has flushed must suffice.
         node.kill_daemon()?;
     }
     Ok(())
@@ -108,7 +108,7 @@ pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
     let stat = std::fs::read_to_string(dir.join("stat"))?;
-    // Fields are counted from the last bracket: the name may hold anything. utime is field 14.
+    // Count the fields from the last parenthesis, because the process name may contain any character. utime is field 14.
     let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, tail)| tail).split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
     let mut counted = Counted { cpu_ticks: field(14) + field(15), ..Counted::default() };

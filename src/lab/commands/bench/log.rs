@@ -1,5 +1,5 @@
-//! Speed of the event log and of the audit, over records that a real cluster left: its first
-//! minutes, a failover among them.
+//! Measures the speed of the event log and of the audit. The input is the records of a real cluster's first minutes, including
+//! a failover.
 
 use super::idle::stop;
 use super::phases::records;
@@ -16,40 +16,40 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Long enough that packed blocks hold no two copies of the same second.
+/// The recording time. It is long enough that a packed block never holds two copies of the same second.
 const RECORDED: Duration = Duration::from_secs(60);
-/// Batches appended one by one for each latency.
+/// The number of batches appended one by one for each latency measurement.
 const APPENDS: usize = 2_000;
-/// Records audited at least, so that the rate means something.
+/// The minimum number of records to audit, so that the rate is meaningful.
 const AUDITED_MIN: u64 = 1_000_000;
-/// Records a second that an audit should reach on one core.
+/// The target audit rate on one core, in records per second.
 const AUDIT_RATE_MIN: f64 = 1e6;
-/// A day's log should be audited in this time.
+/// The target time for auditing one day's log.
 const DAY_SECONDS_MAX: f64 = 5.0;
-/// Bytes that a day's log may take on the disk.
+/// The maximum size of one day's log on disk, in bytes.
 const DAY_BYTES_MAX: u64 = 50_000_000;
-/// The same for its packed blocks alone.
+/// The maximum size of the packed blocks of one day's log, in bytes.
 const DAY_PACKED_BYTES_MAX: u64 = 5_000_000;
-/// Packing leaves at most so many records more than it should: a batch that is not whole.
+/// Packing may leave this many extra records unpacked, because it does not split a batch.
 const PACKED_UP_TO: u64 = 64;
-/// Records between two flushes: an idle member's log flushes every two seconds, and how full sled's
-/// segments are hangs on it.
+/// The time between two flushes. An idle member flushes its log every two seconds, and this interval determines how full sled's
+/// segments are.
 const FLUSH_EVERY_S: f64 = 2.0;
 const SECONDS_A_DAY: f64 = 86_400.0;
 
-/// A directory that goes when it is no longer needed.
+/// A directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What is left in the directory for temporary files harms nobody.
+        // Leftovers in the temporary directory are harmless.
         let _removed = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// Records a cluster, then measures what its log can do.
+/// Records the events of a cluster, then measures the event log with those records.
 pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Result<Measured> {
-    bench.say("log: a cluster is recorded for a minute, and then a failover");
+    bench.say("log: recording a cluster for one minute, followed by a failover");
     let (idle, with_failover) = record(bench)?;
     let span = idle.last().map_or(0, |l| l.boot.nanos_since(idle[0].boot)) as f64 / 1e9;
     let day_records = records_a_day.unwrap_or((idle.len() as f64 / span * 86_400.0) as u64);
@@ -59,14 +59,14 @@ pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Resu
     bench.say("log: auditing");
     let in_memory = audit_rate(&with_failover)?;
     bench.say(&format!(
-        "log: a day of {day_records} records, flushed and packed as in a daemon: some minutes"
+        "log: writing one day of {day_records} records, flushed and packed as in a daemon; this takes several minutes"
     ));
     let day = scratch.0.join("day");
     let (day_bytes, day_packed_bytes) = write_day(&day, &idle, day_records)?;
     let begun = Instant::now();
     let mut read = 0u64;
     for record in LogReader::<Event>::open(&day)? {
-        record.map_err(|damage| anyhow::anyhow!("the day's log is damaged: {damage}"))?;
+        record.map_err(|damage| anyhow::anyhow!("the generated one-day log is damaged: {damage}"))?;
         read += 1;
     }
     let reading = begun.elapsed().as_secs_f64() / read as f64;
@@ -82,9 +82,9 @@ pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Resu
     }
     let millions = |number: f64| number / 1e6;
     text += &format!(
-        "audit: {:.2} M records/s from memory, {:.2} M read from a packed log (aim {:.0} M)\n\
-         a day of {day_records} records: {:.1} MB on the disk (at most {}), {:.2} MB of it packed (at most {}),\n\
-         audited in {day_audit_s:.1} s: {}",
+        "audit: {:.2} M records/s from memory, {:.2} M from a packed log (target {:.0} M)\none day of {day_records} \
+         records: {:.1} MB on disk (at most {}), {:.2} MB of it packed (at most {}),\naudited in {day_audit_s:.1} s: \
+         {}",
         millions(in_memory),
         millions(from_disk),
         millions(AUDIT_RATE_MIN),
@@ -104,7 +104,7 @@ pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Resu
     Ok(Measured { json, text, reached })
 }
 
-/// Returns the idle part of the primary's log, and a whole log with the failover at its end.
+/// Returns the idle part of the primary's log, and a complete log that ends with the failover.
 fn record(bench: &Bench) -> anyhow::Result<(Vec<Record>, Vec<Record>)> {
     let (cluster, primary) = bench.cluster(0)?;
     let begun = crate::os::boot_now();
@@ -122,12 +122,12 @@ fn record(bench: &Bench) -> anyhow::Result<(Vec<Record>, Vec<Record>)> {
     Ok((idle, records(cluster.node(&new))?))
 }
 
-/// Cuts records into batches: an observation and what was decided on it.
+/// Splits records into batches. A batch is an observation and the decisions that it caused.
 fn batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     records.chunk_by(|_, next| next.cause.is_some())
 }
 
-/// Numbers a copy of `batch` from `first` on, its stamps moved by `later`.
+/// Returns a copy of `batch`, renumbered from `first` and with its timestamps shifted by `later`.
 fn renumbered(batch: &[Record], first: Seq, later: u64) -> Vec<Record> {
     let old = batch.first().map_or(0, |r| r.seq.0);
     let moved = |seq: Seq| Seq(first.0 + seq.0.saturating_sub(old));
@@ -162,13 +162,13 @@ fn appends(dir: &Path, records: &[Record]) -> anyhow::Result<(Spread, Spread)> {
     Ok((buffered, flushed))
 }
 
-/// Audits a log again and again, each time with roles that know nothing.
+/// Audits a log repeatedly, each time with roles in their initial state, and returns the rate.
 fn audit_rate(records: &[Record]) -> anyhow::Result<f64> {
     let settings = records.iter().find_map(|r| match &r.event {
         Event::Observed(Observation::ProcessStarted(start)) => Some(start.settings.clone()),
         _ => None,
     });
-    let settings = settings.context("the log does not say how its daemon was started")?;
+    let settings = settings.context("the event log has no record of the daemon's start")?;
     let mut audited = 0;
     let begun = Instant::now();
     while audited < AUDITED_MIN {
@@ -183,8 +183,8 @@ fn audit_rate(records: &[Record]) -> anyhow::Result<f64> {
     Ok(audited as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// Writes so many records into a log that flushes and packs as it does in a daemon; returns the bytes of
-/// its directory and those of its packed blocks.
+/// Writes `count` records to a log that flushes and packs as it does in a daemon. Returns the size of the log directory and the
+/// size of the packed blocks, in bytes.
 fn write_day(dir: &Path, records: &[Record], count: u64) -> anyhow::Result<(u64, u64)> {
     let options = LogOptions::default();
     let log = EventLog::<Event>::open(dir, options)?.log;
@@ -203,7 +203,8 @@ fn write_day(dir: &Path, records: &[Record], count: u64) -> anyhow::Result<(u64,
             }
             append(&log, batch, Durability::Flushed)?.wait()?;
             flushed = next;
-            // The log packs while it is idle, as a daemon's is most of the time: all that is due.
+            // The log packs while it is idle, and a daemon's log is idle most of the time. Wait until all eligible records are
+            // packed.
             if log.stats().hot_records >= due {
                 while log.stats().hot_records > options.pack.keep_records + PACKED_UP_TO {
                     std::thread::sleep(Duration::from_millis(2));
@@ -226,7 +227,7 @@ fn size_of(path: &Path) -> std::io::Result<u64> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let found = entry.metadata()?;
-        // Blocks, not length: a file may have holes.
+        // Count blocks instead of the length, because a file may be sparse.
         bytes += if found.is_dir() { size_of(&entry.path())? } else { found.blocks() * 512 };
     }
     Ok(bytes)

@@ -1,24 +1,25 @@
-//! On what it was measured.
+//! Describes the machine on which the benchmark ran.
 
 use super::Bench;
 use crate::lab::testbed::PostgresBin;
 use serde_json::{Value, json};
 
-/// The machine before the measurement.
+/// The state of the machine before the measurement.
 pub(super) struct Machine {
     postgres: String,
     began: String,
     load: f64,
 }
 
-/// Returns the load average over the last minute, which says who else was busy; 0 if the system does not tell.
+/// Returns the load average of the last minute, which shows whether other processes were busy. Returns 0 if the system does not
+/// report it.
 fn load() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
 }
 
 impl Machine {
-    /// Looks at it, and at the PostgreSQL if one is needed.
+    /// Inspects the machine, and the PostgreSQL installation if the benchmark needs one.
     pub(super) fn look(bench: &Bench, with_postgres: bool) -> anyhow::Result<Self> {
         let mut postgres = "no PostgreSQL".to_owned();
         if with_postgres {
@@ -30,7 +31,7 @@ impl Machine {
         Ok(Self { postgres, began, load: load() })
     }
 
-    /// Describes it once everything is measured: for machines, and for people.
+    /// Describes the machine after all measurements, as JSON and as text.
     pub(super) fn describe(self) -> (Value, String) {
         let Self { postgres, began, load: before } = self;
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();

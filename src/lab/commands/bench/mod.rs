@@ -1,5 +1,6 @@
-//! `pgfo bench`: what a failover, an idle daemon, the log and the simulator cost on this machine, beside what
-//! they should cost. It measures from outside, on throw-away clusters, and must never tune what it measures.
+//! `pgfo bench`: measures the cost of a failover, an idle daemon, the event log and the simulator on this machine, and compares
+//! the results with their targets. The benchmark measures temporary clusters from the outside, and must never tune the system
+//! that it measures.
 
 mod endurance;
 mod idle;
@@ -24,93 +25,94 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What is measured.
+/// The benchmark to run.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 enum What {
-    /// Write outage after the postmaster is killed, beside the floor.
+    /// Write outage after the postmaster is killed, compared with a manual pg_promote() (the floor).
     Outage,
-    /// Write outage after the whole node is killed, beside the floor.
+    /// Write outage after the whole node is killed, compared with the floor.
     Node,
-    /// Write outage of a switchover, beside the floor.
+    /// Write outage during a switchover, compared with the floor.
     Switchover,
-    /// Until an old primary that went past the fork streams again.
+    /// Time until a diverged former primary streams again.
     Rejoin,
-    /// CPU, memory and log growth of a cluster that has nothing to do.
+    /// CPU time, memory and event log growth of an idle cluster.
     Idle,
     /// Speed of the event log and of the audit.
     Log,
-    /// Speed of the simulator; needs no PostgreSQL.
+    /// Speed of the simulator; does not need PostgreSQL.
     Simulate,
-    /// Faults and switchovers, one after the other, while clients write.
+    /// A long sequence of faults and switchovers while clients write.
     Endurance,
-    /// Failovers and fences while hosts and disks stall, and packets are lost; takes root and nftables.
+    /// Number of failovers and fences while hosts and disks stall and packets are lost; requires root and nftables.
     Noise,
-    /// All but endurance and noise.
+    /// All benchmarks except endurance and noise.
     All,
 }
 
 /// Arguments of `pgfo bench`.
 #[derive(clap::Args, Debug)]
 pub struct BenchArgs {
-    /// What is measured.
+    /// The benchmark to run.
     #[arg(value_enum, default_value = "all")]
     what: What,
-    /// Takeovers of each kind, each on a fresh cluster; the kinds take turns.
+    /// Number of takeovers of each kind. Each takeover uses a new cluster, and the kinds alternate.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
-    /// Besides those that measure, so many clients write to the primary, each ten times a second.
+    /// Number of additional clients that write to the primary, each ten times per second.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
     clients: u16,
-    /// Size of the database that is rejoined.
+    /// Size of the database in the rejoin benchmark, in megabytes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: u64,
-    /// How long the idle cluster is watched, after half a minute of settling.
+    /// How long to measure the idle cluster, after a warm-up of 30 seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=86_400))]
     idle: u64,
-    /// How long a cluster has to endure, or there is noise.
+    /// How long the endurance or noise benchmark runs.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
     length: Nanos,
-    /// What is drawn by chance then.
+    /// Random seed for the sequence of faults in the endurance benchmark.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The members' settings, such as 'heartbeat.interval=500ms lease.duration=4s'. Under noise, each time this is given makes a
-    /// cluster, and all run beside each other.
+    /// Settings for the members, such as 'heartbeat.interval=500ms lease.duration=4s'. In the noise benchmark, each use of this
+    /// option creates one cluster, and all clusters run at the same time.
     #[arg(long, value_name = "SETTINGS", value_parser = settings)]
     with: Vec<String>,
     /// Prints one JSON object.
     #[arg(long)]
     json: bool,
-    /// Keeps the directories of the clusters, logs included.
+    /// Keeps the clusters' directories, including the logs.
     #[arg(long)]
     keep: bool,
-    /// Another build of pgfo whose daemons are measured, to compare it with this one.
+    /// Measures the daemons of another pgfo executable, to compare it with this one.
     #[arg(long, value_name = "PROGRAM")]
     pgfo: Option<PathBuf>,
-    /// Another PostgreSQL's bin directory.
+    /// Uses the PostgreSQL installation in this bin directory.
     #[arg(long, value_name = "DIR")]
     postgres_bin: Option<PathBuf>,
 }
 
-/// What every measurement needs.
+/// The context that every benchmark needs.
 struct Bench {
     pgfo: PathBuf,
     sandbox: SandboxOptions,
-    /// Sections of the members' configuration files; noise has a cluster for each, all others take the first.
+    /// Sections for the members' configuration files. The noise benchmark runs one cluster per entry, and all other benchmarks
+    /// use the first entry.
     settings: Vec<String>,
-    /// Progress goes to standard error, so that the output is the table or the JSON alone.
+    /// Whether to print progress. Progress goes to standard error, so that standard output contains only the table or the JSON.
     tell: bool,
 }
 
-/// What one measurement came to.
+/// The result of one benchmark.
 struct Measured {
     json: Value,
-    /// The same for people.
+    /// The same result as text.
     text: String,
-    /// Whether everything is within its bounds.
+    /// Whether all results meet their targets.
     reached: bool,
 }
 
-/// Until three daemons agree on the first primary.
+/// The timeout for three daemons to agree on the first primary.
 const HEALTHY_WITHIN_SECS: u64 = 60;
 
 impl Bench {
@@ -120,7 +122,7 @@ impl Bench {
         }
     }
 
-    /// Returns a cluster of three whose daemons agree, and its primary's name.
+    /// Returns a cluster of three members whose daemons agree on the primary, and the name of that primary.
     fn cluster(&self, clients: u16) -> anyhow::Result<(Cluster, String)> {
         let cluster = Cluster::builder()
             .data(3)
@@ -134,12 +136,13 @@ impl Bench {
     }
 }
 
-/// Reads `lease.duration=4s heartbeat.interval=500ms` into sections of a configuration file.
+/// Converts `lease.duration=4s heartbeat.interval=500ms` into sections of a configuration file.
 fn settings(text: &str) -> Result<String, String> {
     let mut sections: BTreeMap<&str, String> = BTreeMap::new();
     for setting in text.split_whitespace() {
         let parts = setting.split_once('=').and_then(|(path, value)| Some((path.split_once('.')?, value)));
-        let ((section, key), value) = parts.ok_or_else(|| format!("{setting:?} is not SECTION.KEY=VALUE"))?;
+        let ((section, key), value) =
+            parts.ok_or_else(|| format!("{setting:?} is not in the form SECTION.KEY=VALUE"))?;
         let value = if value.parse::<u32>().is_ok() { value.to_owned() } else { format!("{value:?}") };
         *sections.entry(section).or_default() += &format!("{key} = {value}\n");
     }
@@ -154,7 +157,7 @@ fn row(name: &str, s: Spread) -> String {
     format!("{name:<36}{:>10.1}{:>10.1}{:>10.1}", s.min_ms, s.median_ms, s.max_ms)
 }
 
-/// Measures, and prints.
+/// Runs the benchmarks and prints the results.
 pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     clean_up_on_interrupt()?;
     let sandbox = SandboxOptions {
@@ -183,7 +186,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let kinds: Vec<_> = kinds.into_iter().filter(|(what, _)| wants(*what)).map(|(_, kind)| kind).collect();
     let takeovers =
         (!kinds.is_empty()).then(|| outage::measure(&bench, args.runs, args.clients, &kinds)).transpose()?;
-    // Each takes minutes: with all the rest, one tells enough.
+    // Each rejoin takes minutes, so one is enough when all benchmarks run.
     let rejoins = if args.what == What::Rejoin { args.runs } else { 1 };
     let rejoin = wants(What::Rejoin).then(|| rejoin::measure(&bench, rejoins, args.megabytes)).transpose()?;
     let idle =

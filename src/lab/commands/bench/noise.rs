@@ -1,5 +1,5 @@
-//! What passes by itself must cost neither a failover nor a fence. Clusters that differ in their settings only run beside each
-//! other, and are struck by the same at the same time: hosts and disks that stall, packets that are lost.
+//! Checks that transient disturbances cause neither a failover nor a fence. Clusters that differ only in their settings run
+//! side by side and get the same disturbance at the same time: stalled hosts, stalled disks or packet loss.
 
 use super::phases::records;
 use super::{Bench, Measured, idle, word};
@@ -16,26 +16,26 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Between the ends of two disturbances: time to come to rest, so that each is judged by itself.
+/// The pause between two disturbances. The clusters settle during this time, so that each disturbance is evaluated separately.
 const REST: Duration = Duration::from_secs(3);
-/// How long hosts stand still, by turns, milliseconds.
+/// The durations of host stalls in milliseconds, used in rotation.
 const STALLS_MS: [u64; 5] = [300, 2_000, 700, 1_500, 1_000];
-/// Packets lost of a hundred, on each way, and for how long.
+/// The percentage of packets lost in each direction. `LOST_FOR` is the duration of the loss.
 const LOST: u8 = 30;
 const LOST_FOR: Duration = Duration::from_secs(10);
-/// What a disk has to flush at once.
+/// The amount of data that the disk must flush at once.
 const FLUSHED_MB: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
 enum Disturbance {
-    /// The member of this index, and for how long.
+    /// The index of the member that stalls, and the duration of the stall.
     Stall(usize, Duration),
     Disk,
     Loss,
 }
 
 impl Disturbance {
-    /// Every member is struck with every length: their numbers have no common divisor.
+    /// Every member gets every stall duration, because the number of members and the number of durations are coprime.
     fn of(turn: usize) -> Self {
         let nth = turn / 3;
         match turn % 3 {
@@ -49,7 +49,7 @@ impl Disturbance {
         match self {
             Self::Stall(member, length) => {
                 let nodes = clusters.iter().filter_map(|cluster| cluster.nodes().get(member));
-                // Looked up before: on a loaded machine that takes longer than a short stall.
+                // Find the processes first: on a loaded machine, the search takes longer than a short stall.
                 let processes: Vec<u32> = nodes.flat_map(Node::processes).collect();
                 signal(&processes, Signal::STOP);
                 std::thread::sleep(length);
@@ -70,7 +70,7 @@ impl Disturbance {
     }
 }
 
-/// One that has ended meanwhile is no error.
+/// Sends a signal to processes. A process that has already exited is not an error.
 fn signal(processes: &[u32], signal: Signal) {
     for process in processes {
         if let Some(pid) = i32::try_from(*process).ok().and_then(Pid::from_raw) {
@@ -87,7 +87,7 @@ fn flush(path: &Path) -> std::io::Result<()> {
     std::fs::remove_file(path)
 }
 
-/// Runs a cluster with each of the settings so long.
+/// Runs one cluster per entry of the settings for `length`.
 pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measured> {
     let clusters = bench.settings.iter().map(|toml| {
         // A primary that was replaced comes back, whatever it wrote last.
@@ -103,7 +103,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
     while start.elapsed() < length {
         let disturbance = Disturbance::of(disturbances);
         bench.say(&format!("noise: {:.0} s: {disturbance:?}", start.elapsed().as_secs_f64()));
-        disturbance.strike(&clusters).context("making noise")?;
+        disturbance.strike(&clusters).context("could not inject the disturbance")?;
         disturbances += 1;
         std::thread::sleep(REST);
     }
@@ -118,20 +118,20 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
         text += &format!("{failovers:>46}{fences:>10}   {name}\n");
         rows.push(json!({ "settings": toml, "failovers": failovers, "fences": fences }));
     }
-    text += &format!("none of either: {}\n", word(reached));
+    text += &format!("no failover and no fence: {}\n", word(reached));
     let json =
         json!({ "minutes": minutes, "disturbances": disturbances, "clusters": rows, "reached": reached });
     Ok(Measured { json, text, reached })
 }
 
-/// Returns how often another took over, and how often a lease ran out.
+/// Returns how often another member took over, and how often a lease expired.
 fn count(cluster: &Cluster, begun: BootNanos) -> anyhow::Result<(usize, usize)> {
     let (mut primaries, mut fences) = (BTreeMap::new(), 0);
     for node in cluster.nodes() {
         idle::stop(node)?;
         for record in records(node)? {
             match record.event {
-                // A winner alone decides this. One may follow upon itself.
+                // Only an election winner records this decision. A primary may succeed itself.
                 Event::Decided(Decision::PrimaryAnnounced(a)) => {
                     primaries.insert(a.term, a.primary);
                 }

@@ -1,5 +1,5 @@
-//! Write outages: after the postmaster is killed, after the whole node is killed, and the floor
-//! beside them, in turns, by the same clients on the same kind of cluster.
+//! Measures the write outage after the postmaster is killed, the outage after the whole node is killed, and the floor (a manual
+//! promotion) for comparison. The measurements alternate, and use the same clients and the same kind of cluster.
 
 use super::phases::{Timeline, breakdown};
 use super::spread::Spread;
@@ -10,33 +10,33 @@ use crate::lab::testbed::takeover::{self, Fault, Takeover};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// A kind of takeover that is measured beside the floor.
+/// A kind of takeover that is compared with the floor.
 #[derive(Clone, Copy)]
 pub(super) struct Kind {
     key: &'static str,
     name: &'static str,
     fault: Fault,
-    /// Over the floor at most, milliseconds.
+    /// The maximum outage in excess of the floor, in milliseconds.
     over_max_ms: u64,
 }
 
-/// What a client would not notice.
+/// The target is a delay that a client would not notice.
 pub(super) const POSTMASTER: Kind =
     Kind { key: "postmaster", name: "postmaster killed", fault: Fault::Postmaster, over_max_ms: 100 };
-/// A lease by default, and some.
+/// The target is the default lease duration plus a margin.
 pub(super) const NODE: Kind =
     Kind { key: "node", name: "node killed", fault: Fault::Node, over_max_ms: 4_000 + 300 };
 
 pub(super) const SWITCHOVER: Kind =
     Kind { key: "switchover", name: "switchover", fault: Fault::Switchover, over_max_ms: 200 };
 
-/// A promotion by hand that takes longer met PostgreSQL's wait of `wal_retrieve_retry_interval`, 5 s by
-/// default. pgfo shortens that interval and must not look good beside it: such floors do not count.
+/// A manual promotion that takes longer than this ran into PostgreSQL's `wal_retrieve_retry_interval`, which is 5 s by default.
+/// pgfo shortens that interval, so the comparison would flatter pgfo. Such runs do not count toward the floor.
 const STALLED: Duration = Duration::from_secs(1);
-/// A takeover that takes longer has failed.
+/// A takeover that takes longer than this has failed.
 const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
 
-/// Measures all kinds in turns.
+/// Measures all kinds of takeover, alternating between them.
 pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) -> anyhow::Result<Measured> {
     let (mut floors, mut stops) = (Vec::new(), Vec::new());
     let mut all: Vec<Vec<(Takeover, Timeline)>> = kinds.iter().map(|_| Vec::new()).collect();
@@ -46,7 +46,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         for (kind, runs) in kinds.iter().zip(&mut all) {
             if kind.fault == Fault::Switchover {
                 let stop = floor::measure(Fault::Stop, 3, None, clients, &bench.sandbox)?.outage;
-                line += &format!(", stopped and promoted by hand {:.1} ms", ms(stop));
+                line += &format!(", manual stop and promotion {:.1} ms", ms(stop));
                 stops.push(stop);
             }
             let run = one_run(bench, kind.fault, clients)?;
@@ -62,12 +62,14 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         "floors_ms": floors.iter().map(|f| ms(*f)).collect::<Vec<_>>(),
     });
     let mut text = format!("write outage, {runs} runs each{:>20}{:>10}{:>10}\n", "min ms", "median", "max");
-    let by_hand = row("pg_promote() by hand: the floor", floor);
-    text += &format!("{by_hand}   {stalled} more stalled for 5 s\n");
+    let by_hand = row("manual pg_promote() (the floor)", floor);
+    text += &format!("{by_hand}   excludes {stalled} runs that stalled for 5 s\n");
     if !stops.is_empty() {
         let (stop, stalled) = without_stalled(&stops);
-        text +=
-            &format!("{}   {stalled} more stalled for 5 s\n", row("the same after a stop in order", stop));
+        text += &format!(
+            "{}   excludes {stalled} runs that stalled for 5 s\n",
+            row("the same after a clean shutdown", stop)
+        );
         json["switchover_by_hand"] = json!({ "outage": stop, "stalled": stalled });
     }
     let (mut steps, mut reached) = (String::new(), true);
@@ -100,7 +102,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
     Ok(Measured { json, text: text + &steps, reached })
 }
 
-/// Returns the spread of the promotions by hand that count, and how many don't.
+/// Returns the spread of the manual promotions that did not stall, and the number of those that did.
 fn without_stalled(outages: &[Duration]) -> (Spread, usize) {
     let (prompt, stalled): (Vec<Duration>, Vec<_>) = outages.iter().partition(|outage| **outage < STALLED);
     (Spread::of(prompt), stalled.len())
@@ -115,7 +117,7 @@ fn one_run(bench: &Bench, fault: Fault, clients: u16) -> anyhow::Result<(Takeove
     let old = cluster.node(&primary);
     takeover::prepare(&cluster, old)?;
     let takeover = takeover::measure(&cluster, old, fault, clients, TAKEN_OVER_WITHIN, || Ok(()))?;
-    // The announcement, the last milestone, is flushed: then the daemons may be killed.
+    // The daemons may be killed once the announcement, which is the last milestone, is flushed.
     cluster.wait_primary(Some(old.name()), Deadline::after(TAKEN_OVER_WITHIN))?;
     let new = cluster.node(&takeover.new_primary);
     for node in cluster.nodes() {

@@ -1,5 +1,5 @@
-//! Where the time of a takeover goes, read from the members' event logs: all members run on one
-//! host here, so that their boot-time stamps can be compared.
+//! Breaks the duration of a takeover down into phases, using the members' event logs. All members run on one host here, so
+//! their boot-time timestamps are comparable.
 
 use super::spread::Spread;
 use crate::events::Event::{Decided, Observed};
@@ -11,7 +11,7 @@ use pgfo_replay::BootNanos;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Whose log tells of a milestone.
+/// The member whose log records a milestone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
     Old,
@@ -31,7 +31,7 @@ macro_rules! milestones {
     };
 }
 
-/// In the order in which they come.
+/// The milestones in chronological order.
 const MILESTONES: &[Milestone] = milestones! {
     Old "postmaster gone seen" Observed(Observation::PostmasterGone { .. }),
     Old "fence done" Observed(Observation::FenceCompleted(_)),
@@ -50,17 +50,17 @@ const MILESTONES: &[Milestone] = milestones! {
     New "announced" Decided(Decision::PrimaryAnnounced(_)),
 };
 
-/// The last one: what the client sees.
+/// The last milestone, as seen by the client.
 const FIRST_COMMIT: &str = "first commit acknowledged";
 
-/// When the milestones of one takeover were reached, after the kill.
+/// The times at which one takeover reached its milestones, relative to the kill.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timeline {
     reached: Vec<(&'static str, Duration)>,
 }
 
 impl Timeline {
-    /// Reads it from the logs of two members, whose daemons must have ended.
+    /// Reads the timeline from the logs of two members. Their daemons must have exited.
     pub(super) fn read(
         old: &Node,
         new: &Node,
@@ -87,13 +87,13 @@ impl Timeline {
 pub(super) struct Phase {
     pub(super) milestone: &'static str,
     pub(super) after_kill: Spread,
-    /// Median of the time since the line before, in milliseconds; of parallel work it may be negative.
+    /// The median time since the previous line, in milliseconds. It may be negative for steps that run in parallel.
     pub(super) step_ms: f64,
-    /// In how many runs it was seen.
+    /// The number of runs that reached this milestone.
     pub(super) runs: usize,
 }
 
-/// Puts the timelines of several runs together.
+/// Combines the timelines of several runs.
 pub(super) fn breakdown<'a>(timelines: impl Iterator<Item = &'a Timeline> + Clone) -> Vec<Phase> {
     let names = MILESTONES.iter().map(|m| m.name).chain([FIRST_COMMIT]);
     let mut before = 0.0;
@@ -117,12 +117,12 @@ pub(super) fn breakdown<'a>(timelines: impl Iterator<Item = &'a Timeline> + Clon
 /// Reads a member's whole log.
 pub(super) fn records(node: &Node) -> anyhow::Result<Vec<Record>> {
     let reader = LogReader::<Event>::open(node.event_log())
-        .with_context(|| format!("reading the log of {}", node.name()))?;
+        .with_context(|| format!("could not read the event log of {}", node.name()))?;
     let mut records = Vec::new();
     for record in reader {
         match record {
             Ok(record) => records.push(record),
-            // A daemon that was killed leaves an end that is not proven.
+            // The end of a killed daemon's log cannot be verified.
             Err(_damage) => break,
         }
     }

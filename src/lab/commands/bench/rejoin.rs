@@ -1,5 +1,5 @@
-//! How long an old primary takes to be a standby again, from the return of its host on. It wrote what nobody had received, so it
-//! has to be rewound if another took over. The faults take turns.
+//! Measures how long a former primary takes to become a standby again, counted from the return of its host. The former primary
+//! has WAL that no standby received, so it must be rewound if another member took over. The runs cycle through the faults.
 
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, row, word};
@@ -9,7 +9,7 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 const REJOINED_MAX: Duration = Duration::from_secs(30);
-/// What is waited for, before it counts as failed.
+/// The timeout after which a run counts as failed.
 const WITHIN_SECS: u64 = 600;
 const FILL_WITHIN: Duration = Duration::from_secs(3600);
 const ROW_BYTES: u64 = 1000;
@@ -38,7 +38,8 @@ impl Fault {
         }
     }
 
-    /// Strikes the primary, and ends the fault once that has lost its place; returns when its host was back.
+    /// Applies the fault to the primary, and ends the fault once that member is no longer the primary. Returns the time at
+    /// which its host was back.
     fn strike(self, cluster: &Cluster, old: &Node, standby: &Node) -> anyhow::Result<Instant> {
         let struck = Instant::now();
         let mut names = cluster.nodes().iter().map(Node::name);
@@ -50,9 +51,9 @@ impl Fault {
             Self::Network => names.clone().try_for_each(|name| cluster.isolate(name))?,
         }
         let writes = |node: &Node| matches!(node.is_in_recovery(), Ok(false));
-        cluster.wait_until("the primary to lose its place", Deadline::secs(WITHIN_SECS), || {
+        cluster.wait_until("the primary to be replaced or fenced", Deadline::secs(WITHIN_SECS), || {
             let lost = if self == Self::Network { !writes(old) } else { writes(standby) };
-            if lost { Ok(()) } else { Err("it has it still".to_owned()) }
+            if lost { Ok(()) } else { Err("it is still the primary".to_owned()) }
         })?;
         let back = Instant::now();
         match self {
@@ -66,7 +67,7 @@ impl Fault {
 }
 
 pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Result<Measured> {
-    bench.say(&format!("rejoin: a cluster of two with a database of {megabytes} MB"));
+    bench.say(&format!("rejoin: setting up two data members with a database of {megabytes} MB"));
     let mut builder = Cluster::builder()
         .data(2)
         .witness(1)
@@ -77,7 +78,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
     if networks_possible() {
         builder = builder.networks();
     } else {
-        bench.say("rejoin: no network is cut, for that takes root and iproute2");
+        bench.say("rejoin: skipping network faults, because they require root and iproute2");
         faults.retain(|fault| !matches!(fault, Fault::Isolated | Fault::Network));
     }
     let cluster = builder.build()?;
@@ -85,7 +86,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
     let rows = megabytes * 1_000_000 / ROW_BYTES;
     let fill = format!("CREATE TABLE filled AS SELECT n, repeat('x', 960) FROM generate_series(1, {rows}) n");
     cluster.node(&first).session()?.query(&fill, FILL_WITHIN)?;
-    // More than a second of writes, which is what nobody received as a rule.
+    // This is more than one second of writes, the amount that standbys typically have not received.
     let change = format!("UPDATE filled SET n = n WHERE n <= {}", rows / 100);
     let mut took = Vec::new();
     for (run, fault) in (1..=runs).zip(faults.iter().cycle()) {
@@ -93,7 +94,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
         let old = cluster.node(&before);
         let standby =
             cluster.data_nodes().find(|node| node.name() != before).context("there is no standby")?;
-        // As if it had been filled long ago: a rewind begins at the last checkpoint before the fork.
+        // Behave as if the table had been filled long ago: a rewind starts at the last checkpoint before the fork.
         old.session()?.query("CHECKPOINT", FILL_WITHIN)?;
         let written = old.query_one("SELECT pg_current_wal_flush_lsn()")?;
         await_true(&cluster, &[standby], &format!("SELECT pg_last_wal_replay_lsn() >= '{written}'"))?;
@@ -122,7 +123,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
         text += &format!("{}\n", row(fault.name(), spread));
         json["faults"][fault.name()] = json!(spread);
     }
-    text += &format!("each within {} s: {}\n", REJOINED_MAX.as_secs(), word(reached));
+    text += &format!("each rejoin within {} s: {}\n", REJOINED_MAX.as_secs(), word(reached));
     Ok(Measured { json, text, reached })
 }
 
@@ -133,7 +134,7 @@ fn await_true(cluster: &Cluster, asked: &[&Node], sql: &str) -> anyhow::Result<(
         if answers.iter().flatten().any(|answer| answer == "t") {
             return Ok(());
         }
-        // Each question starts a backend: more of them would slow down what is measured.
+        // Each query starts a backend, so more frequent polling would distort the measurement.
         std::thread::sleep(Duration::from_millis(100));
         Err(format!("{answers:?}"))
     })?)

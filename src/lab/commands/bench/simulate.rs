@@ -1,4 +1,5 @@
-//! Speed of the simulator: the same roles and loop as in production, without PostgreSQL, disk and network.
+//! Measures the speed of the simulator. It runs the same roles and the same loop as production, but without PostgreSQL, disk
+//! and network.
 
 use super::{Bench, Measured, word};
 use crate::core::{PLANTS_BUILT_IN, Plant};
@@ -11,34 +12,34 @@ use std::time::Instant;
 
 /// How long each seed's scenario lasts.
 const MINUTES: u64 = 10;
-/// Swarm scenarios run on one core.
+/// The number of swarm scenarios to run on one core.
 const SWARMS: u64 = 300;
-/// Calm scenarios run on one core.
+/// The number of fault-free scenarios to run on one core.
 const CALMS: u64 = 100;
-/// Seeds that should be run twice, on all cores, in [`CAMPAIGN_MAX_S`].
+/// The target number of seeds to run twice, on all cores, within [`CAMPAIGN_MAX_S`].
 const SEEDS_AIM: u64 = 10_000;
-/// Seconds they may take.
+/// The time limit for those seeds, in seconds.
 const CAMPAIGN_MAX_S: f64 = 60.0;
-/// If they would take longer than this, fewer are run, and the rest is extrapolated.
+/// If the seeds would take longer than this, fewer seeds are run and the result is extrapolated.
 const PATIENCE_S: f64 = 300.0;
-/// So many then.
+/// The number of seeds to run in that case.
 const SEEDS_FEW: u64 = 1_000;
-/// Simulated seconds that a second of one core should make.
+/// The target number of simulated seconds per CPU second.
 const SIMULATED_MIN: f64 = 100_000.0;
-/// Failovers that a second of one core should make.
+/// The target number of failovers per CPU second.
 const FAILOVERS_MIN: f64 = 2_000.0;
 /// Time between two kills of the primary in the drill.
 const KILL_EVERY_MS: u64 = 5_000;
-/// Before the end, drilled clusters are left alone for so long.
+/// The fault-free time at the end of a drill.
 const DRILL_CALM_MS: u64 = 60_000;
-/// Scenarios of the drill.
+/// The number of drill scenarios.
 const DRILLS: u64 = 100;
-/// Faults that a shrunk scenario may have.
+/// The maximum number of faults in a shrunk scenario.
 const SHRUNK_MAX: usize = 12;
-/// Seconds that shrinking may take.
+/// The time limit for shrinking, in seconds.
 const SHRINK_MAX_S: f64 = 30.0;
 
-/// What one core made of some scenarios, in its own time on that core.
+/// The results of running scenarios on one core, measured in CPU time.
 struct Alone {
     json: Value,
     simulated_a_second: f64,
@@ -47,7 +48,8 @@ struct Alone {
     all_held: bool,
 }
 
-/// Three members; whoever leads is killed, and all but its data comes back.
+/// Returns a scenario with three members in which the current primary is killed repeatedly. Each time, its PostgreSQL is
+/// restarted, and its data is rebuilt if it cannot follow.
 fn drill(seed: u64) -> Scenario {
     let end_at_ms = MINUTES * 60_000;
     let heal_at_ms = end_at_ms - DRILL_CALM_MS;
@@ -64,13 +66,13 @@ fn drill(seed: u64) -> Scenario {
     }
 }
 
-/// Three members, and nothing happens.
+/// Returns a scenario with three members and no faults.
 fn calm(seed: u64) -> Scenario {
     let end_at_ms = MINUTES * 60_000;
     Scenario { name: format!("calm {seed}"), seed, heal_at_ms: 1_000, end_at_ms, ..Scenario::default() }
 }
 
-/// Returns the time this thread, or the whole process, has run on a core: what others take of it does not count.
+/// Returns the CPU time of this thread or of the whole process. Time used by other processes does not count.
 fn core_s(clock: ClockId) -> f64 {
     let time = clock_gettime(clock);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
@@ -91,14 +93,21 @@ fn alone(bench: &Bench, name: &str, scenarios: impl Iterator<Item = Scenario>) -
     }
     let core_s = core_s(ClockId::ThreadCPUTime) - begun;
     let (simulated_a_second, failovers_a_second) = (simulated_s / core_s, failovers as f64 / core_s);
-    let rates = format!("{simulated_a_second:.0} simulated s and {failovers_a_second:.0} failovers a second");
-    bench.say(&format!("simulator: {name}: {rates} of one core; {} of {runs} runs broke", broken.len()));
-    let held =
-        if broken.is_empty() { "all held".to_owned() } else { format!("BROKE: {}", broken.join(", ")) };
+    let rates =
+        format!("{simulated_a_second:.0} simulated s and {failovers_a_second:.0} failovers per second");
+    bench.say(&format!(
+        "simulator: {name}: {rates} on one core; {} of {runs} runs violated an invariant",
+        broken.len()
+    ));
+    let held = if broken.is_empty() {
+        "all invariants held".to_owned()
+    } else {
+        format!("VIOLATED: {}", broken.join(", "))
+    };
     let each_ns = core_s * 1e9 / observations as f64;
     let text = format!(
-        "  {name}: {runs} runs, {simulated_s:.0} simulated s, {failovers} failovers, {observations} observations of \
-         {each_ns:.0} ns; {held}\n"
+        "  {name}: {runs} runs, {simulated_s:.0} simulated s, {failovers} failovers, {observations} observations at \
+         {each_ns:.0} ns each; {held}\n"
     );
     let all_held = broken.is_empty();
     let json = json!({
@@ -108,7 +117,8 @@ fn alone(bench: &Bench, name: &str, scenarios: impl Iterator<Item = Scenario>) -
     Alone { json, simulated_a_second, failovers_a_second, text, all_held }
 }
 
-/// Shrinks what breaks with a planted bug, where this build has any, or else the first seed that broke.
+/// Shrinks a scenario that fails with a planted bug, if this build has planted bugs. Otherwise shrinks the first seed that
+/// failed.
 fn shrinking(wrong: &[u64]) -> Option<Measured> {
     let plant = PLANTS_BUILT_IN.then_some(Plant::VotesTwice);
     let planted = |seed| Scenario { planted: plant, ..swarm(seed) };
@@ -122,9 +132,9 @@ fn shrinking(wrong: &[u64]) -> Option<Measured> {
     let (before, after) = (failing.faults.len(), small.faults.len());
     let reached = after <= SHRUNK_MAX && took_s <= SHRINK_MAX_S;
     let planted = plant.map(Plant::name);
-    let with = planted.map_or(String::new(), |plant| format!(" with {plant} planted"));
+    let with = planted.map_or(String::new(), |plant| format!(" with the planted bug {plant}"));
     let text = format!(
-        "shrunk, {}{with}: {after} of {before} faults are left after {took_s:.1} s (at most {SHRUNK_MAX} in \
+        "shrinking {}{with}: {after} of {before} faults remain after {took_s:.1} s (at most {SHRUNK_MAX} in \
          {SHRINK_MAX_S:.0} s: {})",
         failing.name,
         word(reached)
@@ -139,7 +149,7 @@ fn shrinking(wrong: &[u64]) -> Option<Measured> {
 /// Runs the simulator.
 pub(super) fn measure(bench: &Bench) -> anyhow::Result<Measured> {
     let of_ten_minutes = |seed| swarm_lasting(seed, MINUTES * 60_000);
-    bench.say("simulator: on one core");
+    bench.say("simulator: measuring on one core");
     let swarms = alone(bench, "swarm", (0..SWARMS).map(of_ten_minutes));
     let calms = alone(bench, "no fault", (0..CALMS).map(calm));
     let drills = alone(bench, "primary killed", (0..DRILLS).map(drill));
@@ -150,13 +160,13 @@ pub(super) fn measure(bench: &Bench) -> anyhow::Result<Measured> {
     let plan = Plan { seeds: Seeds::Range(0, seeds), threads, twice: Twice::All };
     let begun = core_s(ClockId::ProcessCPUTime);
     let made: Campaign = campaign(plan, of_ten_minutes, |_, _| ControlFlow::Continue(()));
-    // What the clock would say if nobody else were busy.
+    // The wall-clock time that the campaign would take on an otherwise idle machine.
     let each_core_s = (core_s(ClockId::ProcessCPUTime) - begun) / threads as f64;
     let (campaign_s, wrong) = (made.wall_s, made.wrong_seeds());
     let all_s = campaign_s * SEEDS_AIM as f64 / seeds as f64;
-    let times = format!("{campaign_s:.1} s by the clock, {each_core_s:.1} s of each core");
-    bench.say(&format!("simulator: {times}; {} of {seeds} seeds broke", wrong.len()));
-    bench.say("simulator: shrinking what broke");
+    let times = format!("{campaign_s:.1} s elapsed, {each_core_s:.1} s of CPU time per core");
+    bench.say(&format!("simulator: {times}; {} of {seeds} seeds failed", wrong.len()));
+    bench.say("simulator: shrinking a failing scenario");
     let shrinking = shrinking(&wrong);
     let reached = wrong.is_empty()
         && [&swarms, &calms, &drills].iter().all(|a| a.all_held)
@@ -165,15 +175,11 @@ pub(super) fn measure(bench: &Bench) -> anyhow::Result<Measured> {
         && all_s <= CAMPAIGN_MAX_S
         && shrinking.as_ref().is_none_or(|s| s.reached);
 
-    let mut text = "simulator, a second of one core (its own CPU time)\n".to_owned();
+    let mut text = "simulator, per second of CPU time on one core\n".to_owned();
     for (name, rate, aim) in [
         ("simulated s, swarm: 2 to 7 members, every kind of fault", swarms.simulated_a_second, SIMULATED_MIN),
         ("simulated s, 3 members at default settings, no fault", calms.simulated_a_second, SIMULATED_MIN),
-        (
-            "failovers, 3 members, the primary killed again and again",
-            drills.failovers_a_second,
-            FAILOVERS_MIN,
-        ),
+        ("failovers, 3 members, the primary killed repeatedly", drills.failovers_a_second, FAILOVERS_MIN),
     ] {
         text += &format!("{name:<56}{rate:>10.0}   at least {aim:.0}: {}\n", word(rate >= aim));
     }
@@ -185,10 +191,10 @@ pub(super) fn measure(bench: &Bench) -> anyhow::Result<Measured> {
          (at most {CAMPAIGN_MAX_S:.0}: {within})\n"
     );
     text += &match &wrong[..] {
-        [] => "  every seed held, and repeated itself\n".to_owned(),
+        [] => "  every seed passed and was deterministic\n".to_owned(),
         _ => {
             let again = format!("pgfo simulate --seed N --minutes {MINUTES}");
-            format!("  {} seeds BROKE: {wrong:?}: {again}\n", wrong.len())
+            format!("  {} seeds FAILED: {wrong:?}; reproduce with: {again}\n", wrong.len())
         }
     };
     let nothing = "nothing to shrink: build with `--features planted-bugs` to plant a bug";

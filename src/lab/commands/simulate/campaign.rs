@@ -1,5 +1,5 @@
-//! Many seeds on all cores: each in turn to whichever thread is free, up to the last one or until the time is over.
-//! What broke is told in the order of the seeds.
+//! Runs many seeds on all cores. Each free thread takes the next seed, until the last seed or the time limit is reached.
+//! Failures are reported in seed order.
 
 use super::coverage::Coverage;
 use super::marks::{Asked, complaints};
@@ -19,25 +19,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Failing seeds that are told one by one.
+/// The maximum number of failing seeds that are listed individually.
 const TOLD_MAX: usize = 20;
 
-/// Where time bounds a campaign, one seed in so many is run twice.
+/// In a time-limited campaign, one in this many seeds is run twice.
 const TWICE_ONE_IN: u64 = 20;
 
-/// Which seeds.
+/// The seeds to run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Seeds {
-    /// From the first to the one before the second.
+    /// From the first seed up to, but excluding, the second.
     Range(u64, u64),
-    /// From the first on, until the time is over.
+    /// From the given seed until the time is up.
     For(u64, Duration),
 }
 
-/// Which seeds are run twice, to see that a run repeats itself.
+/// The seeds that are run twice, to check that runs are deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Twice {
-    /// None.
+    /// No seed.
     No,
     /// One in [`TWICE_ONE_IN`].
     Some,
@@ -62,7 +62,7 @@ impl Twice {
     }
 }
 
-/// What a campaign is to do.
+/// The parameters of a campaign.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) seeds: Seeds,
@@ -70,16 +70,16 @@ pub(crate) struct Plan {
     pub(crate) twice: Twice,
 }
 
-/// Runs that went wrong in two ways.
+/// The two ways in which a run can fail.
 enum Wrong {
     Broken(Broken),
     Differs(u64, u64),
 }
 
-/// What came of a campaign.
+/// The result of a campaign.
 pub(crate) struct Campaign {
     coverage: Coverage,
-    /// Seeds that went wrong, in order.
+    /// The seeds that failed, in order.
     wrong: Vec<(u64, Wrong)>,
     pub(crate) wall_s: f64,
     seeds: u64,
@@ -99,51 +99,51 @@ impl Campaign {
         }
     }
 
-    /// Returns the seeds that broke an invariant, or did not repeat themselves.
+    /// Returns the seeds that violated an invariant or were not deterministic.
     pub(crate) fn wrong_seeds(&self) -> Vec<u64> {
         self.wrong.iter().map(|(seed, _)| *seed).collect()
     }
 
-    /// Returns the marks that it should have reached, and did not.
+    /// Returns the marks that the campaign should have reached but did not.
     fn missed(&self, asked: Asked) -> Vec<Mark> {
         self.coverage.reached.missed(asked)
     }
 
-    /// Returns how it ends: what never happened was not tested, so a missed mark counts like a broken invariant.
+    /// Returns the exit status. A state that never occurred was not tested, so a missed mark counts like a violated invariant.
     fn exit(&self, asked: Asked) -> Exit {
         if self.wrong.is_empty() && self.missed(asked).is_empty() { Exit::Ok } else { Exit::Degraded }
     }
 }
 
 fn number(text: &str) -> anyhow::Result<u64> {
-    text.parse().with_context(|| format!("{text:?} in --seeds is no number"))
+    text.parse().with_context(|| format!("{text:?} in --seeds is not a number"))
 }
 
-/// Reads `A..B`.
+/// Parses `A..B`.
 pub(super) fn range(text: &str) -> anyhow::Result<(u64, u64)> {
     let (a, b) = text.split_once("..").context("--seeds takes A..B, such as 0..1000")?;
     if b.is_empty() {
         let from = number(a)?;
         let to = from.saturating_add(1_000);
-        bail!("--seeds {from}.. has no last seed: write {from}..{to}, or say for how long: --for 1h");
+        bail!("--seeds {from}.. has no last seed: write {from}..{to}, or set a time limit with --for 1h");
     }
     let (a, b) = (number(a)?, number(b)?);
     if a >= b {
-        bail!("--seeds {a}..{b} is empty: A must be below B");
+        bail!("--seeds {a}..{b} is empty: A must be less than B");
     }
     Ok((a, b))
 }
 
-/// Reads `A..`, for a campaign that time bounds; nothing is `0..`.
+/// Parses `A..` for a time-limited campaign. The default is `0..`.
 fn open_range(text: Option<&str>) -> anyhow::Result<u64> {
     let Some(text) = text else { return Ok(0) };
     number(
         text.strip_suffix("..")
-            .context("with --for, --seeds takes A.., such as 1000..: there is no last one")?,
+            .context("with --for, --seeds takes A.. without a last seed, such as 1000..")?,
     )
 }
 
-/// Runs seeds on some threads; `each` hears of every run, in the order of the seeds, and says whether to go on.
+/// Runs seeds on several threads. `each` is called for every run, in seed order, and decides whether to continue.
 pub(crate) fn campaign(
     plan: Plan,
     scenario_of: impl Fn(u64) -> Scenario + Sync,
@@ -176,7 +176,8 @@ pub(crate) fn campaign(
     campaign
 }
 
-/// Returns what says whether the campaign was told to end: it then tells what it covered. Told again, the process ends.
+/// Returns a flag that is set by SIGINT or SIGTERM. The campaign then stops and reports its coverage. A second signal ends the
+/// process.
 fn interrupted() -> io::Result<Arc<AtomicBool>> {
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -204,14 +205,14 @@ pub(super) fn many(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::R
         |seed| scenario_of(args, seed),
         |scenario, outcome| {
             progress.one_more();
-            // Who waits for hours wants to know at once.
+            // Report a failure immediately, because the campaign may run for hours.
             if let Some(broken) = outcome.broken.as_ref().filter(|_| args.length.is_some()) {
-                progress.say(&format!("{} broke: {}", broken.id, again(args, scenario.seed)));
+                progress.say(&format!("{} was violated: {}", broken.id, again(args, scenario.seed)));
             }
             if args.json {
                 told = writeln!(out, "{}", json(scenario, outcome, &again(args, scenario.seed)));
             }
-            // Nobody reads any more, or nothing can be written: no need to go on.
+            // Stop if the reader has closed the pipe or the output cannot be written.
             let ends = told.is_err() || out.is_closed() || interrupted.load(Ordering::Relaxed);
             if ends { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         },
@@ -233,7 +234,7 @@ pub(super) fn many(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::R
     Ok(made.exit(asked))
 }
 
-/// Tells how the first seed that went wrong ended; the last line is the command that reproduces it.
+/// Prints the end of the first failing seed's run. The last line is the command that reproduces it.
 fn tell_again(scenario: &Scenario, wrong: &Wrong, reproduce: &str, out: &mut impl Write) -> io::Result<()> {
     match wrong {
         Wrong::Broken(_) => {
@@ -268,7 +269,8 @@ fn tell(made: &Campaign, plan: Plan, out: &mut impl Write) -> io::Result<()> {
     let runs = 1.0 + made.twice as f64 / made.seeds.max(1) as f64;
     writeln!(
         out,
-        "{} of {} seeds held{}; {} simulated s and {}{} in {:.1} s on {} threads: {} simulated s and {:.0} failovers a second",
+        "{} of {} seeds passed{}; {} simulated s and {}{} in {:.1} s on {} threads: {} simulated s and {:.0} \
+         failovers per second",
         made.seeds - made.wrong.len() as u64,
         made.seeds,
         plan.twice.words(),
@@ -315,7 +317,7 @@ mod tests {
     fn a_seed_that_broke_is_told_with_its_last_events_and_the_command() {
         let fault = Fault::StopPostgres { member: MemberId(0), for_ms: 100 };
         let faults = vec![TimedFault { at_ms: 29_900, fault }];
-        // Nobody can have taken over yet.
+        // No member can have taken over by this time.
         let cut_short =
             |seed| Scenario { seed, faults: faults.clone(), end_at_ms: 30_005, ..Scenario::default() };
         let plan = Plan { seeds: Seeds::Range(7, 8), threads: 1, twice: Twice::No };
@@ -324,7 +326,7 @@ mod tests {
         let mut out = Vec::new();
         tell_again(&cut_short(*seed), wrong, "pgfo simulate --seed 7", &mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
-        assert!(text.contains("everything is mended") && text.contains("V1 broke at"), "{text}");
+        assert!(text.contains("all remaining faults end") && text.contains("V1 was violated at"), "{text}");
         assert_eq!(text.lines().last(), Some("pgfo simulate --seed 7"));
     }
 
@@ -342,7 +344,7 @@ mod tests {
         assert!(made.wrong_seeds().is_empty());
         let missed = made.missed(Asked::Likely);
         assert!(missed.contains(&Mark::VetoedInPreVote), "{missed:?}");
-        assert!(!missed.contains(&Mark::VoteSplit), "too rare to be asked of 200 seeds: {missed:?}");
+        assert!(!missed.contains(&Mark::VoteSplit), "too rare to be expected in 200 seeds: {missed:?}");
         assert_eq!(made.exit(Asked::Likely), Exit::Degraded);
         assert_eq!(made.exit(Asked::None), Exit::Ok);
         let lines = complaints(&missed, made.seeds);

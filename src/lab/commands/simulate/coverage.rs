@@ -1,5 +1,5 @@
-//! What a campaign covered: how many clusters of which size met which faults, and which rare states were
-//! reached.
+//! The coverage of a campaign: the number of clusters of each size, the faults that were injected, and the rare states that
+//! were reached.
 
 use super::marks::Reached;
 use crate::simulator::{Outcome, Scenario};
@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 /// Counts over all runs of a campaign.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Coverage {
-    /// Runs by size: members with PostgreSQL, witnesses.
+    /// The number of runs by cluster size: data members, then witnesses.
     sizes: BTreeMap<(usize, usize), u64>,
     faults: BTreeMap<&'static str, u64>,
-    /// Runs in which liveness was promised at the end, and so was checked.
+    /// The number of runs in which liveness was guaranteed at the end, and was therefore checked.
     live: u64,
     /// Simulated nanoseconds.
     simulated_ns: u128,
@@ -23,7 +23,7 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    /// Adds a run. Of a run that was made twice, one counts.
+    /// Adds a run. A run that was repeated counts once.
     pub(super) fn add(&mut self, scenario: &Scenario, outcome: &Outcome) {
         let witnesses = scenario.members.iter().filter(|m| m.witness).count();
         *self.sizes.entry((scenario.members.len() - witnesses, witnesses)).or_default() += 1;
@@ -42,7 +42,7 @@ impl Coverage {
         self.simulated_ns as f64 / 1e9
     }
 
-    /// Returns the coverage in words, a line each.
+    /// Returns the coverage as lines of text.
     pub(super) fn lines(&self) -> Vec<String> {
         let list = |pairs: Vec<String>| pairs.join(", ");
         let sizes = self.sizes.iter().map(|((data, witnesses), n)| match witnesses {
@@ -56,14 +56,14 @@ impl Coverage {
             format!("clusters by size (data+witnesses): {}", list(sizes.collect())),
             format!("faults: {}", list(faults.collect())),
             format!(
-                "decided on: {} observations; liveness promised, and checked, in {}",
+                "observations processed: {}; runs in which liveness was checked: {}",
                 grouped(self.batches),
                 grouped(self.live)
             ),
         ]
     }
 
-    /// Returns the coverage for machines.
+    /// Returns the coverage as JSON.
     pub(super) fn json(&self) -> serde_json::Value {
         let sizes: BTreeMap<String, u64> =
             self.sizes.iter().map(|((data, witnesses), n)| (format!("{data}+{witnesses}"), *n)).collect();

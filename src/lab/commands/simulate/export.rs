@@ -1,5 +1,5 @@
-//! Writes the logs of a simulated cluster as the daemons of a real one would have: one directory a
-//! member, in the store's own format. It must never write into a log that is there already.
+//! Writes the event logs of a simulated cluster as real daemons would: one directory per member, in the store's own format.
+//! This module must never write to an existing log.
 
 use crate::events::{Event, Record};
 use crate::lab::commands::append;
@@ -8,16 +8,17 @@ use crate::simulator::World;
 use anyhow::{Context, bail};
 use std::path::Path;
 
-/// Writes every member's log below `dir`, and returns where they are.
+/// Writes every member's log below `dir`.
 ///
-/// What a crash took is not in them, as it would not be on a disk: each holds its flushed records and what
-/// was kept, restart after restart. A log that was lost begins anew, with the incarnation that came then. Those that the
-/// operator moved away lie beside it, as `node2.before-1` and so on.
+/// As on a real disk, records lost in a crash are missing. Each log holds its flushed records and the unflushed ones that
+/// survived, across all restarts. A lost log starts again with its new incarnation. Logs that the operator moved away are
+/// written next to it, as `node2.before-1` and so on.
 pub(super) fn write_logs(world: &World, dir: &Path) -> anyhow::Result<()> {
     for node in &world.nodes {
         let name = node.settings.name(node.id);
         let write = |log: String, records: &[Record]| {
-            write_log(&dir.join(log), records).with_context(|| format!("the log of {name} can't be written"))
+            write_log(&dir.join(log), records)
+                .with_context(|| format!("could not write the event log of {name}"))
         };
         write(name.to_owned(), &node.log.records)?;
         for (at, records) in node.log.moved_away.iter().enumerate() {
@@ -28,10 +29,10 @@ pub(super) fn write_logs(world: &World, dir: &Path) -> anyhow::Result<()> {
 }
 
 fn write_log(dir: &Path, records: &[Record]) -> anyhow::Result<()> {
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("could not create directory {}", dir.display()))?;
     let opened = EventLog::<Event>::open(dir, LogOptions::default())?;
     if opened.condition != Condition::Fresh {
-        bail!("{} holds a log already: give --out a directory that is empty or new", dir.display());
+        bail!("{} already contains an event log: use an empty or new directory for --out", dir.display());
     }
     let mut last = None;
     for batch in records.chunk_by(|_, next| next.cause.is_some()) {

@@ -1,29 +1,29 @@
-//! The marks that a campaign reached, and those that it should have. It runs nothing.
+//! Tracks the marks that a campaign reached and those that it should have reached. This module runs nothing.
 
 use crate::simulator::{Mark, Marks};
 use comfy_table::{Table, presets};
 use std::collections::BTreeMap;
 
-/// So often a mark would be reached in a campaign that is long enough to ask for it. That it is missed all the
-/// same has a chance of e^-25; were it three times rarer than measured, e^-8.
+/// A mark is required once a campaign is expected to reach it this many times. The probability of missing it anyway is e^-25,
+/// or e^-8 if the mark is three times rarer than measured.
 const EXPECTED: u64 = 25;
 
-/// Scenarios of fewer minutes have fewer faults than those the rarities were measured on.
+/// Shorter scenarios have fewer faults than those on which the marks' frequencies were measured.
 const MINUTES_MIN: u64 = 7;
 
-/// Which marks a campaign has to reach.
+/// The marks that a campaign must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
-    /// Those that so many seeds can't miss by chance.
+    /// The marks that this many seeds cannot miss by chance.
     Likely,
-    /// All that the swarm reaches.
+    /// All marks that swarm scenarios can reach.
     All,
-    /// None: its scenarios are shorter than those the rarities were measured on.
+    /// No marks, because the scenarios are shorter than those on which the frequencies were measured.
     None,
 }
 
 impl Asked {
-    /// Returns what the command line asks for.
+    /// Returns the requirement that the command line selects.
     pub(super) fn of(all: bool, minutes: Option<u64>) -> Self {
         match minutes {
             _ if all => Self::All,
@@ -41,7 +41,7 @@ impl Asked {
     }
 }
 
-/// How many seeds reached which mark, and the first that did.
+/// For each mark, the number of seeds that reached it and the first such seed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reached {
     seeds: u64,
@@ -63,22 +63,16 @@ impl Reached {
         Mark::ALL.iter().map(move |mark| (*mark, count(mark).0, count(mark).1))
     }
 
-    /// Returns the marks that were never reached, though the campaign should have.
+    /// Returns the marks that the campaign should have reached but did not.
     pub(super) fn missed(&self, asked: Asked) -> Vec<Mark> {
         let missed = |mark: &Mark| !self.counts.contains_key(mark) && asked.asks(*mark, self.seeds);
         Mark::ALL.iter().copied().filter(missed).collect()
     }
 
-    /// Returns a table for people.
+    /// Returns the counts as a table.
     pub(super) fn table(&self) -> Table {
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING).set_header([
-            "mark",
-            "rule",
-            "seeds",
-            "first",
-            "what was reached",
-        ]);
+        table.load_preset(presets::NOTHING).set_header(["mark", "rule", "seeds", "first", "description"]);
         for (mark, seeds, first) in self.all() {
             let first = first.map_or("-".to_owned(), |seed| seed.to_string());
             table.add_row([mark.name(), mark.rule(), &seeds.to_string(), &first, mark.says()]);
@@ -86,7 +80,7 @@ impl Reached {
         table
     }
 
-    /// Returns the counts for machines.
+    /// Returns the counts as JSON.
     pub(super) fn json(&self, asked: Asked) -> serde_json::Value {
         let row = |(mark, seeds, first): (Mark, u64, Option<u64>)| {
             serde_json::json!({
@@ -102,19 +96,19 @@ impl Reached {
     }
 }
 
-/// Returns the lines that tell which marks were missed.
+/// Returns one line of text for each missed mark.
 pub(super) fn complaints(missed: &[Mark], seeds: u64) -> Vec<String> {
     let line = |mark: &Mark| {
         let (name, rule, one_in) = (mark.name(), mark.rule(), mark.one_in().unwrap_or_default());
         format!(
-            "mark {name} ({rule}) was not reached in {seeds} seeds, but one in {one_in} should: {}",
+            "mark {name} ({rule}) was not reached in {seeds} seeds, although one seed in {one_in} should reach it: {}",
             mark.says()
         )
     };
     missed.iter().map(line).collect()
 }
 
-/// Returns a run's marks by name.
+/// Returns the names of a run's marks.
 pub(super) fn names(marks: Marks) -> Vec<&'static str> {
     marks.iter().map(Mark::name).collect()
 }

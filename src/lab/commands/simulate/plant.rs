@@ -1,5 +1,5 @@
-//! `pgfo simulate --plant`: shows that the checks can fail. Each planted bug is run over seeds until an
-//! invariant breaks that holds on the same seed without it.
+//! `pgfo simulate --plant`: shows that the checks can fail. Each planted bug is run with one seed after another, until it
+//! violates an invariant that holds for the same seed without the bug.
 
 use super::campaign::range;
 use super::{SimulateArgs, scenario_of};
@@ -12,10 +12,10 @@ use anyhow::bail;
 use comfy_table::{Table, presets};
 use std::io::{self, Write};
 
-/// Within so many seeds every planted bug must be caught.
+/// Every planted bug must be caught within this range of seeds.
 const SEEDS: (u64, u64) = (0, 1_000);
 
-/// So much of what an invariant says fits beside the other columns; `--json` tells all of it.
+/// The length of a violation's description that fits next to the other columns. `--json` prints the full text.
 const HOW_CHARS_MAX: usize = 100;
 
 /// How one bug was caught.
@@ -24,31 +24,31 @@ struct Caught {
     broken: Broken,
 }
 
-/// Returns one planted bug.
+/// Returns the single planted bug with this name.
 pub(super) fn named(name: &str) -> anyhow::Result<Plant> {
     match of(name)?[..] {
         [plant] => Ok(plant),
-        _ => bail!("one scenario is rehearsed with one planted bug: name it instead of {name}"),
+        _ => bail!("a single scenario can only run with one planted bug: specify its name instead of {name}"),
     }
 }
 
 fn of(name: &str) -> anyhow::Result<Vec<Plant>> {
     if !PLANTS_BUILT_IN {
-        bail!("this build knows no planted bugs: build pgfo with `--features planted-bugs`");
+        bail!("this build has no planted bugs: build pgfo with `--features planted-bugs`");
     }
     let plants: Vec<Plant> =
         Plant::ALL.iter().copied().filter(|p| name == "all" || p.name() == name).collect();
     if plants.is_empty() {
         let names: Vec<&str> = Plant::ALL.iter().map(|p| p.name()).collect();
-        bail!("no planted bug is called {name}; there are: all, {}", names.join(", "));
+        bail!("unknown planted bug {name}; valid names: all, {}", names.join(", "));
     }
     Ok(plants)
 }
 
-/// Runs the command: [`Exit::Ok`] if every planted bug was caught, [`Exit::Degraded`] if one was not.
+/// Runs the command. Returns [`Exit::Ok`] if every planted bug was caught, and [`Exit::Degraded`] otherwise.
 ///
 /// # Errors
-/// An unknown name, a range that can't be read, a build without planted bugs.
+/// Returns an error if the name is unknown, the range is invalid, or the build has no planted bugs.
 pub(super) fn run(args: &SimulateArgs, name: &str, out: &mut Pipe<impl Write>) -> anyhow::Result<Exit> {
     let plants = of(name)?;
     let seeds = match (&args.seeds, args.seed) {
@@ -64,7 +64,7 @@ pub(super) fn run(args: &SimulateArgs, name: &str, out: &mut Pipe<impl Write>) -
     Ok(if results.iter().all(Option::is_some) { Exit::Ok } else { Exit::Degraded })
 }
 
-/// The first seed on which the bug breaks an invariant, while without it the seed holds.
+/// Returns the first seed that violates an invariant with the bug, and passes without it.
 fn catch(args: &SimulateArgs, plant: Plant, (from, to): (u64, u64)) -> Option<Caught> {
     (from..to).find_map(|seed| {
         let sound = scenario_of(args, seed);
@@ -95,11 +95,11 @@ fn tell(
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(["planted bug", "rule", "seed", "caught by", "how"]);
+    table.load_preset(presets::NOTHING).set_header(["planted bug", "rule", "seed", "caught by", "violation"]);
     for (plant, caught) in plants.iter().zip(results) {
         let (seed, id, how) = match caught {
             Some(c) => (c.seed.to_string(), c.broken.id, shortened(&c.broken.how)),
-            None => ("-".to_owned(), "not caught", format!("what it does: {}", plant.says())),
+            None => ("-".to_owned(), "not caught", format!("effect of the bug: {}", plant.says())),
         };
         table.add_row([plant.name(), plant.rule(), &seed, id, &how]);
     }

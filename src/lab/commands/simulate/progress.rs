@@ -1,18 +1,18 @@
-//! How far a campaign has come, on a terminal only.
+//! Shows the progress of a campaign, on a terminal only.
 
 use super::campaign::Seeds;
 use crate::lab::commands::bar;
 use indicatif::ProgressBar;
 use std::time::Instant;
 
-/// The bar: of seeds, or of seconds where time bounds the campaign.
+/// A progress bar that counts seeds, or seconds for a time-limited campaign.
 pub(super) struct Progress {
     bar: ProgressBar,
     since: Option<Instant>,
 }
 
 impl Progress {
-    /// Makes the bar of some seeds.
+    /// Creates the bar for these seeds.
     pub(super) fn of(seeds: Seeds) -> Self {
         let (length, since, template) = match seeds {
             Seeds::Range(from, to) => {
@@ -25,7 +25,7 @@ impl Progress {
         Self { bar: bar(length, template), since }
     }
 
-    /// One more seed was run.
+    /// Records that one more seed has run.
     pub(super) fn one_more(&self) {
         match self.since {
             None => self.bar.inc(1),
@@ -33,12 +33,12 @@ impl Progress {
         }
     }
 
-    /// Tells something on standard error, above the bar if there is one.
+    /// Prints a line to standard error, above the bar if there is one.
     pub(super) fn say(&self, line: &str) {
         self.bar.suspend(|| anstream::eprintln!("{line}"));
     }
 
-    /// The campaign is over.
+    /// Removes the bar at the end of the campaign.
     pub(super) fn clear(&self) {
         self.bar.finish_and_clear();
     }

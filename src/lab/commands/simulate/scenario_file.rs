@@ -1,5 +1,5 @@
-//! Owns the reading of a scenario file, and what a person is told about one that is none: where, what, and what was
-//! meant. It must never run one.
+//! Reads a scenario file. For an invalid file, it reports the location, the problem and the likely correction. This module must
+//! never run a scenario.
 
 use crate::lab::scenario_check::{ScenarioFinding, check};
 use crate::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
@@ -9,26 +9,26 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::path::Path;
 
-/// What is told of one file: nobody reads further at once.
+/// The maximum number of errors reported for one file.
 const TOLD_MAX: usize = 20;
 
-/// Reads a file; with it, what is doubtful in it.
+/// Reads a scenario file, and returns the scenario with its warnings.
 ///
 /// # Errors
-/// It can't be read, is no scenario, or one that can't be played or would show nothing.
+/// Returns an error if the file cannot be read or is not a scenario, or if the scenario cannot be run or would test nothing.
 pub(super) fn read(path: &Path) -> anyhow::Result<(Scenario, Vec<ScenarioFinding>)> {
     let bytes =
-        std::fs::read(path).with_context(|| format!("cannot read the scenario {}", path.display()))?;
-    let text = decode(&bytes).with_context(|| format!("{} is not a scenario", path.display()))?;
+        std::fs::read(path).with_context(|| format!("could not read the scenario {}", path.display()))?;
+    let text = decode(&bytes).with_context(|| format!("{} is not a valid scenario", path.display()))?;
     let scenario = match parse(&text) {
         Ok(scenario) => scenario,
-        Err(found) => bail!("{} is not a scenario{}", path.display(), list(&found)),
+        Err(found) => bail!("{} is not a valid scenario{}", path.display(), list(&found)),
     };
     match check(&scenario) {
         Ok(doubts) => Ok((scenario, doubts)),
         Err(found) => {
             let found: Vec<String> = found.iter().map(ToString::to_string).collect();
-            bail!("{} can't be rehearsed{}", path.display(), list(&found))
+            bail!("{} cannot be simulated{}", path.display(), list(&found))
         }
     }
 }
@@ -40,7 +40,7 @@ fn list(found: &[String]) -> String {
 }
 
 fn parse(text: &str) -> Result<Scenario, Vec<String>> {
-    // serde takes a list for an object whose keys are left out.
+    // serde also accepts an array in place of an object, so check for the brace.
     let whole = match serde_json::from_str::<Scenario>(text) {
         Ok(scenario) if text.trim_start().starts_with('{') => return Ok(scenario),
         Ok(_) => String::new(),
@@ -49,10 +49,10 @@ fn parse(text: &str) -> Result<Scenario, Vec<String>> {
     let found = match serde_json::from_str::<Value>(text) {
         Err(error) => {
             let remedy = match odd_in_line(text, error.line()) {
-                Some(found) => format!("{found} is in that line: write {} instead", found.instead),
+                Some(found) => format!("that line contains {found}: write {} instead", found.instead),
                 None => "correct that line".to_owned(),
             };
-            vec![format!("not JSON: {error}; {remedy}")]
+            vec![format!("invalid JSON: {error}; {remedy}")]
         }
         Ok(Value::Object(scenario)) => {
             let mut found = Vec::new();
@@ -62,10 +62,13 @@ fn parse(text: &str) -> Result<Scenario, Vec<String>> {
             found
         }
         Ok(_) => {
-            vec!["it is no JSON object; `pgfo simulate --seed 6 --print-scenario` prints one".to_owned()]
+            vec![
+                "the file is not a JSON object; `pgfo simulate --seed 6 --print-scenario` prints an example"
+                    .to_owned(),
+            ]
         }
     };
-    // A key that is written twice is none of what is looked for above.
+    // The checks above do not find a duplicate key, so fall back to serde's error.
     Err(if found.is_empty() { vec![whole] } else { found })
 }
 
@@ -86,10 +89,10 @@ fn top(key: &str, value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// An object all of whose keys may be left out.
+/// Checks an object in which all keys are optional.
 fn keys<T: DeserializeOwned>(place: &str, value: &Value, example: &str, found: &mut Vec<String>) {
     let Value::Object(map) = value else {
-        return found.push(format!("{place}: it is no object; write one, such as {example}"));
+        return found.push(format!("{place}: expected an object, such as {example}"));
     };
     for (key, value) in map {
         look::<T>(&format!("{place}.{key}"), key, &one(key, value), found);
@@ -99,7 +102,7 @@ fn keys<T: DeserializeOwned>(place: &str, value: &Value, example: &str, found: &
 fn timed_fault(place: &str, value: &Value, found: &mut Vec<String>) {
     let Value::Object(map) = value else {
         let example = "{\"at_ms\": 20000, \"fault\": {\"KillPostgres\": {\"member\": 0}}}";
-        return found.push(format!("{place}: it is no object; write one, such as {example}"));
+        return found.push(format!("{place}: expected an object, such as {example}"));
     };
     for (key, value) in map {
         let path = format!("{place}.{key}");
@@ -108,9 +111,9 @@ fn timed_fault(place: &str, value: &Value, found: &mut Vec<String>) {
             _ => look::<TimedFault>(&path, key, &one(key, value), found),
         }
     }
-    for (key, what) in [("at_ms", "when it begins, in milliseconds"), ("fault", "what strikes")] {
+    for (key, what) in [("at_ms", "the start time in milliseconds"), ("fault", "the fault to inject")] {
         if !map.contains_key(key) {
-            found.push(format!("{place}: no \"{key}\"; add it: {what}"));
+            found.push(format!("{place}: missing key \"{key}\" ({what})"));
         }
     }
 }
@@ -123,15 +126,15 @@ fn fault(place: &str, value: &Value, found: &mut Vec<String>) {
             None => return,
         },
         _ => {
-            let remedy = "write one kind, such as {\"KillPostgres\": {\"member\": 0}}";
-            return found.push(format!("{place}: it is not one kind of fault; {remedy}"));
+            let remedy = "for example, {\"KillPostgres\": {\"member\": 0}}";
+            return found.push(format!("{place}: expected exactly one kind of fault; {remedy}"));
         }
     };
     let Some((_, fields)) = Fault::KINDS.iter().find(|(known, _)| known == kind) else {
         return look::<Fault>(place, kind, &Value::String(kind.clone()), found);
     };
     if fields.is_empty() {
-        found.extend(body.map(|_| format!("{place}: {kind} takes nothing; write \"{kind}\"")));
+        found.extend(body.map(|_| format!("{place}: {kind} takes no parameters; write \"{kind}\"")));
         return;
     }
     let example = || {
@@ -149,7 +152,7 @@ fn fault(place: &str, value: &Value, found: &mut Vec<String>) {
         }
     }
     for field in fields.iter().filter(|f| !body.contains_key(**f)) {
-        found.push(format!("{place}.{kind}: no \"{field}\"; write {}", example()));
+        found.push(format!("{place}.{kind}: missing key \"{field}\"; write {}", example()));
     }
 }
 
@@ -157,33 +160,33 @@ fn one(key: &str, value: &Value) -> Value {
     Value::Object(Map::from_iter([(key.to_owned(), value.clone())]))
 }
 
-/// Tells why a value is no `T`; what it lacks besides is told of the whole.
+/// Reports why a value is not a `T`. Missing fields are reported separately, for the whole object.
 fn look<T: DeserializeOwned>(place: &str, word: &str, value: &Value, found: &mut Vec<String>) {
     let why = T::deserialize(value).err().map(|error| error.to_string());
     found.extend(why.filter(|why| !why.starts_with("missing field")).map(|why| say(place, word, &why)));
 }
 
-/// One line about a place, of what serde says: what was meant, where a word is unknown.
+/// Converts a serde error into one line about a location. For an unknown key or value, the line suggests a correction.
 fn say(place: &str, word: &str, why: &str) -> String {
     if !why.starts_with("unknown ") {
         return format!("{place}: {why}");
     }
     let names = quoted(why);
     let (unknown, known) = names.split_first().map_or((word, &[][..]), |(u, known)| (u.as_str(), known));
-    let what = if why.starts_with("unknown field") { "key" } else { "word" };
+    let what = if why.starts_with("unknown field") { "key" } else { "value" };
     let remedy = match nearest(unknown, known) {
         Some(meant) => format!("did you mean `{meant}`?"),
-        None => format!("known here: {}", known.join(", ")),
+        None => format!("expected one of: {}", known.join(", ")),
     };
     format!("{place}: unknown {what} `{unknown}`; {remedy}")
 }
 
-/// The names between backticks.
+/// Returns the names between backticks.
 fn quoted(why: &str) -> Vec<String> {
     why.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// What was meant, however it is capitalised and with or without underscores.
+/// Returns the closest known name, ignoring case and underscores.
 fn nearest<'a>(word: &str, known: &'a [String]) -> Option<&'a str> {
     let plain = |word: &str| word.to_ascii_lowercase().replace(['_', '-', ' '], "");
     let plainly: Vec<String> = known.iter().map(|k| plain(k)).collect();
@@ -205,17 +208,20 @@ mod tests {
     #[test]
     fn what_was_meant_is_told_at_its_place() {
         let kind = r#"{"faults": [{"at_ms": 1, "fault": "KillPrimary"}, {"at_ms": 1, "fault": {"KilPostgres": {"member": 0}}}]}"#;
-        assert_eq!(told(kind), "faults[1].fault: unknown word `KilPostgres`; did you mean `KillPostgres`?");
+        assert_eq!(told(kind), "faults[1].fault: unknown value `KilPostgres`; did you mean `KillPostgres`?");
         let key =
             r#"{"faults": [{"at_ms": 1, "fault": {"Split": {"group": [0], "other": [1], "for_ms": 1}}}]}"#;
         let said = told(key);
         assert!(
             said.starts_with(
-                "faults[0].fault.Split.group: unknown key `group`; known here: one, other, for_ms"
+                "faults[0].fault.Split.group: unknown key `group`; expected one of: one, other, for_ms"
             ),
             "{said}"
         );
-        assert!(said.contains("faults[0].fault.Split: no \"one\"; write {\"Split\": {\"one\": …"), "{said}");
+        assert!(
+            said.contains("faults[0].fault.Split: missing key \"one\"; write {\"Split\": {\"one\": …"),
+            "{said}"
+        );
         assert_eq!(
             told(r#"{"timings": {"heartbeat": 5}}"#),
             "timings.heartbeat: unknown key `heartbeat`; did you mean `heartbeat_ms`?"
@@ -228,7 +234,7 @@ mod tests {
         let word = r#"{"faults": [{"at_ms": 1, "fault": {"Promotion": {"member": 0, "fault": "vetoed", "for_ms": 1}}}]}"#;
         assert_eq!(
             told(word),
-            "faults[0].fault.Promotion.fault: unknown word `vetoed`; did you mean `Vetoed`?"
+            "faults[0].fault.Promotion.fault: unknown value `vetoed`; did you mean `Vetoed`?"
         );
         let nested =
             r#"{"faults": [{"at_ms": 1, "fault": {"Retime": {"member": 0, "timings": {"leas_ms": 1}}}}]}"#;
@@ -244,12 +250,12 @@ mod tests {
         let said = "faults[0].fault: KillDaemon takes member, for_ms; write {\"KillDaemon\": {\"member\": …, \"for_ms\": …}}";
         assert_eq!(told(text), said);
         let alone = told(r#"{"faults": [{"at_ms": 1, "fault": {"KillPrimary": {"member": 0}}}]}"#);
-        assert_eq!(alone, "faults[0].fault: KillPrimary takes nothing; write \"KillPrimary\"");
-        assert!(told(r#"{"faults": ["KillPrimary"]}"#).starts_with("faults[0]: it is no object; write one"));
+        assert_eq!(alone, "faults[0].fault: KillPrimary takes no parameters; write \"KillPrimary\"");
+        assert!(told(r#"{"faults": ["KillPrimary"]}"#).starts_with("faults[0]: expected an object, such as"));
         let said = told(r#"{"faults": [{"fault": "KillPrimary"}, {"at_ms": "1s"}]}"#);
-        assert!(said.contains("faults[0]: no \"at_ms\""), "{said}");
+        assert!(said.contains("faults[0]: missing key \"at_ms\""), "{said}");
         assert!(said.contains("faults[1].at_ms: invalid type: string"), "{said}");
-        assert!(said.contains("faults[1]: no \"fault\""), "{said}");
+        assert!(said.contains("faults[1]: missing key \"fault\""), "{said}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Owns what one run says to people: who takes part, what happened, how it ended. It runs nothing.
+//! Prints the report of one run: the members, the events and the result. This module runs nothing.
 
 use crate::cli::replay::text::{BAD, BOLD, DIM, WARNING};
 use crate::events::MemberId;
@@ -8,15 +8,15 @@ use anstyle::Style;
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// Lines shown before what broke an invariant.
+/// The number of lines shown before an invariant violation.
 const LAST_LINES: usize = 40;
 
-/// What a scenario is called.
+/// Returns the display name of a scenario.
 pub(super) fn title(scenario: &Scenario) -> &str {
     if scenario.name.is_empty() { "the scenario" } else { &scenario.name }
 }
 
-/// Tells a run: all of it, or its end where an invariant broke.
+/// Prints a run: all events if `all` is set, or else the last events if an invariant was violated.
 pub(super) fn run(
     scenario: &Scenario,
     (outcome, world): &(Outcome, World),
@@ -29,7 +29,11 @@ pub(super) fn run(
         let from = if all { 0 } else { told.len().saturating_sub(LAST_LINES) };
         members(scenario, out)?;
         if from > 0 {
-            writeln!(out, "{DIM}the last {LAST_LINES} of {} lines; --story tells all{DIM:#}", told.len())?;
+            writeln!(
+                out,
+                "{DIM}the last {LAST_LINES} of {} lines; --story prints all lines{DIM:#}",
+                told.len()
+            )?;
         }
         for line in told.iter().skip(from) {
             tell(scenario, line, out)?;
@@ -39,7 +43,7 @@ pub(super) fn run(
     match &outcome.broken {
         None => writeln!(
             out,
-            "{}: all held; {}; {} in {end_s:.0} simulated s, {} simulated s a second, trace {:016x}",
+            "{}: all invariants held; {}; {} in {end_s:.0} simulated s, {} simulated s per second, trace {:016x}",
             title(scenario),
             end(world, outcome.live),
             promotions(outcome.promotions),
@@ -49,43 +53,43 @@ pub(super) fn run(
         Some(b) => {
             let how = named(&b.how, &scenario.settings(MemberId(0)));
             let at_s = b.at.0 as f64 / 1e9;
-            writeln!(out, "{} then", leads(world))?;
-            writeln!(out, "{}: {BAD}{} broke at {at_s:.3} s{BAD:#}: {how}", title(scenario), b.id)?;
-            writeln!(out, "{} says: {}", b.id, b.says)
+            writeln!(out, "{} at this point", leads(world))?;
+            writeln!(out, "{}: {BAD}{} was violated at {at_s:.3} s{BAD:#}: {how}", title(scenario), b.id)?;
+            writeln!(out, "invariant {}: {}", b.id, b.says)
         }
     }
 }
 
-/// How a run ended in which all held: also why that may be so without a primary.
+/// Describes the end of a run in which all invariants held. If there is no primary, it explains why that is not a violation.
 fn end(world: &World, live: bool) -> String {
     let leads = leads(world);
     if live || !world.writers().is_empty() {
         return format!("{leads} at the end");
     }
     let why = match world.scenario.live {
-        true => "too few registered voters are left, or nobody who can be promoted",
-        false => "the scenario says so",
+        true => "too few registered voters remain, or no member can be promoted",
+        false => "the scenario disables the liveness check",
     };
-    format!("{leads} at the end, and none was promised ({why})")
+    format!("{leads} at the end, and none was required ({why})")
 }
 
-/// `1 promotion`
+/// Formats a count such as `1 promotion`.
 pub(super) fn promotions(number: u64) -> String {
     if number == 1 { "1 promotion".to_owned() } else { format!("{} promotions", grouped(number)) }
 }
 
-/// Whose PostgreSQL accepts writes.
+/// Describes which members' PostgreSQL accepts writes.
 fn leads(world: &World) -> String {
     let settings = world.scenario.settings(MemberId(0));
     let writers: Vec<&str> = world.writers().into_iter().map(|id| settings.name(id)).collect();
     match writers[..] {
-        [] => "nobody leads".to_owned(),
-        [one] => format!("{one} leads"),
+        [] => "there is no primary".to_owned(),
+        [one] => format!("{one} is the primary"),
         _ => format!("{} accept writes", writers.join(" and ")),
     }
 }
 
-/// `members: 0 is node1, the primary; 1 is node2; 2 is witness3`
+/// Prints a line such as `members: 0 is node1, the primary; 1 is node2; 2 is witness3`.
 fn members(scenario: &Scenario, out: &mut impl Write) -> io::Result<()> {
     let settings = scenario.settings(MemberId(0));
     let of = |id: MemberId| {
@@ -96,7 +100,7 @@ fn members(scenario: &Scenario, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{DIM}members: {}; times in seconds{DIM:#}", members.join("; "))
 }
 
-/// A line of the story for machines.
+/// Returns one line of the story as JSON.
 pub(super) fn json(scenario: &Scenario, told: &Told) -> serde_json::Value {
     let settings = scenario.settings(MemberId(0));
     serde_json::json!({

@@ -1,5 +1,5 @@
-//! Owns what passed by itself in logs: hosts that stood still, connections that were lost and came back, a PostgreSQL that
-//! was slow to answer. It must never count a failure for good among them, nor the same twice.
+//! Finds transient faults in event logs: stalled hosts, connections that were lost and restored, and slow responses from
+//! PostgreSQL. This module must never count a permanent failure as transient, or count one fault twice.
 
 use crate::analysis::incidents::{Gathered, Still, stills};
 use crate::detection::What;
@@ -9,33 +9,33 @@ use pgfo_replay::Seq;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// An answer that takes longer is slow.
+/// A response that takes longer than this is slow.
 const SLOW_NANOS: i64 = 100_000_000;
-/// Connections that are lost within this time are lost for one reason.
+/// Connections that are lost within this time have the same cause.
 const TOGETHER_NANOS: i64 = 2_000_000_000;
-/// Who stood still notices only afterwards that its connections are gone.
+/// A stalled member may notice only this long after the stall that its connections are gone.
 const AFTER_NANOS: i64 = 2_000_000_000;
 
-/// All that was found.
+/// All transient faults that were found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found {
-    /// How long a time these logs tell of, milliseconds.
+    /// The period that the logs cover, in milliseconds.
     pub(super) length_ms: u64,
     pub(super) passing: Vec<Passing>,
 }
 
-/// How often something passed by itself, and for how long.
+/// How often one kind of transient fault occurred, and for how long.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Kind {
     what: &'static str,
     times: usize,
-    /// For how long: the median, milliseconds.
+    /// The median duration, in milliseconds.
     median_ms: u64,
     longest_ms: u64,
 }
 
 impl Found {
-    /// Looks through all logs of a cluster.
+    /// Searches all logs of a cluster.
     pub(super) fn of(logs: &[Gathered]) -> Self {
         let times = logs.iter().flat_map(|log| [log.begin(), log.end()].into_iter().flatten());
         let (begin, end) = times.fold((i64::MAX, i64::MIN), |(a, b), at| (a.min(at), b.max(at)));
@@ -49,12 +49,12 @@ impl Found {
         Self { length_ms: millis(begin, end), passing }
     }
 
-    /// Returns the mean time between two of them, milliseconds; 0: there were none.
+    /// Returns the mean time between two transient faults in milliseconds, or 0 if there were none.
     pub(super) fn every_ms(&self) -> u64 {
         self.length_ms.checked_div(self.passing.len() as u64).map_or(0, |ms| ms.max(1_000))
     }
 
-    /// Sums up.
+    /// Summarizes the faults by kind.
     pub(super) fn kinds(&self) -> Vec<Kind> {
         let mut lengths: BTreeMap<&'static str, Vec<u64>> = BTreeMap::new();
         for passing in &self.passing {
@@ -84,7 +84,7 @@ impl std::fmt::Display for Kind {
         let Self { what, times, .. } = self;
         let [median, longest] = [self.median_ms, self.longest_ms].map(|ms| ms as f64 / 1e3);
         let times = if *times == 1 { "once".to_owned() } else { format!("{times} times") };
-        write!(f, "{times} {what}, for {median:.1} s at the median, {longest:.1} s at most")
+        write!(f, "{what}: {times}, median {median:.1} s, longest {longest:.1} s")
     }
 }
 
@@ -92,7 +92,8 @@ fn millis(from: i64, to: i64) -> u64 {
     u64::try_from(to.saturating_sub(from) / 1_000_000).unwrap_or(0)
 }
 
-/// The whole host, or its daemon alone: then others had answers of its PostgreSQL meanwhile.
+/// Classifies a stall. If other members got responses from this member's PostgreSQL meanwhile, only the daemon stalled.
+/// Otherwise the whole host stalled.
 fn stood_still(logs: &[Gathered], log: &Gathered, still: &Still) -> Passing {
     let for_ms = millis(still.from, still.to);
     let within = still.from + SLOW_NANOS..still.to;
@@ -105,7 +106,7 @@ fn stood_still(logs: &[Gathered], log: &Gathered, still: &Still) -> Passing {
     Passing { struck, for_ms }
 }
 
-/// Times in which the very postmaster that answered afterwards did not answer the daemon beside it.
+/// Returns the periods in which PostgreSQL did not respond to its local daemon, and the same postmaster responded afterwards.
 fn no_answers(log: &Gathered, still: &[Still]) -> Vec<Passing> {
     let is_other = |what: What, event: &Event| {
         matches!(what, What::PostmasterSeen { .. } | What::Fence(_) | What::FenceEnded { .. })
@@ -125,7 +126,7 @@ fn no_answers(log: &Gathered, still: &[Still]) -> Vec<Passing> {
         let is_slow = ended - began >= SLOW_NANOS;
         let (first, from) = since.unwrap_or((glance.seq, began));
         since = None;
-        // One that refuses at once is down, and not slow.
+        // A PostgreSQL that refuses the connection immediately is down, not slow.
         if !glance.answered {
             since = is_slow.then_some((first, from));
         } else if (is_slow || from < began)
@@ -138,7 +139,7 @@ fn no_answers(log: &Gathered, still: &[Still]) -> Vec<Passing> {
     found
 }
 
-/// A connection that was lost and came back, both ends being there all the time.
+/// A connection that was lost and restored while both members kept running.
 struct Lost {
     ends: [MemberId; 2],
     from: i64,
@@ -175,7 +176,8 @@ fn lost(logs: &[Gathered], still: &[Vec<Still>]) -> Vec<Lost> {
     found
 }
 
-/// Who loses several at once was cut off, and both ends tell of each.
+/// Merges connection losses into faults. A member that loses several connections at once was isolated, and both ends log each
+/// loss.
 fn together(mut lost: Vec<Lost>) -> Vec<Passing> {
     lost.sort_by_key(|lost| lost.from);
     let mut found = Vec::new();

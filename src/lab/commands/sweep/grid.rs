@@ -1,4 +1,4 @@
-//! Owns the grid of a sweep: which timings are tried, as named on the command line.
+//! The grid of a sweep: the combinations of timing settings that the command line selects.
 
 use crate::config::read_duration;
 use crate::core::Nanos;
@@ -6,34 +6,37 @@ use crate::events::MemberId;
 use crate::lab::what_if::refused;
 use crate::simulator::{Scenario, Timings};
 
-/// A series of heart massages: how many, how far apart, how long each may take.
+/// A series of heart massages: their number, their interval and their timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Escalation {
     pub(super) attempts: u8,
     pub(super) interval: Nanos,
-    /// How long each, and each heartbeat's probe, may take.
+    /// The timeout for each heart massage, and for each heartbeat's probe.
     pub(super) timeout: Nanos,
 }
 
-/// Reads `500ms,1s,2s` or `500ms..2s/4`: four values, evenly apart, from the first to the last.
+/// Parses a list such as `500ms,1s,2s`, or a range such as `500ms..2s/4`, which means four evenly spaced values including both
+/// ends.
 pub(super) fn lengths(text: &str) -> Result<Vec<Nanos>, String> {
     if let Some((from, rest)) = text.split_once("..") {
         let (to, steps) = rest.split_once('/').unwrap_or((rest, "4"));
         let (from, to) = (read_duration(from)?, read_duration(to)?);
-        let steps: u64 = steps.parse().map_err(|_| format!("{text:?}: {steps:?} is no number of steps"))?;
+        let steps: u64 =
+            steps.parse().map_err(|_| format!("{text:?}: {steps:?} is not a valid number of steps"))?;
         if from >= to || !(2..=100).contains(&steps) {
-            return Err(format!("{text:?}: write FROM..TO/STEPS with FROM below TO and 2 to 100 steps"));
+            return Err(format!("{text:?}: write FROM..TO/STEPS, with FROM less than TO and 2 to 100 steps"));
         }
         return Ok((0..steps).map(|i| Nanos(from.0 + (to.0 - from.0) * i / (steps - 1))).collect());
     }
     text.split(',').map(|part| read_duration(part.trim())).collect()
 }
 
-/// Reads `3x300ms/1s,2x100ms`: attempts, interval, and the time-out, 1 s if it is left out.
+/// Parses `3x300ms/1s,2x100ms`: attempts, interval and timeout. The default timeout is 1 s.
 pub(super) fn escalations(text: &str) -> Result<Vec<Escalation>, String> {
     let one = |part: &str| {
-        let wrong =
-            || format!("{part:?} is no escalation; write ATTEMPTSxINTERVAL/TIMEOUT, such as 3x300ms/1s");
+        let wrong = || {
+            format!("{part:?} is not a valid escalation; write ATTEMPTSxINTERVAL/TIMEOUT, such as 3x300ms/1s")
+        };
         let (attempts, rest) = part.split_once('x').ok_or_else(wrong)?;
         let attempts: u8 = attempts.parse().ok().filter(|n| (1..=100).contains(n)).ok_or_else(wrong)?;
         let (interval, timeout) = rest.split_once('/').unwrap_or((rest, "1s"));
@@ -45,15 +48,15 @@ pub(super) fn escalations(text: &str) -> Result<Vec<Escalation>, String> {
 /// The rows of a sweep.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grid {
-    /// Every combination that a daemon would start with.
+    /// Every combination that the daemon accepts.
     pub(super) rows: Vec<Timings>,
-    /// How many it would not.
+    /// The number of combinations that the daemon rejects.
     pub(super) left_out: usize,
-    /// What it has against them, each once: key, problem and remedy.
+    /// The reasons for the rejections, without duplicates. Each names the key, the problem and the remedy.
     pub(super) refused: Vec<String>,
 }
 
-/// Returns every combination, by the check that a configuration file goes through.
+/// Returns every combination, validated by the same check as a configuration file.
 pub(super) fn grid(heartbeats: &[Nanos], escalations: &[Escalation], leases: &[Nanos]) -> Grid {
     let ms = |length: Nanos| length.as_millis().max(1);
     let mut grid = Grid::default();
@@ -110,7 +113,7 @@ mod tests {
         let s = |n: u64| Nanos::from_millis(n * 1_000);
         let grid = grid(&[s(1)], &both, &[s(3), s(5)]);
         let kept: Vec<_> = grid.rows.iter().map(|row| (row.probe_ms, row.lease_ms)).collect();
-        // 3 s are enough only where a lost heartbeat is known to be lost sooner.
+        // A lease of 3 s is only enough if a lost heartbeat is detected sooner.
         assert_eq!(kept, [(1_000, 5_000), (300, 3_000), (300, 5_000)]);
         let [why] = grid.refused.as_slice() else { panic!("{:?}", grid.refused) };
         assert!(

@@ -1,5 +1,5 @@
-//! Owns what logs say of a cluster's surroundings: its members, how long messages take, what passed by itself. It must
-//! say what it measured, so that nobody takes a table for one about another cluster.
+//! Derives a cluster's environment from its event logs: the members, the message delays and the transient faults. This module
+//! must report what it measured, so that the table is not mistaken for one about another cluster.
 
 use super::found::{Found, Kind};
 use crate::analysis::incidents::{Gathered, usual_delay};
@@ -10,59 +10,59 @@ use serde::Serialize;
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// What was measured in logs.
+/// The measurements taken from the logs.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Measured {
-    /// How long messages took one way, 95 of 100 at most, microseconds.
+    /// The 95th percentile of the one-way message delay, in microseconds.
     pub(super) delay_us: u64,
     #[serde(skip)]
     pub(super) how: &'static str,
-    /// How long a time these logs tell of, milliseconds.
+    /// The period that the logs cover, in milliseconds.
     length_ms: u64,
-    /// What passed by itself in it.
+    /// The transient faults in that period.
     passed: Vec<Kind>,
     #[serde(skip)]
     found: Found,
 }
 
 impl Measured {
-    /// Measures.
+    /// Takes the measurements from the logs.
     pub(super) fn of(logs: &[Gathered]) -> Result<Self, String> {
-        // Probes go there and back: half of what they took is one way, where no messages can be matched.
+        // A probe is a round trip. If no messages can be matched, use half of the probe time as the one-way delay.
         let answered = logs.iter().flat_map(|l| &l.glances).filter(|g| g.answered);
         let mut probes: Vec<u64> = answered.map(|g| g.took.0 / 2).collect();
         probes.sort_unstable();
         let probe = probes.len().checked_sub(1).map(|last| probes[last * 95 / 100]);
         let (nanos, how) = match (usual_delay(logs), probe) {
-            (Some(delay), _) => (delay.0, "delays as measured between members"),
+            (Some(delay), _) => (delay.0, "delays measured between members"),
             (None, Some(probe)) => (
                 probe,
-                "delays taken as half of what probes took: no messages between these logs can be matched",
+                "delays estimated as half of the probe time, because no messages can be matched between these logs",
             ),
-            (None, None) => return Err("no delay can be measured in these logs".to_owned()),
+            (None, None) => return Err("cannot measure network delays from these logs".to_owned()),
         };
         let found = Found::of(logs);
         Ok(Self { delay_us: nanos / 1_000, how, length_ms: found.length_ms, passed: found.kinds(), found })
     }
 
-    /// Returns what passed, and how often on average, in milliseconds.
+    /// Returns the transient faults, and the mean time between them in milliseconds.
     pub(super) fn passing(&self) -> (Vec<Passing>, u64) {
         (self.found.passing.clone(), self.found.every_ms())
     }
 
-    /// Says it, one line each.
+    /// Prints the measurements, with one line per kind of fault.
     pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let delay = span(i64::try_from(self.delay_us * 1_000).unwrap_or(i64::MAX));
         let all = humantime::format_duration(Duration::from_secs(self.length_ms / 1_000));
         writeln!(
             out,
-            "measured in these logs: 95 of 100 messages took {delay} at most; in {all} passed by itself:"
+            "measured in these logs: 95% of messages took at most {delay}; transient faults in {all}:"
         )?;
         for kind in &self.passed {
             writeln!(out, "  {kind}")?;
         }
         if self.passed.is_empty() {
-            writeln!(out, "  nothing; --profile adds what passes elsewhere")?;
+            writeln!(out, "  none; use --profile to simulate the transient faults of a typical environment")?;
         }
         Ok(())
     }
@@ -76,7 +76,7 @@ pub(super) fn members(settings: &Settings) -> Result<Scenario, String> {
         ..ScenarioMember::default()
     };
     let members: Vec<ScenarioMember> = settings.members.iter().map(member).collect();
-    let data = members.iter().position(|m| !m.witness).ok_or("no data member in these logs")?;
+    let data = members.iter().position(|m| !m.witness).ok_or("these logs contain no data member")?;
     let primary = MemberId(u8::try_from(data).unwrap_or(0));
     Ok(Scenario { members, primary, ..Scenario::default() })
 }

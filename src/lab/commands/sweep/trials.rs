@@ -1,14 +1,14 @@
-//! Owns the trials of a sweep and what is counted in them. It must never prefer a row: it marks those that no
-//! other row beats in everything.
+//! Runs the trials of a sweep and counts their results. This module must never recommend a row: it only marks the rows that no
+//! other row beats on every measure.
 
 use crate::lab::in_order::all_in_order;
 use crate::simulator::{Profile, Scenario, SimNanos, Timings, trial};
 use serde::Serialize;
 
-/// Of fewer samples, the 95th percentile is the longest, or less than it.
+/// With fewer samples, the 95th percentile cannot be distinguished from the maximum.
 const P95_SAMPLES_MIN: usize = 20;
 
-/// What one row of the grid came to.
+/// The results for one row of the grid.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Row {
     /// `heartbeat.interval`, milliseconds.
@@ -17,44 +17,44 @@ pub(super) struct Row {
     pub(super) attempts: u8,
     /// `escalation.interval`, milliseconds.
     pub(super) interval_ms: u64,
-    /// Time-out of a probe, milliseconds.
+    /// The probe timeout, in milliseconds.
     pub(super) timeout_ms: u64,
     /// `lease.duration`, milliseconds.
     pub(super) lease_ms: u64,
-    /// Simulated time with nothing but what passes by itself, milliseconds.
+    /// The simulated time with only transient faults, in milliseconds.
     pub(super) quiet_ms: u64,
-    /// Take-overs in it: nothing was wrong for good.
+    /// The number of failovers in that time. They are false, because there was no permanent failure.
     pub(super) false_failovers: u64,
-    /// Fences of a primary that accepted writes in it, by its guard at the lease's end.
+    /// How often in that time the guard fenced a writable primary because its lease expired.
     pub(super) lease_fences: u64,
     pub(super) failures: u64,
-    /// Of them, those that nobody took over from in time.
+    /// The number of failures after which no member took over in time.
     pub(super) not_recovered: u64,
-    /// From the failure until another had taken over: median, milliseconds.
+    /// The median time from the failure until another member had taken over, in milliseconds.
     pub(super) median_ms: Option<u64>,
-    /// The 95th percentile; `None` of fewer than 20 that recovered: no such share of them can be told.
+    /// The 95th percentile, or `None` if there were fewer than 20 recoveries, which is too few to compute it.
     pub p95_ms: Option<u64>,
     pub(super) max_ms: Option<u64>,
-    /// Whether no other row is at least as good in everything and better in something.
+    /// Whether no other row is at least as good on every measure and better on one.
     pub(super) pareto: bool,
 }
 
-/// What is tried.
+/// The parameters of the trials.
 #[derive(Clone, Debug)]
 pub(super) struct Trials {
     pub(super) profile: Profile,
-    /// The cluster, its timings aside.
+    /// The cluster to simulate. Each row replaces its timings.
     pub(super) base: Scenario,
     pub(super) grid: Vec<Timings>,
-    /// Failures, and stretches of noise, a row.
+    /// The number of failures, and of periods of transient faults, per row.
     pub(super) seeds: u64,
-    /// Length of a stretch of noise, milliseconds.
+    /// The length of a period of transient faults, in milliseconds.
     pub(super) noise_ms: u64,
     pub(super) threads: usize,
 }
 
 impl Trials {
-    /// Runs all rows, telling `done` after each.
+    /// Runs all rows, and calls `done` after each.
     pub(super) fn run(&self, done: impl FnMut()) -> Vec<Row> {
         let mut rows = all_in_order(self.threads, self.grid.iter(), |timings| self.row(timings), done);
         mark(&mut rows);
@@ -76,7 +76,7 @@ impl Trials {
             }
         }
         times.sort_unstable();
-        // The nearest rank: at least so many of a hundred took no longer.
+        // Use the nearest-rank method: at least `p` percent of the recoveries took no longer.
         let rank = |p: usize| (times.len() * p).div_ceil(100).max(1) - 1;
         let percentile = |p: usize| times.get(rank(p)).copied();
         Row {
@@ -98,7 +98,7 @@ impl Trials {
     }
 }
 
-/// The smaller the better, each of them.
+/// Returns the measures by which rows are compared. Smaller is better for each of them.
 fn merits(row: &Row) -> [u64; 5] {
     let never = u64::MAX;
     [

@@ -1,12 +1,13 @@
-//! What is done to a cluster while clients write: faults, and what an operator orders.
+//! The actions applied to a cluster while clients write: faults and operator commands.
 
 use crate::lab::testbed::{Cluster, Deadline, Node};
 use anyhow::ensure;
 use std::time::{Duration, Instant};
 
-/// Orders that wait for the cluster take less.
+/// The timeout for an operator command. Commands that wait for the cluster need less time than this.
 const ORDERED_WITHIN: Duration = Duration::from_secs(120);
-/// A member that just started has told little of itself; the primary decides by what it has heard.
+/// How long to wait until a switchover is possible. The primary decides from the heartbeats that it has received, and a member
+/// that has just started has reported little about itself.
 const READY_WITHIN_SECS: u64 = 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +37,7 @@ impl Act {
         Self::Restart,
         Self::RestartAll,
         Self::Pause,
-        // The last one: it takes networks, which can't be had everywhere.
+        // This must be the last entry: it needs network namespaces, which are not available everywhere.
         Self::Isolated,
     ];
 
@@ -56,7 +57,7 @@ impl Act {
         }
     }
 
-    /// Returns how many takeovers it asks for, if it is an order.
+    /// Returns how many takeovers the action requests, or `None` if it is not an operator command.
     pub(super) const fn ordered(self) -> Option<u64> {
         match self {
             Self::Switchover | Self::RestartAll => Some(1),
@@ -65,17 +66,19 @@ impl Act {
         }
     }
 
-    /// Returns true if it ends the daemon or the guard.
+    /// Returns true if the action kills the daemon or the guard.
     pub(super) const fn ends_processes(self) -> bool {
         matches!(self, Self::Host | Self::Daemon)
     }
 
-    /// Returns true if a takeover may begin only as it ends: until then the others wait for a lease that is about to run out.
+    /// Returns true if a takeover may begin just as the action ends. Until then, the other members wait for a lease that is
+    /// about to expire.
     pub(super) const fn acts_late(self) -> bool {
         matches!(self, Self::FrozenPostmaster | Self::FrozenDaemon | Self::FrozenHost | Self::Isolated)
     }
 
-    /// Does it to `node`, for as long as `lasts` where it lasts. Returns when a host went on that had stood still.
+    /// Applies the action to `node`. An action that has a duration takes `lasts`. For a frozen host, returns the time at which
+    /// the host resumed.
     pub(super) fn perform(
         self,
         cluster: &Cluster,
@@ -98,7 +101,7 @@ impl Act {
             Self::FrozenPostmaster => {
                 node.freeze_postmaster()?;
                 wait();
-                // It may have been fenced, and not be back.
+                // The postmaster may have been fenced and not yet restarted.
                 let _gone = node.thaw_postmaster();
             }
             Self::FrozenDaemon => {
@@ -143,6 +146,6 @@ fn order(asked: &Node, what: &[&str]) -> anyhow::Result<()> {
     let output = asked.pgfo(&[what, &["--config", &config]].concat(), ORDERED_WITHIN)?;
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
-    ensure!(output.status.success(), "pgfo {} ended with {}:\n{said}", what.join(" "), output.status);
+    ensure!(output.status.success(), "pgfo {} failed with {}:\n{said}", what.join(" "), output.status);
     Ok(())
 }

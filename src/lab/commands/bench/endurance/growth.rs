@@ -1,23 +1,23 @@
-//! What the members' processes hold over time, and whether that grows.
+//! Tracks the resources that the members' processes use over time, and detects growth.
 
 use super::super::idle;
 use crate::lab::testbed::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Fewer looks at a process tell no trend.
+/// The minimum number of samples of a process that can show a trend.
 const LOOKS_MIN: usize = 16;
-/// Before that, a daemon still fills its log's cache.
+/// The minimum observation time. Before this time, a daemon is still filling the cache of its event log.
 const SECONDS_MIN: u64 = 20 * 60;
-/// More than an allocator keeps back, in KiB.
+/// The tolerated growth of resident memory, in KiB. This is more than an allocator retains.
 const RESIDENT_MAX_KIB: u64 = 1024;
-/// A connection more or less is under way at any time.
+/// The tolerated growth in descriptors or threads. A connection may be opening or closing at any time.
 const COUNT_MAX: u64 = 3;
 
-/// Seconds since the start, then resident KiB, descriptors and threads.
+/// One sample: seconds since the start, then resident KiB, descriptors and threads.
 type Look = (u64, [u64; 3]);
 
-/// Every process that was seen: its member, what it is, and its number.
+/// The samples of every process that was seen, by member, kind of process and PID.
 #[derive(Debug, Default)]
 pub(super) struct Held(BTreeMap<(String, &'static str, u32), Vec<Look>>);
 
@@ -28,7 +28,7 @@ impl Held {
             for (what, pid) in
                 daemon.into_iter().chain(node.guard_pids().into_iter().map(|pid| ("guard", pid)))
             {
-                // One that ends right now has nothing left to tell.
+                // A process that is exiting right now cannot be sampled.
                 let Ok(now) = idle::count(pid) else { continue };
                 let held = [now.resident_kib, now.descriptors as u64, now.threads as u64];
                 self.0.entry((node.name().to_owned(), what, pid)).or_default().push((seconds, held));
@@ -36,11 +36,12 @@ impl Held {
         }
     }
 
-    /// Returns the longest-lived process of each kind on each member as a table, everything for machines, and what grew.
+    /// Returns a table with the longest-lived process of each kind on each member, all samples as JSON, and a list of the
+    /// resources that grew.
     pub(super) fn judge(&self) -> (String, Value, Vec<String>) {
         let mut text = format!(
             "{:<20}{:>10}{:>16}{:>14}{:>12}\n",
-            "first, last", "seen for", "resident MB", "descriptors", "threads"
+            "first, last", "observed", "resident MB", "descriptors", "threads"
         );
         let mut grown = Vec::new();
         let mut longest: BTreeMap<(&str, &str), &Vec<Look>> = BTreeMap::new();
@@ -77,7 +78,7 @@ impl Held {
             );
         }
         if !self.0.values().any(|looks| seen_for(looks) >= SECONDS_MIN) {
-            text += &format!("whether they grow is told after {} minutes\n", SECONDS_MIN / 60);
+            text += &format!("growth is only evaluated after {} minutes\n", SECONDS_MIN / 60);
         }
         let processes = self.0.iter().map(|((member, what, pid), looks)| {
             json!({ "member": member, "process": what, "pid": pid,
@@ -93,8 +94,8 @@ fn seen_for(looks: &[Look]) -> u64 {
     looks.last().map_or(0, |(last, _)| last - looks[0].0)
 }
 
-/// Returns the medians of the second and of the last quarter, if the last is larger by more than `bound`: the first quarter fills
-/// caches.
+/// Returns the medians of the second and the last quarter, if the last is larger by more than `bound`. The first quarter is
+/// ignored, because caches fill during that time.
 fn growth(values: &[u64], bound: u64) -> Option<(u64, u64)> {
     let quarter = values.len() / 4;
     let median = |part: &[u64]| {

@@ -1,5 +1,5 @@
-//! Faults, switchovers and restarts one after the other, drawn from a seed, while clients write. After each the cluster has to be
-//! whole again by itself, with nothing lost but what asynchronous replication may lose.
+//! Runs a sequence of faults, switchovers and restarts, generated from a seed, while clients write. After each step, the
+//! cluster must recover by itself and lose no more than asynchronous replication allows.
 
 mod acts;
 mod growth;
@@ -17,19 +17,19 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Until all members stream again, a rewind included.
+/// The timeout for all members to stream again, including a rewind.
 const WHOLE_WITHIN_SECS: u64 = 120;
-/// What lasts does so for a quarter of a second to 16 s.
+/// An action that has a duration takes between a quarter of a second and 16 s.
 const SHORTEST: Duration = Duration::from_millis(250);
 const DOUBLINGS: u64 = 7;
-/// A host that stood still may commit for an instant when it goes on, until its guard runs.
+/// A frozen host may commit for a moment after it resumes, until its guard runs.
 const GUARD_INSTANT: Duration = Duration::from_secs(1);
-/// Commits before the next fault: the clients are back.
+/// The number of commits to wait for before the next fault. They show that the clients have reconnected.
 const BACK_COMMITS: usize = 20;
-/// Its daemon and its guard are never killed, so that they live long enough to show a leak.
+/// The daemon and the guard of this member are never killed, so that they live long enough to reveal a leak.
 const SPARED: &str = "node3";
 
-/// One thing that was done, and what came of it.
+/// One action and its result.
 #[derive(Debug, Serialize)]
 struct Step {
     at_s: u64,
@@ -37,13 +37,13 @@ struct Step {
     member: String,
     to_primary: bool,
     lasts_ms: u64,
-    /// From its end until all members streamed.
+    /// The time from the end of the action until all members were streaming.
     whole_after_ms: u64,
     /// The longest time without a commit.
     outage_ms: u64,
     acked: usize,
     lost: usize,
-    /// Takeovers that neither a fault of the primary nor an order explains.
+    /// The number of takeovers caused neither by a fault of the primary nor by an operator command.
     unasked: u64,
     term: u64,
 }
@@ -55,7 +55,7 @@ struct Run<'a> {
     draws: Draws,
     acts: &'static [Act],
     begun: Instant,
-    /// Everything that was acknowledged, and what of it was found lost.
+    /// All acknowledged commits. `lost` holds those that were found to be lost.
     ledger: Ledger,
     lost: BTreeSet<crate::lab::testbed::AckKey>,
     held: Held,
@@ -74,7 +74,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, seed: u64, clients: u16) 
     if networks_possible() {
         builder = builder.networks();
     } else {
-        bench.say("endurance: no member is isolated, for that takes root and iproute2");
+        bench.say("endurance: skipping network isolation, because it requires root and iproute2");
         acts = &acts[..acts.len() - 1];
     }
     let cluster = builder.build()?;
@@ -95,7 +95,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, seed: u64, clients: u16) 
     };
     while run.begun.elapsed() < length {
         if let Err(error) = run.step() {
-            run.fail(&format!("the cluster did not become whole: {error}"));
+            run.fail(&format!("the cluster did not recover: {error}"));
             break;
         }
     }
@@ -116,7 +116,7 @@ impl Run<'_> {
         let act = self.acts[draw.below(self.acts.len() as u64) as usize];
         let draw = draw.again();
         let names: Vec<&str> = self.cluster.data_nodes().map(|node| node.name()).collect();
-        // Every other time the primary, for there it matters most.
+        // Target the primary half of the time, because faults matter most there.
         let mut member =
             if draw.happens(500) { primary.as_str() } else { names[draw.again().below(3) as usize] };
         if act.ends_processes() && member == SPARED {
@@ -133,7 +133,7 @@ impl Run<'_> {
         let thawed = match performed {
             Ok(thawed) => thawed,
             Err(error) => {
-                self.fail(&format!("{} of {member}: {error}", act.name()));
+                self.fail(&format!("{} on {member}: {error}", act.name()));
                 None
             }
         };
@@ -149,12 +149,12 @@ impl Run<'_> {
 
         let what = format!("{} ({}) {member}", act.name(), if to_primary { "primary" } else { "standby" });
         let terms = after.term.0 - before.term.0;
-        // A fault of the primary may cost a takeover, and what no standby had received. Nothing else may, unless a busy machine
-        // made the primary look dead.
+        // A fault of the primary may cause a takeover and lose the commits that no standby had received. No other action may
+        // do so, unless a busy machine made the primary appear dead.
         let asked = act.ordered().or((!to_primary).then_some(0));
         let unasked = asked.map_or(0, |asked| terms.saturating_sub(asked));
         if !lost.is_empty() && asked.is_some() && unasked == 0 {
-            self.fail(&format!("{what}: {} acknowledged commits are lost", lost.len()));
+            self.fail(&format!("{what}: {} acknowledged commits were lost", lost.len()));
         }
         let port = self.cluster.node(&member).postgres_port()?;
         let late = |ack: &Ack| {
@@ -180,7 +180,8 @@ impl Run<'_> {
             term: after.term.0,
         };
         self.bench.say(&format!(
-            "{at_s:>5} s  {what}: whole after {:.1} s, no writes for {} ms, {} lost, {unasked} unasked takeovers; {new} leads in term {}",
+            "{at_s:>5} s  {what}: recovered after {:.1} s, no writes for {} ms, {} commits lost, {unasked} \
+             unexpected takeovers; {new} is the primary in term {}",
             whole_after.as_secs_f64(),
             step.outage_ms,
             step.lost,
@@ -193,12 +194,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Waits until every daemon runs and is content, and both standbys stream.
+    /// Waits until every daemon is running and healthy, and both standbys are streaming.
     fn whole(&mut self) -> anyhow::Result<crate::lab::testbed::Status> {
         let ended: Vec<&str> =
             self.cluster.nodes().iter().filter(|n| n.daemon_pid().is_none()).map(|n| n.name()).collect();
         if !ended.is_empty() {
-            let ended = format!("the daemon of {} ended by itself", ended.join(" and "));
+            let ended = format!("the daemon of {} exited unexpectedly", ended.join(" and "));
             self.fail(&ended);
             self.cluster.start_daemons()?;
         }
@@ -208,16 +209,17 @@ impl Run<'_> {
         Ok(status)
     }
 
-    /// Waits until both standbys have what was just found on the primary: whatever happens next may not lose it.
+    /// Waits until both standbys have received the commits that were just found on the primary. Later steps must not lose those
+    /// commits.
     fn received(&self, primary: &str) -> anyhow::Result<()> {
         let primary = self.cluster.node(primary);
         let written = primary.query_one("SELECT pg_current_wal_flush_lsn()")?;
         let sql = format!("SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= '{written}'");
-        let all = "both standbys to have what was written";
+        let all = "both standbys to receive the primary's WAL";
         self.cluster.wait_until(all, Deadline::secs(WHOLE_WITHIN_SECS), || {
             match primary.query_one(&sql).map_err(|error| error.to_string())?.as_str() {
                 "2" => Ok(()),
-                count => Err(format!("{count} have it")),
+                count => Err(format!("{count} have received it")),
             }
         })?;
         Ok(())
@@ -230,16 +232,16 @@ impl Run<'_> {
             let later = self.ledger.lost(&read_back(primary, &BTreeMap::new())?);
             let later = later.iter().filter(|key| !self.lost.contains(key)).count();
             if later > 0 {
-                self.fail(&format!("{later} commits that all members had are lost"));
+                self.fail(&format!("{later} commits were lost although all members had received them"));
             }
         }
         let (held, processes, grown) = self.held.judge();
         grown.iter().for_each(|grown| self.fail(grown));
         let seconds = self.begun.elapsed().as_secs();
-        let mut text = format!("{} faults and orders in {seconds} s, seed {seed}\n\n", self.steps.len());
+        let mut text = format!("{} faults and commands in {seconds} s, seed {seed}\n\n", self.steps.len());
         text += &format!(
             "{:<30}{:>7}{:>20}{:>22}{:>7}\n",
-            "median, longest", "times", "whole after, s", "no writes for, s", "lost"
+            "median, longest", "count", "recovery time, s", "write outage, s", "lost"
         );
         let mut kinds: BTreeMap<(&str, bool), Vec<&Step>> = BTreeMap::new();
         for step in &self.steps {
@@ -256,9 +258,9 @@ impl Run<'_> {
             text += &format!("{:>22}{lost:>7}\n", spread(|step| step.outage_ms));
         }
         let unasked: u64 = self.steps.iter().map(|step| step.unasked).sum();
-        text += &format!("takeovers that nothing explains but a busy machine: {unasked}\n");
+        text += &format!("unexpected takeovers (possible on a busy machine): {unasked}\n");
         let reached = self.failures.is_empty();
-        text += &format!("\n{held}\nwhole after each, and flat: {}\n", word(reached));
+        text += &format!("\n{held}\nrecovery after each step, no resource growth: {}\n", word(reached));
         self.failures.iter().for_each(|failure| text += &format!("{failure}\n"));
         let json = json!({
             "seconds": seconds, "seed": seed, "steps": self.steps, "processes": processes,
