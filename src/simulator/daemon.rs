@@ -14,6 +14,7 @@ use super::role_faults::coarse;
 use super::shared_view::Team;
 use super::sight::Sight;
 use super::time::SimNanos;
+use super::transcript::TranscriptEvent;
 use super::world::World;
 use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
 use crate::events::{
@@ -196,6 +197,7 @@ impl World {
                 let mut text = format!("{o:?}");
                 text.truncate(300);
                 self.tell_machines(&format!("m{} saw {text}", id.0));
+                self.transcribe(id, || TranscriptEvent::Observed(o.clone()));
             }
             return;
         };
@@ -218,6 +220,7 @@ impl World {
         }
         if self.story.is_some() {
             self.tell_machines(&format!("m{} DECIDED {decision:?}", id.0));
+            self.transcribe(id, || TranscriptEvent::Decided(decision.clone()));
         }
         if self.told && is_of_interest(decision) {
             self.fact(Fact::Decided { member: id, decision: decision.clone() });

@@ -48,6 +48,7 @@ mod swarm;
 mod swarm_copies;
 mod swarm_rare;
 mod time;
+mod transcript;
 mod wishes;
 mod world;
 
@@ -66,4 +67,5 @@ pub use scenario::{Scenario, ScenarioMember, Timings};
 pub use shrink::shrink_while;
 pub use swarm::{swarm, swarm_lasting};
 pub use time::SimNanos;
+pub use transcript::{HostEvent, TranscriptEntry, TranscriptEvent};
 pub use world::World;

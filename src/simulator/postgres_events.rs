@@ -7,6 +7,7 @@ use super::guard::GuardState;
 use super::postgres::{Fit, Postgres, Process, Receiver};
 use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
+use super::transcript::HostEvent;
 use super::world::World;
 use crate::core::{MemberView, Nanos, Plant, planted};
 use crate::events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
@@ -88,6 +89,7 @@ impl World {
         let reserve_us = self.node(id).settings.fence_reserve.0 / 1_000;
         let kill = self.takes_us(id, 3_000, (reserve_us * 7 / 10).clamp(3_001, 350_000));
         self.fact(Fact::FenceBegan { member: id, by_guard, was_writable });
+        self.transcribe_host(id, HostEvent::FenceBegan { by_guard });
         self.tell(|_| format!("m{} FENCE by {}", id.0, if by_guard { "guard" } else { "daemon" }));
         if by_guard && self.node(id).guard.reached {
             let lease_over = self.node(id).is_lease_over(now);
@@ -164,6 +166,7 @@ impl World {
             return;
         }
         self.fact(Fact::WritabilityChanged);
+        self.transcribe_host(id, HostEvent::PostgresExited);
         self.tell(|_| format!("m{} PostgreSQL exited", id.0));
         self.for_daemon(id, Nanos(200_000), Happening::PostmasterGone);
         if let Some((term, _, turn)) = promoting {
@@ -235,6 +238,7 @@ impl World {
         let sealed = p.signal;
         self.queue.after(ready, Event::PostgresReady(id, run));
         let how = if sealed { "as a standby" } else { "as a primary" };
+        self.transcribe_host(id, HostEvent::PostgresStarted { as_primary: !sealed });
         self.tell(|_| format!("m{} PostgreSQL starts {how}", id.0));
         if let Some(daemon) = self.node(id).daemon_run() {
             self.queue.after(Nanos(1_000_000), Event::PostmasterSeen(id, daemon));
@@ -283,6 +287,7 @@ impl World {
         self.promotions += 1;
         self.fact(Fact::Promoted { member: id, at });
         self.fact(Fact::WritabilityChanged);
+        self.transcribe_host(id, HostEvent::Promoted);
         self.tell(|_| format!("m{} PROMOTED to timeline {timeline} at {at}", id.0));
         if let Some((term, daemon, turn)) = promoting {
             let outcome = Box::new(PromotionOutcome::Promoted { timeline, switched_at: at, system_id });

@@ -9,6 +9,7 @@ use super::marks::{Marks, of_fact};
 use super::narration::{Telling, Told};
 use super::scenario::Scenario;
 use super::time::SimNanos;
+use super::transcript::TranscriptEntry;
 use super::world::World;
 use crate::core::Nanos;
 #[cfg(feature = "planted-bugs")]
@@ -46,6 +47,8 @@ pub struct Outcome {
     pub marks: Marks,
     /// The machine-readable lines for tools and tests, if requested.
     pub story: Vec<String>,
+    /// The typed events, if the story was requested.
+    pub transcript: Vec<TranscriptEntry>,
     /// The human-readable lines, if requested.
     pub told: Vec<Told>,
 }
@@ -172,6 +175,7 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
         live: is_live(&world),
         marks,
         story: world.story.take().unwrap_or_default(),
+        transcript: std::mem::take(&mut world.transcript),
         told: world.telling.take().map(Telling::into_told).unwrap_or_default(),
     };
     (outcome, world)

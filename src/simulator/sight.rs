@@ -4,6 +4,7 @@
 use super::fact::Fact;
 use super::faults::RESTART;
 use super::queue::Happening;
+use super::transcript::HostEvent;
 use super::world::World;
 use crate::core::Nanos;
 use crate::events::{Actor, FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeReport};
@@ -82,6 +83,7 @@ impl World {
     /// which does not reveal a backend that outlived its postmaster.
     pub(super) fn fence_blindly(&mut self, id: MemberId) {
         self.fact(Fact::FenceBegan { member: id, by_guard: false, was_writable: false });
+        self.transcribe_host(id, HostEvent::FenceBegan { by_guard: false });
         self.tell(|_| format!("m{} FENCE finds no PostgreSQL process", id.0));
         let took = Nanos(3_000_000);
         let node = self.node_mut(id);

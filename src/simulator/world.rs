@@ -17,6 +17,7 @@ use super::scenario::Scenario;
 use super::slab::Parcels;
 use super::snapshots::Snapshot;
 use super::time::{HostClock, SimNanos};
+use super::transcript::TranscriptEntry;
 use crate::core::{BootNanos, Effect, Nanos};
 use crate::events::{
     BootId, Deadline, Event as LogEvent, Fencing, Incarnation, LogFound, MemberId, ProbeReport, Record,
@@ -56,6 +57,8 @@ pub struct World {
     pub batches: u64,
     /// The machine-readable lines for tools and tests, if requested: records and faults in raw form.
     pub story: Option<Vec<String>>,
+    /// The typed events. They are recorded only together with the story.
+    pub(super) transcript: Vec<TranscriptEntry>,
     /// The human-readable story, if it was requested in addition.
     pub(super) telling: Option<Telling>,
     /// The summary of the run, if requested.
@@ -106,6 +109,7 @@ impl World {
             promotions: 0,
             batches: 0,
             story: None,
+            transcript: Vec::new(),
             telling: None,
             course: None,
             noted: Noted::default(),

@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::events::MemberId;
+use pgfo::events::{Decision, MemberId};
 use pgfo::simulator::{Fault, Scenario};
 use simulate_support::*;
 
@@ -40,7 +40,7 @@ fn voters_change_back_and_forth_a_thousand_times() {
 #[test]
 fn another_standby_takes_over_than_the_one_that_is_being_removed() {
     play(&kept("312_primary_lost_during_a_removal"), |outcome, _| {
-        some(outcome, "m1 DECIDED PrimaryAnnounced");
-        never(outcome, "m2 DECIDED ElectionWon");
+        some!(outcome, B, Decision::PrimaryAnnounced(_));
+        never!(outcome, C, Decision::ElectionWon { .. });
     });
 }

@@ -13,7 +13,6 @@ use simulate_support::*;
 /// A bug must be caught within so many seeds of its scenario.
 const SEEDS: u64 = 1_000;
 
-const D: MemberId = MemberId(3);
 const E: MemberId = MemberId(4);
 
 /// How a bug is caught.

@@ -2,7 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, PromotionFault, Scenario, ScenarioMember};
+use pgfo::events::{Decision, Refusal, Unelectable};
+use pgfo::simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember};
 use simulate_support::*;
 
 // ---- who is promoted ------------------------------------------------------------------------
@@ -36,9 +37,9 @@ fn a_member_of_priority_zero_never_stands_and_gives_its_wal() {
     let s = scenario(vec![data(), priority(0), data()], faults);
     play(&s, |o, w| {
         assert_eq!(writers(w), [C], "{}", tail(o));
-        some(o, "m1 DECIDED CandidacyWithheld");
-        some(o, "m2 DECIDED CatchUpOrdered");
-        never(o, "m1 DECIDED CandidacyOpened");
+        some!(o, B, Decision::CandidacyWithheld { .. });
+        some!(o, C, Decision::CatchUpOrdered { .. });
+        never!(o, B, Decision::CandidacyOpened { .. });
     });
 }
 
@@ -46,12 +47,14 @@ fn a_member_of_priority_zero_never_stands_and_gives_its_wal() {
 #[test]
 fn who_streams_what_it_lacks_is_waited_for_while_it_can() {
     replay("158_stands_beside_one_that_catches_up", |o| {
-        some(o, "why: CatchingUp");
-        never(o, "m3 DECIDED ElectionWon");
-        some(o, "m2 DECIDED ElectionWon");
+        some!(o, Decision::FreezeRefused { why: Refusal::CatchingUp, .. });
+        never!(o, D, Decision::ElectionWon { .. });
+        some!(o, C, Decision::ElectionWon { .. });
     });
     // Whom it streams from is dead: the next candidate may freeze it, and it gives way with all that it has.
-    replay("159_whom_it_streams_from_dies", |o| once_within(o, "PROMOTED", 20_000.0, 12_000.0));
+    replay("159_whom_it_streams_from_dies", |o| {
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 12_000.0)
+    });
 }
 
 #[test]
@@ -62,8 +65,8 @@ fn a_manual_member_never_stands_and_says_so() {
         vec![(20_000, Fault::KillHost { member: A, for_ms: 60_000 })],
     );
     play(&Scenario { live: false, ..s }, |o, _| {
-        never(o, "m1 DECIDED CandidacyOpened");
-        some(o, "m1 DECIDED CandidacyWithheld { why: Manual");
+        never!(o, B, Decision::CandidacyOpened { .. });
+        some!(o, B, Decision::CandidacyWithheld { why: Unelectable::Manual, .. });
     });
 }
 
@@ -111,7 +114,7 @@ fn a_data_member_without_a_vote_may_be_promoted() {
     let silent = ScenarioMember { votes: false, ..data() };
     let fault = Fault::KillPostgres { member: A };
     play(&scenario(vec![data(), silent, witness(), witness()], vec![(20_000, fault)]), |o, w| {
-        once_within(o, "PROMOTED", 20_000.0, 1_000.0);
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 1_000.0);
         assert_eq!(writers(w), [B], "{}", tail(o));
     });
 }
@@ -127,8 +130,8 @@ fn a_lost_log_is_registered_anew_by_the_lease_holder() {
         (C, Fault::RollBackLog { member: C, records: 200, noticed: false }),
     ] {
         play(&scenario(three(), vec![(20_000, fault.clone())]).unnoticed(&fault), |o, w| {
-            some(o, "m0 DECIDED RosterCommitted");
-            never(o, "PROMOTED");
+            some!(o, A, Decision::RosterCommitted(_));
+            never!(o, HostEvent::Promoted);
             let registered = w.node(member).view().is_some_and(|l| l.registered() && l.ability().is_ok());
             assert!(registered, "{}", tail(o));
             assert_eq!(writers(w), [A]);
@@ -165,7 +168,7 @@ fn a_slow_first_grant_is_not_overtaken_by_its_renewal() {
 /// Somebody is promoted within `within_ms` of the loss of the primary, long before what stood in the way is mended.
 fn elects_within(name: &str, from_ms: f64, within_ms: f64) {
     replay(name, |o| {
-        let announced = when(o, "DECIDED PrimaryAnnounced");
+        let announced = when!(o, Decision::PrimaryAnnounced(_));
         let in_time = |at: &f64| (from_ms..from_ms + within_ms).contains(at);
         assert!(announced.iter().any(in_time), "{announced:?}\n{}", tail(o));
     });

@@ -1,7 +1,8 @@
 //! Clones of a host, and snapshots that are restored during a pause (I5, I6, M7).
 
 use crate::simulate_support::*;
-use pgfo::simulator::Fault;
+use pgfo::events::Decision;
+use pgfo::simulator::{Fault, HostEvent};
 
 #[test]
 fn a_clone_of_any_member_changes_nothing() {
@@ -9,7 +10,7 @@ fn a_clone_of_any_member_changes_nothing() {
         let clone = Fault::CloneHost { member, memory, same_address: false, for_ms: 15_000 };
         let restart = Fault::KillDaemon { member, for_ms: 1_000 };
         play_seeds(&short(scenario(with_witness(), vec![(20_000, clone), (24_500, restart)])), 2, |o, w| {
-            some(o, "refuses a clone");
+            logged(o, "refuses a clone");
             assert_eq!((writers(w), w.promotions), (vec![A], 0));
         });
     }
@@ -18,7 +19,7 @@ fn a_clone_of_any_member_changes_nothing() {
 #[test]
 fn a_clone_does_not_end_the_pause_of_a_primary_that_is_cut_off() {
     play_seeds(&kept("271_clone_beside_a_paused_primary"), 3, |o, w| {
-        some(o, "refuses a clone");
+        logged(o, "refuses a clone");
         assert_eq!((writers(w), w.promotions), (vec![A], 0));
     });
 }
@@ -26,7 +27,7 @@ fn a_clone_does_not_end_the_pause_of_a_primary_that_is_cut_off() {
 #[test]
 fn a_clone_with_the_primarys_address_does_not_shorten_its_lease() {
     play(&kept("272_clone_takes_the_primarys_address"), |o, w| {
-        some(o, "accepts a clone");
+        logged(o, "accepts a clone");
         assert_eq!(w.promotions, 1);
     });
 }
@@ -35,8 +36,8 @@ fn a_clone_with_the_primarys_address_does_not_shorten_its_lease() {
 fn after_a_restored_snapshot_a_standby_takes_over_with_all_its_data() {
     for name in ["273_snapshot_restored_in_a_pause", "274_snapshot_restored_without_peers"] {
         play(&kept(name), |o, w| {
-            some(o, "m0 is restored");
-            some(o, "m0 DECIDED RollbackDetected");
+            logged(o, "m0 is restored");
+            some!(o, A, Decision::RollbackDetected { .. });
             assert_eq!((writers(w), w.promotions), (vec![B], 1));
         });
     }
@@ -50,7 +51,7 @@ fn a_primary_that_only_reboots_during_a_pause_is_not_taken_for_a_snapshot() {
         (21_000, Fault::KillHost { member: A, for_ms: 1_000 }),
     ];
     play(&scenario(three(), faults), |o, w| {
-        some(o, "m0 PostgreSQL starts as a primary");
+        some!(o, A, HostEvent::PostgresStarted { as_primary: true });
         assert_eq!((writers(w), w.promotions), (vec![A], 0));
     });
 }

@@ -3,8 +3,10 @@
 
 use crate::simulate_support;
 
-use pgfo::events::MemberId;
-use pgfo::simulator::{FailingRole, Fault, Mark, PromotionFault, Rejection, Report, Scenario, Timings, run};
+use pgfo::events::{Decision, MemberId};
+use pgfo::simulator::{
+    FailingRole, Fault, HostEvent, Mark, PromotionFault, Rejection, Report, Scenario, Timings, run,
+};
 use simulate_support::*;
 
 fn panics(member: MemberId, role: FailingRole, on: &str, times: u64) -> Fault {
@@ -39,8 +41,8 @@ fn a_role_that_fails_in_an_election_is_rebuilt_and_one_primary_comes_of_it() {
             let everywhere = [A, B, C].into_iter().map(|member| (19_000, panics(member, role, on, 1)));
             let s = scenario(members, everywhere.chain([dead(20_000)]).collect());
             play(&s, |o, w| {
-                some(o, "RoleFailed");
-                never(o, "quarantined: true");
+                some!(o, Decision::RoleFailed { .. });
+                never!(o, Decision::RoleFailed { quarantined: true, .. });
                 assert_eq!(writers(w).len(), 1, "{role:?} on {on}\n{}", tail(o));
             });
         }
@@ -51,12 +53,12 @@ fn a_role_that_fails_in_an_election_is_rebuilt_and_one_primary_comes_of_it() {
 fn a_role_that_keeps_failing_is_quarantined_and_its_member_votes_no_more() {
     let sick = panics(B, FailingRole::Voter, "HeartbeatDue", 5);
     play(&scenario(three(), vec![(19_000, sick), dead(30_000)]), |o, w| {
-        some(o, "m1 DECIDED RoleFailed");
-        some(o, "quarantined: true");
+        some!(o, B, Decision::RoleFailed { .. });
+        some!(o, Decision::RoleFailed { quarantined: true, .. });
         // The operator starts its daemon anew when everything is mended; until then it is silent.
         let voted = |ms: &f64| *ms > 30_000.0 && *ms < 90_000.0;
-        assert!(!when(o, "m1 DECIDED VoteGranted").iter().any(voted), "{}", tail(o));
-        once_within(o, "m2 PROMOTED", 30_000.0, 7_000.0);
+        assert!(!when!(o, B, Decision::VoteGranted { .. }).iter().any(voted), "{}", tail(o));
+        once_within(o, &when!(o, C, HostEvent::Promoted), 30_000.0, 7_000.0);
         assert_eq!(writers(w), [C]);
         assert!(o.marks.has(Mark::RoleQuarantined) && o.marks.has(Mark::RoleRebuilt));
     });
@@ -67,9 +69,9 @@ fn a_role_that_fails_on_the_start_of_its_process_ends_it() {
     let sick = panics(A, FailingRole::Promoter, "ProcessStarted", 1);
     let faults = vec![(19_000, sick), (20_000, Fault::KillDaemon { member: A, for_ms: 200 })];
     play(&scenario(three(), faults), |o, w| {
-        some(o, "the daemon of m0 exits because it cannot rebuild a role");
-        never(o, "RoleFailed");
-        never(o, "PROMOTED");
+        logged(o, "the daemon of m0 exits because it cannot rebuild a role");
+        never!(o, Decision::RoleFailed { .. });
+        never!(o, HostEvent::Promoted);
         assert_eq!(writers(w), [A]);
     });
 }
@@ -79,7 +81,7 @@ fn a_role_that_fails_on_everything_costs_the_primary_nothing_worse_than_its_seat
     for role in FailingRole::ALL {
         for times in [1, 2, 7] {
             play(&scenario(three(), vec![(20_000, panics(A, role, "", times))]), |o, w| {
-                some(o, "m0 DECIDED RoleFailed");
+                some!(o, A, Decision::RoleFailed { .. });
                 assert_eq!(writers(w).len(), 1, "{role:?} {times}\n{}", tail(o));
             });
         }
@@ -119,8 +121,8 @@ fn any_report_of_a_failover_may_be_lost_anywhere() {
 #[test]
 fn an_end_that_is_not_told_is_found_by_a_probe() {
     play(&scenario(three(), vec![(19_900, loses(A, Report::PostmasterGone, 1)), dead(20_000)]), |o, w| {
-        some(o, "m0 never receives the report PostmasterGone");
-        once_within(o, "PROMOTED", 20_000.0, 7_000.0);
+        logged(o, "m0 never receives the report PostmasterGone");
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 7_000.0);
         assert_eq!(writers(w), [B]);
     });
 }
@@ -129,7 +131,7 @@ fn an_end_that_is_not_told_is_found_by_a_probe() {
 fn probes_of_its_own_that_are_lost_are_no_failover() {
     for member in [A, B] {
         play(&scenario(three(), vec![(20_000, loses(member, Report::Probe, 20))]), |o, w| {
-            never(o, "PROMOTED");
+            never!(o, HostEvent::Promoted);
             assert_eq!(writers(w), [A]);
         });
     }
@@ -140,9 +142,9 @@ fn probes_of_its_own_that_are_lost_are_no_failover() {
 #[test]
 fn a_primary_that_recovers_from_a_crash_keeps_its_seat_or_loses_it_once() {
     play(&scenario(three(), vec![(20_000, Fault::BackendCrashes { member: A })]), |o, w| {
-        some(o, "m0 PostgreSQL recovers from a crash");
-        never(o, "m0 PostgreSQL exited");
-        assert!(when(o, "PROMOTED").len() <= 1, "{}", tail(o));
+        logged(o, "m0 PostgreSQL recovers from a crash");
+        never!(o, A, HostEvent::PostgresExited);
+        assert!(when!(o, HostEvent::Promoted).len() <= 1, "{}", tail(o));
         assert_eq!(writers(w).len(), 1);
     });
 }
@@ -150,8 +152,8 @@ fn a_primary_that_recovers_from_a_crash_keeps_its_seat_or_loses_it_once() {
 #[test]
 fn a_standby_that_recovers_from_a_crash_streams_again() {
     play(&scenario(three(), vec![(20_000, Fault::BackendCrashes { member: B })]), |o, w| {
-        some(o, "m1 PostgreSQL recovers from a crash");
-        never(o, "PROMOTED");
+        logged(o, "m1 PostgreSQL recovers from a crash");
+        never!(o, HostEvent::Promoted);
         let streams = w.node(B).view().is_some_and(|l| l.answer().is_some_and(|a| a.streaming));
         assert!(streams, "{}", tail(o));
     });
@@ -171,8 +173,8 @@ fn a_standby_that_recovers_from_a_crash_within_an_election_is_no_second_primary(
 fn a_primary_without_disk_is_replaced() {
     let full = Fault::PostgresDiskFull { member: A, for_ms: 40_000 };
     play(&scenario(three(), vec![(20_000, full)]), |o, w| {
-        some(o, "m0 PostgreSQL crashes because its disk is full");
-        once_within(o, "PROMOTED", 20_000.0, 2_000.0);
+        logged(o, "m0 PostgreSQL crashes because its disk is full");
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 2_000.0);
         assert_eq!(writers(w), [B]);
     });
 }
@@ -181,7 +183,7 @@ fn a_primary_without_disk_is_replaced() {
 fn a_standby_without_disk_streams_again_when_there_is_room() {
     let full = Fault::PostgresDiskFull { member: B, for_ms: 20_000 };
     play(&scenario(three(), vec![(20_000, full)]), |o, w| {
-        never(o, "PROMOTED");
+        never!(o, HostEvent::Promoted);
         let streams = w.node(B).view().is_some_and(|l| l.answer().is_some_and(|a| a.streaming));
         assert!(streams, "{}", tail(o));
     });
@@ -196,7 +198,7 @@ fn a_promotion_that_died_half_done_makes_no_primary_without_a_line_of_its_own() 
         let faults = vec![half(B), dead(20_000)];
         let s = Scenario { postgres_restart_ms: Some(restart_ms), ..scenario(three(), faults) };
         play(&s, |o, w| {
-            some(o, "m1 PostgreSQL crashes during its promotion");
+            logged(o, "m1 PostgreSQL crashes during its promotion");
             assert_eq!(writers(w).len(), 1, "{restart_ms}\n{}", tail(o));
         });
     }
@@ -208,8 +210,12 @@ fn a_primary_that_turns_all_others_away_is_fenced_and_then_replaced() {
         let fault = Fault::Reject { member: A, how, for_ms: 20_000 };
         play(&scenario(three(), vec![(20_000, fault)]), |o, w| {
             // Whatever turns them away, it is no proof of death: the lease is waited out.
-            once_within(o, "PROMOTED", 23_000.0, 4_000.0);
-            assert!(when(o, "m0 FENCE")[0] < when(o, "PROMOTED")[0], "{}", tail(o));
+            once_within(o, &when!(o, HostEvent::Promoted), 23_000.0, 4_000.0);
+            assert!(
+                when!(o, A, HostEvent::FenceBegan { .. })[0] < when!(o, HostEvent::Promoted)[0],
+                "{}",
+                tail(o)
+            );
             assert_eq!(writers(w), [B]);
         });
     }
@@ -223,7 +229,8 @@ fn coarse_timers_fence_in_time() {
         let coarse = Fault::CoarseTimers { member, grain_ms: 400, for_ms: 50_000 };
         let cut = Fault::Split { one: vec![A], other: vec![B, C], for_ms: 20_000 };
         play(&scenario(three(), vec![(18_000, coarse), (25_000, cut)]), |o, w| {
-            let (fence, promoted) = (when(o, "m0 FENCE"), when(o, "PROMOTED"));
+            let (fence, promoted) =
+                (when!(o, A, HostEvent::FenceBegan { .. }), when!(o, HostEvent::Promoted));
             assert!(!promoted.is_empty() && fence[0] < promoted[0], "{}", tail(o));
             assert_eq!(writers(w).len(), 1);
         });
@@ -242,7 +249,7 @@ fn members_with_different_timings_still_elect_one() {
     for member in [A, B, C] {
         let retime = Fault::Retime { member, timings: Box::new(other.clone()) };
         play(&scenario(three(), vec![(18_000, retime), dead(30_000)]), |o, w| {
-            once_within(o, "PROMOTED", 30_000.0, 1_000.0);
+            once_within(o, &when!(o, HostEvent::Promoted), 30_000.0, 1_000.0);
             assert_eq!(writers(w).len(), 1);
         });
     }

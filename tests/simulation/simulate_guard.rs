@@ -3,7 +3,7 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, Mark};
+use pgfo::simulator::{Fault, HostEvent, Mark};
 use simulate_support::*;
 
 const GUARD: Fault = Fault::KillGuard { member: A };
@@ -24,9 +24,9 @@ fn a_killed_guard_stops_nothing() {
         (0..8).map(|n| (20_000 + n * 400, GUARD)).collect(),
     ] {
         play(&scenario(three(), faults), |o, w| {
-            some(o, "m0 guard restarted with deadline Some");
-            never(o, "FENCE");
-            never(o, "PROMOTED");
+            logged(o, "m0 guard restarted with deadline Some");
+            never!(o, HostEvent::FenceBegan { .. });
+            never!(o, HostEvent::Promoted);
             assert_eq!(writers(w), [A]);
         });
     }
@@ -36,7 +36,11 @@ fn a_killed_guard_stops_nothing() {
 fn the_next_guard_fences_a_primary_that_nobody_else_would() {
     let faults = vec![cut_off(), (21_000, daemon(20_000)), (21_000, GUARD)];
     play(&scenario(three(), faults), |o, w| {
-        assert!(when(o, "m0 FENCE by guard")[0] < when(o, "PROMOTED")[0], "{}", tail(o));
+        assert!(
+            when!(o, A, HostEvent::FenceBegan { by_guard: true })[0] < when!(o, HostEvent::Promoted)[0],
+            "{}",
+            tail(o)
+        );
         assert!(o.marks.has(Mark::GuardTookUp));
         assert_eq!(writers(w), [B]);
     });
@@ -45,9 +49,9 @@ fn the_next_guard_fences_a_primary_that_nobody_else_would() {
 #[test]
 fn a_guard_that_comes_too_late_fences_at_once() {
     replay("180_guard_killed_as_the_lease_ends", |o| {
-        let back = when(o, "m0 guard restarted")[0];
-        once_within(o, "m0 FENCE by guard", back, 0.0);
-        assert!(when(o, "m0 PostgreSQL exited")[0] < when(o, "PROMOTED")[0], "{}", tail(o));
+        let back = when_logged(o, "m0 guard restarted")[0];
+        once_within(o, &when!(o, A, HostEvent::FenceBegan { by_guard: true }), back, 0.0);
+        assert!(when!(o, A, HostEvent::PostgresExited)[0] < when!(o, HostEvent::Promoted)[0], "{}", tail(o));
     });
 }
 
@@ -56,8 +60,8 @@ fn a_lease_that_went_on_while_there_was_no_guard_is_known_to_the_next() {
     // The daemon is told of grants, which the guard is not, and then dies.
     let faults = (0..12).map(|n| (20_000 + n * 500, GUARD)).chain([(26_000, daemon(1_000))]).collect();
     play(&scenario(three(), faults), |o, w| {
-        never(o, "FENCE");
-        never(o, "PROMOTED");
+        never!(o, HostEvent::FenceBegan { .. });
+        never!(o, HostEvent::Promoted);
         assert_eq!(writers(w), [A]);
     });
 }
@@ -65,10 +69,14 @@ fn a_lease_that_went_on_while_there_was_no_guard_is_known_to_the_next() {
 #[test]
 fn a_daemon_whose_guard_is_lost_as_it_stands_down_stays() {
     replay("181_guard_lost_before_it_says_that_it_stood_down", |o| {
-        once_within(o, "m0 DECIDED StopRefused", 22_300.0, 10.0);
+        once_within(o, &when!(o, A, Decision::StopRefused { .. }), 22_300.0, 10.0);
         // The pause ends only once the next guard holds a deadline.
-        assert!(when(o, "m0 guard restarted")[0] < when(o, "m0 DECIDED PauseEnded")[0], "{}", tail(o));
-        never(o, "FENCE");
-        never(o, "PROMOTED");
+        assert!(
+            when_logged(o, "m0 guard restarted")[0] < when!(o, A, Decision::PauseEnded(_))[0],
+            "{}",
+            tail(o)
+        );
+        never!(o, HostEvent::FenceBegan { .. });
+        never!(o, HostEvent::Promoted);
     });
 }

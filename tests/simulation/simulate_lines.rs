@@ -2,14 +2,15 @@
 
 use crate::simulate_support;
 
+use pgfo::events::{Decision, NoSwitchover, Refusal, Term, Unelectable};
 use simulate_support::*;
 
 /// E11: an order to promote would tell the fork of long ago as that of a new line, which all standbys are past.
 #[test]
 fn a_running_primary_that_was_just_looked_for_is_not_promoted() {
     replay("111_running_primary_restarted_before_it_announced", |o| {
-        some(o, "m0 DECIDED ElectionWon { term: Term(4)");
-        never(o, "FollowRefused");
+        some!(o, A, Decision::ElectionWon { term: Term(4), .. });
+        never!(o, Decision::FollowRefused { .. });
     });
 }
 
@@ -17,7 +18,7 @@ fn a_running_primary_that_was_just_looked_for_is_not_promoted() {
 #[test]
 fn the_parent_of_a_fork_outlives_a_restart() {
     replay("112_restarted_between_promotion_and_announcement", |o| {
-        never(o, "m3 DECIDED FollowRefused");
+        never!(o, D, Decision::FollowRefused { .. });
     });
 }
 
@@ -25,9 +26,16 @@ fn the_parent_of_a_fork_outlives_a_restart() {
 #[test]
 fn who_caught_up_is_still_electable() {
     replay("113_caught_up_off_an_unconfirmed_line", |o| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (16_000.0..60_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
-        never(o, "why: Diverged");
+        never!(
+            o,
+            Decision::CandidacyWithheld { why: Unelectable::Diverged, .. }
+                | Decision::SwitchoverRefused {
+                    why: NoSwitchover::NotElectable { why: Unelectable::Diverged, .. },
+                    ..
+                }
+        );
     });
 }
 
@@ -35,8 +43,14 @@ fn who_caught_up_is_still_electable() {
 #[test]
 fn the_own_promotion_is_not_forgotten_over_re_elections() {
     replay("114_re_elected_sixty_times", |o| {
-        assert!(when(o, "DECIDED PrimaryAnnounced").len() > 64, "{}", tail(o));
-        never(o, "LineageOlder");
+        assert!(when!(o, Decision::PrimaryAnnounced(_)).len() > 64, "{}", tail(o));
+        never!(
+            o,
+            Decision::VoteRefused { why: Refusal::LineageOlder { .. }, .. }
+                | Decision::FreezeRefused { why: Refusal::LineageOlder { .. }, .. }
+                | Decision::LeaseRefused { why: Refusal::LineageOlder { .. }, .. }
+                | Decision::AdoptionRefused { why: Refusal::LineageOlder { .. }, .. }
+        );
     });
 }
 
@@ -44,8 +58,8 @@ fn the_own_promotion_is_not_forgotten_over_re_elections() {
 #[test]
 fn who_was_away_for_two_failovers_follows() {
     replay("115_away_for_two_failovers", |o| {
-        some(o, "m3 DECIDED FollowOrdered");
-        never(o, "m3 DECIDED FollowRefused");
+        some!(o, D, Decision::FollowOrdered { .. });
+        never!(o, D, Decision::FollowRefused { .. });
     });
 }
 
@@ -53,7 +67,7 @@ fn who_was_away_for_two_failovers_follows() {
 #[test]
 fn what_a_freeze_finds_is_of_whom_it_streamed_from() {
     replay("120_frozen_just_after_it_went_over", |o| {
-        some(o, "m0 DECIDED FreezePromised { term: Term(5), candidate: MemberId(0)");
-        never(o, "m0 DECIDED FollowRefused");
+        some!(o, A, Decision::FreezePromised { term: Term(5), candidate: A, .. });
+        never!(o, A, Decision::FollowRefused { .. });
     });
 }

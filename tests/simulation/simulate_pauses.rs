@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::MemberId;
-use pgfo::simulator::{Fault, Scenario, TimedFault};
+use pgfo::events::{FenceReason, MemberId, Term};
+use pgfo::simulator::{Fault, HostEvent, Scenario, TimedFault, TranscriptEvent};
 use simulate_support::*;
 
 fn five() -> Vec<pgfo::simulator::ScenarioMember> {
@@ -18,9 +18,9 @@ fn a_primary_on_a_stalled_disk_stays_when_told_to_stop() {
         (10_500, Fault::StopDaemon { member: A, for_ms: 6_000 }),
     ];
     play(&scenario(three(), faults), |o, _| {
-        some(o, "m0 DECIDED StopRefused");
-        never(o, "FenceOrdered");
-        never(o, "m1 DECIDED PauseAgreed");
+        some!(o, A, Decision::StopRefused { .. });
+        never!(o, Decision::FenceOrdered { .. });
+        never!(o, B, Decision::PauseAgreed(_));
     });
 }
 
@@ -34,7 +34,7 @@ fn a_pause_that_its_primary_refused_bars_no_failover() {
         (40_000, Fault::KillHost { member: A, for_ms: 60_000 }),
     ];
     play(&Scenario { heal_at_ms: 110_000, ..scenario(five(), faults) }, |o, _| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (40_000.0..60_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }
@@ -48,8 +48,8 @@ fn who_is_stopped_again_within_its_pause_stays_protected() {
         (55_000, Fault::StopDaemon { member: A, for_ms: 5_000 }),
     ];
     play(&scenario(three(), faults), |o, _| {
-        never(o, "FenceOrdered");
-        never(o, "FENCE");
+        never!(o, Decision::FenceOrdered { .. });
+        never!(o, HostEvent::FenceBegan { .. });
     });
 }
 
@@ -64,8 +64,8 @@ fn a_stop_that_is_refused_within_a_pause_arms_no_guard() {
         (22_500, Fault::StopDaemon { member: A, for_ms: 5_000 }),
     ];
     play(&scenario(three(), faults), |o, _| {
-        some(o, "m0 DECIDED StopRefused");
-        never(o, "FENCE");
+        some!(o, A, Decision::StopRefused { .. });
+        never!(o, HostEvent::FenceBegan { .. });
     });
 }
 
@@ -81,7 +81,7 @@ fn who_was_not_paused_tells_the_end_of_a_pause() {
         (24_500, Fault::KillHost { member: A, for_ms: 60_000 }),
     ];
     play(&scenario(three(), faults), |o, _| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (24_500.0..45_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }
@@ -94,7 +94,7 @@ fn no_log_is_registered_on_a_stalled_disk() {
             (6_000, Fault::LoseLog { member: MemberId(4) }),
             (stalls_at, Fault::DiskFull { member: A, for_ms: 8_000 }),
         ];
-        play(&scenario(five(), faults), |o, _| never(o, "FenceOrdered"));
+        play(&scenario(five(), faults), |o, _| never!(o, Decision::FenceOrdered { .. }));
     }
 }
 
@@ -105,14 +105,17 @@ fn who_was_away_for_two_failovers_notices_the_third() {
     let mut s = away_for_two_failovers();
     s.faults.push(TimedFault { at_ms: 100_000, fault: Fault::KillHost { member: A, for_ms: 90_000 } });
     play(&s, |o, _| {
-        let adopted: Vec<_> =
-            o.story.iter().filter(|l| l.contains("m3 DECIDED AnnouncementAdopted")).collect();
+        let adopted: Vec<_> = o
+            .transcript
+            .iter()
+            .filter_map(|entry| match &entry.event {
+                TranscriptEvent::Decided(Decision::AnnouncementAdopted(a)) if entry.member == D => Some(a),
+                _ => None,
+            })
+            .collect();
         let last = adopted.last().expect("it was told");
-        assert!(
-            adopted.len() >= 2 && last.contains("primary: MemberId(2)"),
-            "the older one last: {adopted:#?}"
-        );
-        let promoted = when(o, "m2 DECIDED PrimaryAnnounced");
+        assert!(adopted.len() >= 2 && last.primary == C, "the older one last: {adopted:#?}");
+        let promoted = when!(o, C, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (100_000.0..120_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }
@@ -122,7 +125,7 @@ fn who_was_away_for_two_failovers_notices_the_third() {
 #[test]
 fn a_fence_within_a_pause_that_was_not_heard_is_made_again() {
     play(&kept("133_fence_unheard_within_a_pause"), |o, _| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (35_000.0..150_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }
@@ -131,7 +134,7 @@ fn a_fence_within_a_pause_that_was_not_heard_is_made_again() {
 #[test]
 fn a_paused_primary_that_hangs_is_replaced_once_its_daemon_is_back() {
     play(&kept("132_paused_primary_is_back_and_hangs"), |o, _| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (50_000.0..90_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }
@@ -141,7 +144,7 @@ fn a_paused_primary_that_hangs_is_replaced_once_its_daemon_is_back() {
 fn a_pause_ends_whose_primary_forgot_it() {
     for name in ["135_paused_log_lost_and_dead", "136_paused_log_lost_and_hung"] {
         play(&kept(name), |o, _| {
-            let promoted = when(o, "DECIDED PrimaryAnnounced");
+            let promoted = when!(o, Decision::PrimaryAnnounced(_));
             assert!(
                 promoted.iter().any(|at| (30_000.0..120_000.0).contains(at)),
                 "{promoted:?}\n{}",
@@ -155,8 +158,8 @@ fn a_pause_ends_whose_primary_forgot_it() {
 #[test]
 fn a_standby_that_answers_is_not_stopped_within_a_forgotten_pause() {
     replay("140_paused_log_lost_and_a_standby", |o| {
-        some(o, "m1 DECIDED PrimaryAnnounced");
-        never(o, "HungAndQuorumAgrees");
+        some!(o, B, Decision::PrimaryAnnounced(_));
+        never!(o, Decision::FenceOrdered { why: FenceReason::HungAndQuorumAgrees, .. });
     });
 }
 
@@ -164,8 +167,8 @@ fn a_standby_that_answers_is_not_stopped_within_a_forgotten_pause() {
 #[test]
 fn an_older_pause_that_comes_late_is_not_agreed_to() {
     replay("142_an_older_pause_comes_late", |o| {
-        some(o, "m2 DECIDED PauseAgreed");
-        never(o, "DECIDED ElectionWon { term: Term(2)");
+        some!(o, C, Decision::PauseAgreed(_));
+        never!(o, Decision::ElectionWon { term: Term(2), .. });
     });
 }
 
@@ -173,7 +176,7 @@ fn an_older_pause_that_comes_late_is_not_agreed_to() {
 #[test]
 fn a_standby_takes_over_at_the_deadline_from_a_primary_that_does_not_restart() {
     play(&kept("311_restarted_primary_does_not_start"), |o, _| {
-        let promoted = when(o, "DECIDED PrimaryAnnounced");
+        let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (25_000.0..35_000.0).contains(at)), "{promoted:?}\n{}", tail(o));
     });
 }

@@ -9,11 +9,9 @@
 
 use crate::simulate_support;
 
-use pgfo::events::MemberId;
-use pgfo::simulator::{Fault, PromotionFault, Scenario, ScenarioMember, World};
+use pgfo::events::{Decision, MemberId, NoElection, Observation, Term};
+use pgfo::simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember, World};
 use simulate_support::*;
-
-const D: MemberId = MemberId(3);
 
 fn split(one: &[MemberId], other: &[MemberId], at: u64, for_ms: u64) -> (u64, Fault) {
     (at, Fault::Split { one: one.to_vec(), other: other.to_vec(), for_ms })
@@ -33,15 +31,15 @@ fn dark(member: MemberId, at: u64, for_ms: u64) -> (u64, Fault) {
 fn t1_a_standby_that_lost_the_primary_is_not_promoted_while_the_witness_sees_both() {
     for (from, to) in [(A, B), (B, A)] {
         play(&scenario(with_witness(), vec![cut(&[from], &[to], 20_000, 40_000)]), |o, w| {
-            never(o, "PROMOTED");
-            never(o, "FENCE");
+            never!(o, HostEvent::Promoted);
+            never!(o, HostEvent::FenceBegan { .. });
             assert_eq!(writers(w), [A]);
         });
     }
     play(&scenario(with_witness(), vec![split(&[A], &[B], 20_000, 40_000)]), |o, w| {
-        never(o, "PROMOTED");
-        never(o, "FENCE");
-        some(o, "TooFewHoldItDown");
+        never!(o, HostEvent::Promoted);
+        never!(o, HostEvent::FenceBegan { .. });
+        some!(o, Decision::ElectionAbandoned { why: NoElection::TooFewHoldItDown { .. }, .. });
         assert_eq!(writers(w), [A]);
     });
 }
@@ -50,8 +48,8 @@ fn t1_a_standby_that_lost_the_primary_is_not_promoted_while_the_witness_sees_bot
 fn t2_two_members_without_a_witness_never_split() {
     let s = scenario(vec![data(), data()], vec![split(&[A], &[B], 20_000, 40_000)]);
     play(&Scenario { live: false, ..s }, |o, w| {
-        never(o, "PROMOTED");
-        never(o, "FENCE");
+        never!(o, HostEvent::Promoted);
+        never!(o, HostEvent::FenceBegan { .. });
         assert_eq!(writers(w), [A], "{}", tail(o));
     });
 }
@@ -60,8 +58,8 @@ fn t2_two_members_without_a_witness_never_split() {
 fn t3_half_of_four_is_no_quorum() {
     // The blocking set of four is two: the half with the primary keeps its lease.
     play(&scenario(vec![data(); 4], vec![split(&[A, B], &[C, D], 20_000, 40_000)]), |o, w| {
-        never(o, "PROMOTED");
-        never(o, "FENCE");
+        never!(o, HostEvent::Promoted);
+        never!(o, HostEvent::FenceBegan { .. });
         assert_eq!(writers(w), [A]);
     });
 }
@@ -71,9 +69,9 @@ fn t4_members_that_are_down_still_count() {
     let faults = vec![dark(C, 15_000, 60_000), dark(D, 15_000, 60_000), split(&[A], &[B], 20_000, 40_000)];
     play(&Scenario { live: false, ..scenario(vec![data(); 4], faults) }, |o, w| {
         // Only two of four can hear each other before the dark ones are back, at 75 s.
-        assert!(when(o, "PROMOTED").iter().all(|at| *at > 75_000.0), "{}", tail(o));
+        assert!(when!(o, HostEvent::Promoted).iter().all(|at| *at > 75_000.0), "{}", tail(o));
         // One of four registered voters is no blocking set either.
-        let fenced = when(o, "m0 FENCE");
+        let fenced = when!(o, A, HostEvent::FenceBegan { .. });
         assert!(fenced.first().is_some_and(|at| (20_000.0..25_500.0).contains(at)), "{}", tail(o));
         assert!(writers(w).len() <= 1);
     });
@@ -95,7 +93,7 @@ fn t5_a_candidate_that_can_not_act_is_passed_over() {
     ];
     for s in cases {
         play(&s, |o, w| {
-            once_within(o, "m2 PROMOTED", 20_000.0, 9_000.0);
+            once_within(o, &when!(o, C, HostEvent::Promoted), 20_000.0, 9_000.0);
             assert_eq!(writers(w), [C], "{}", tail(o));
         });
     }
@@ -107,8 +105,8 @@ fn t6_members_that_notice_twenty_seconds_apart_still_elect() {
     let mut faults = faults;
     faults.sort_by_key(|f| f.0);
     play(&scenario(three(), faults), |o, w| {
-        assert_eq!(when(o, "PROMOTED").len(), 1, "{}", tail(o));
-        assert!(when(o, "PROMOTED")[0] <= 39_900.0 + 9_000.0, "{}", tail(o));
+        assert_eq!(when!(o, HostEvent::Promoted).len(), 1, "{}", tail(o));
+        assert!(when!(o, HostEvent::Promoted)[0] <= 39_900.0 + 9_000.0, "{}", tail(o));
         assert_eq!(writers(w).len(), 1);
     });
 }
@@ -123,9 +121,13 @@ fn t7_t8_a_primary_that_hangs_is_replaced_within_seconds() {
     let slow = (20_000, Fault::SlowPostgres { member: A, by_ms: 5_000, for_ms: 60_000 });
     for fault in [hung, dropped, slow] {
         play(&scenario(with_witness(), vec![fault.clone()]), |o, w| {
-            once_within(o, "m1 PROMOTED", 20_000.0, 8_500.0);
-            let fences = when(o, "m0 FENCE");
-            assert!(fences.first().is_some_and(|at| *at < when(o, "PROMOTED")[0]), "{fault:?}\n{}", tail(o));
+            once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 8_500.0);
+            let fences = when!(o, A, HostEvent::FenceBegan { .. });
+            assert!(
+                fences.first().is_some_and(|at| *at < when!(o, HostEvent::Promoted)[0]),
+                "{fault:?}\n{}",
+                tail(o)
+            );
             assert_eq!(writers(w), [B]);
         });
     }
@@ -145,7 +147,7 @@ fn t9_a_promotion_that_fails_is_followed_by_another() {
             vec![(10_000, Fault::Promotion { member: B, fault, for_ms: 60_000 }), dark(A, 20_000, 60_000)];
         play(&scenario(three(), faults), |o, w| {
             assert_eq!(writers(w).len(), 1, "{fault:?}\n{}", tail(o));
-            let by = when(o, "m2 PROMOTED").first().copied();
+            let by = when!(o, C, HostEvent::Promoted).first().copied();
             assert!(by.is_some_and(|at| at < 45_000.0), "{fault:?} {by:?}\n{}", tail(o));
         });
     }
@@ -156,9 +158,9 @@ fn t9_a_promotion_that_fails_is_followed_by_another() {
 #[test]
 fn t10_an_old_primary_that_boots_after_the_failover_never_writes() {
     play(&scenario(three(), vec![dark(A, 20_000, 15_000)]), |o, w| {
-        once_within(o, "PROMOTED", 20_000.0, 6_500.0);
-        some(o, "m0 PostgreSQL starts as a standby");
-        never(o, "m0 PostgreSQL starts as a primary");
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 6_500.0);
+        some!(o, A, HostEvent::PostgresStarted { as_primary: false });
+        never!(o, A, HostEvent::PostgresStarted { as_primary: true });
         assert_eq!(writers(w), [B]);
     });
 }
@@ -168,11 +170,11 @@ fn t11_an_old_primary_that_returns_between_vote_and_promotion_stays_down() {
     let slow = (10_000, Fault::Promotion { member: B, fault: PromotionFault::Slow, for_ms: 60_000 });
     for back_after in [4_900, 5_200, 5_500, 5_800, 6_100] {
         play(&scenario(three(), vec![slow.clone(), dark(A, 20_000, back_after)]), |o, w| {
-            once_within(o, "m1 PROMOTED", 20_000.0, 9_500.0);
-            let (won, promoted) = (when(o, "m1 DECIDED ElectionWon"), when(o, "PROMOTED"));
-            let back = when(o, "m0 PostgreSQL starts as a standby");
+            once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 9_500.0);
+            let (won, promoted) = (when!(o, B, Decision::ElectionWon { .. }), when!(o, HostEvent::Promoted));
+            let back = when!(o, A, HostEvent::PostgresStarted { as_primary: false });
             assert!(won[0] < back[0] && back[0] < promoted[0], "{won:?} {back:?} {promoted:?}");
-            never(o, "m0 PostgreSQL starts as a primary");
+            never!(o, A, HostEvent::PostgresStarted { as_primary: true });
             assert_eq!(writers(w), [B], "{}", tail(o));
         });
     }
@@ -205,8 +207,8 @@ fn t13_a_longer_but_older_history_is_never_promoted() {
         dark(C, 33_000, 50_000),
     ];
     play(&scenario(vec![data(); 5], faults), |o, w| {
-        never(o, "m1 PROMOTED");
-        assert_eq!(when(o, "PROMOTED").len(), 2, "{}", tail(o));
+        never!(o, B, HostEvent::Promoted);
+        assert_eq!(when!(o, HostEvent::Promoted).len(), 2, "{}", tail(o));
         assert_eq!(writers(w).len(), 1);
     });
 }
@@ -222,15 +224,15 @@ fn t14_the_most_advanced_standby_is_promoted_though_it_restarted_a_second_before
         Scenario { postgres_restart_ms: Some(400), ..scenario(three(), faults) }
     };
     play(&restarted(dark(A, 20_000, 60_000)), |o, w| {
-        never(o, "m2 PROMOTED");
-        once_within(o, "m1 PROMOTED", 20_000.0, 10_000.0);
+        never!(o, C, HostEvent::Promoted);
+        once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 10_000.0);
         assert_eq!(writers(w), [B]);
     });
     // Nobody has to wait for a lease, and the others are a quorum without it: it is waited for all the same. The old
     // primary, back as a standby, may be it.
     play_seeds(&restarted((20_000, Fault::KillPostgres { member: A })), 20, |o, _| {
-        never(o, "m2 PROMOTED");
-        once_within(o, "PROMOTED", 20_000.0, 6_000.0);
+        never!(o, C, HostEvent::Promoted);
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 6_000.0);
     });
 }
 
@@ -242,7 +244,7 @@ fn a_standby_that_never_comes_back_is_waited_for_no_longer_than_a_lease() {
         (20_000, Fault::KillPostgres { member: A }),
     ];
     let s = Scenario { postgres_restart_ms: None, ..scenario(three(), faults) };
-    play(&s, |o, _| once_within(o, "m2 PROMOTED", 23_800.0, 2_600.0));
+    play(&s, |o, _| once_within(o, &when!(o, C, HostEvent::Promoted), 23_800.0, 2_600.0));
     // Nor at all if it was stopped long before.
     let faults = vec![
         (13_000, Fault::LagStandby { member: C, for_ms: 60_000 }),
@@ -250,7 +252,7 @@ fn a_standby_that_never_comes_back_is_waited_for_no_longer_than_a_lease() {
         (23_000, Fault::KillPostgres { member: A }),
     ];
     let s = Scenario { postgres_restart_ms: None, ..scenario(three(), faults) };
-    play(&s, |o, _| once_within(o, "m2 PROMOTED", 23_000.0, 1_000.0));
+    play(&s, |o, _| once_within(o, &when!(o, C, HostEvent::Promoted), 23_000.0, 1_000.0));
 }
 
 // ---- hands and clocks -----------------------------------------------------------------------
@@ -262,7 +264,7 @@ fn t15_a_slow_disk_of_one_member_does_not_keep_the_others_from_electing() {
         dark(A, 20_000, 60_000),
     ];
     play(&scenario(vec![data(), data(), data(), witness(), witness()], faults), |o, w| {
-        once_within(o, "m1 PROMOTED", 20_000.0, 9_000.0);
+        once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 9_000.0);
         assert_eq!(writers(w), [B]);
     });
 }
@@ -274,13 +276,13 @@ fn t16_a_wall_clock_set_by_an_hour_costs_a_guarded_primary_its_seat_once_and_nob
             play(&scenario(with_witness(), vec![(20_000, Fault::WallStep { member, by_s })]), |o, w| {
                 if (member, by_s) == (A, 3_600) {
                     // L7: its guard can't tell that from a host that was paused, and whose lease may be over.
-                    once_within(o, "m0 FENCE by guard", 20_000.0, 200.0);
-                    once_within(o, "m1 PROMOTED", 20_000.0, 2_000.0);
+                    once_within(o, &when!(o, A, HostEvent::FenceBegan { by_guard: true }), 20_000.0, 200.0);
+                    once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 2_000.0);
                     return assert_eq!(writers(w), [B]);
                 }
-                never(o, "PROMOTED");
-                never(o, "FENCE");
-                never(o, "SuspicionRaised");
+                never!(o, HostEvent::Promoted);
+                never!(o, HostEvent::FenceBegan { .. });
+                never!(o, Decision::SuspicionRaised { .. });
                 assert_eq!(writers(w), [A]);
             });
         }
@@ -296,8 +298,8 @@ fn cascaded() -> Vec<ScenarioMember> {
 fn t17_a_cascaded_standby_is_promoted_when_its_upstream_and_the_primary_die_together() {
     let faults = vec![dark(A, 20_000, 60_000), dark(B, 20_000, 60_000)];
     play(&scenario(cascaded(), faults), |o, w| {
-        some(o, "m2 saw ReceiverSeen { from: Some(MemberId(1)) }");
-        once_within(o, "m2 PROMOTED", 20_000.0, 8_000.0);
+        some!(o, C, Observation::ReceiverSeen { from: Some(B) });
+        once_within(o, &when!(o, C, HostEvent::Promoted), 20_000.0, 8_000.0);
         assert_eq!(writers(w), [C]);
     });
 }
@@ -308,10 +310,10 @@ fn a_cascaded_standby_whose_upstream_alone_dies_follows_the_primary() {
     let s = Scenario { heal_at_ms: 120_000, end_at_ms: 200_000, ..s };
     play(&s, |o, w| {
         // M4: `follow_timeout` after its WAL receiver was gone; the upstream is still dark then.
-        once_within(o, "m2 DECIDED FollowOrdered", 80_000.0, 25_000.0);
-        never(o, "CandidacyOpened { term: Term(2)");
-        never(o, "PROMOTED");
-        never(o, "FENCE");
+        once_within(o, &when!(o, C, Decision::FollowOrdered { .. }), 80_000.0, 25_000.0);
+        never!(o, Decision::CandidacyOpened { term: Term(2), .. });
+        never!(o, HostEvent::Promoted);
+        never!(o, HostEvent::FenceBegan { .. });
         let source = |w: &World| w.node(C).postgres.as_ref().and_then(|p| p.receiver).map(|r| r.source);
         assert_eq!((writers(w), source(w)), (vec![A], Some(A)), "{}", tail(o));
     });
@@ -324,7 +326,7 @@ fn a_standby_promoted_by_hand_during_an_election_does_not_stay_writable() {
     let by_hand = (22_000, Fault::ManualPromotion { member: B });
     let s = scenario(three(), vec![dark(A, 20_000, 60_000), by_hand]);
     play(&s, |o, w| {
-        once_within(o, "m1 FENCE", 22_000.0, 2_000.0);
+        once_within(o, &when!(o, B, HostEvent::FenceBegan { .. }), 22_000.0, 2_000.0);
         assert_eq!(writers(w), [C], "{}", tail(o));
     });
 }

@@ -2,39 +2,46 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, Scenario, ScenarioMember, Unserving};
+use pgfo::events::{Decision, Observation, ProbeFailure, ProbeReport, Term};
+use pgfo::simulator::{Fault, HostEvent, Scenario, ScenarioMember, Unserving};
 use simulate_support::*;
 
 #[test]
 fn without_a_name_server_the_primary_stays() {
     replay("170_no_name_server_for_anybody", |o| {
-        some(o, "NotAsked");
-        never(o, "m1 DECIDED SuspicionRaised");
-        never(o, "DECIDED ElectionWon { term: Term(2)");
+        some!(o, Observation::ProbeCompleted { report: ProbeReport::Failed(ProbeFailure::NotAsked), .. });
+        never!(o, B, Decision::SuspicionRaised { .. });
+        never!(o, Decision::ElectionWon { term: Term(2), .. });
     });
 }
 
 /// Who can't ask goes by the daemon beside the primary: its silence tells as soon as a failed probe would.
 #[test]
 fn without_a_name_server_a_lost_host_is_replaced_as_fast() {
-    replay("171_primary_lost_while_no_name_resolves", |o| once_within(o, "PROMOTED", 30_000.0, 7_000.0));
+    replay("171_primary_lost_while_no_name_resolves", |o| {
+        once_within(o, &when!(o, HostEvent::Promoted), 30_000.0, 7_000.0)
+    });
 }
 
 #[test]
 fn a_stop_that_does_not_end_costs_seconds() {
-    replay("172_stopped_primary_does_not_end", |o| once_within(o, "PROMOTED", 20_000.0, 2_500.0));
+    replay("172_stopped_primary_does_not_end", |o| {
+        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 2_500.0)
+    });
 }
 
 #[test]
 fn who_commits_nothing_is_replaced_after_its_bound() {
-    replay("173_primary_commits_nothing", |o| once_within(o, "PROMOTED", 30_000.0, 4_000.0));
+    replay("173_primary_commits_nothing", |o| {
+        once_within(o, &when!(o, HostEvent::Promoted), 30_000.0, 4_000.0)
+    });
 }
 
 #[test]
 fn where_nobody_takes_over_a_primary_is_left_alone() {
     replay("174_nobody_else_could_serve", |o| {
-        some(o, "ServiceSeen");
-        never(o, "DECIDED FenceOrdered");
+        some!(o, Observation::ServiceSeen { .. });
+        never!(o, Decision::FenceOrdered { .. });
     });
 }
 
@@ -51,7 +58,7 @@ fn whoever_can_take_over_later_does() {
             ..scenario(members, vec![(18_000, gone), (20_000, fault)])
         },
         |o, _| {
-            once_within(o, "PROMOTED", 43_000.0, 10_000.0);
+            once_within(o, &when!(o, HostEvent::Promoted), 43_000.0, 10_000.0);
         },
     );
 }

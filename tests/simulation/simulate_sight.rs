@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, Scenario};
+use pgfo::simulator::{Fault, HostEvent, Scenario};
 use simulate_support::*;
 
 /// A standby that would come first, of which its daemon sees no process.
@@ -14,8 +14,8 @@ fn who_can_not_see_its_postgres_is_not_elected() {
     ];
     let members = vec![data(), priority(150), priority(50)];
     play(&scenario(members, faults), |o, _| {
-        once_within(o, "m2 PROMOTED", 20_000.0, 12_000.0);
-        never(o, "m1 PROMOTED");
+        once_within(o, &when!(o, C, HostEvent::Promoted), 20_000.0, 12_000.0);
+        never!(o, B, HostEvent::Promoted);
     });
 }
 
@@ -27,7 +27,7 @@ fn nobody_is_elected_beside_a_primary_that_its_daemon_can_not_see() {
         (30_000, Fault::FreezePostgres { member: A, for_ms: 20_000 }),
     ];
     play(&scenario(three(), faults), |o, world| {
-        never(o, "PROMOTED");
+        never!(o, HostEvent::Promoted);
         assert_eq!(writers(world), [A], "it is shown at last, and leads again\n{}", tail(o));
     });
 }
@@ -37,7 +37,7 @@ fn nobody_is_elected_beside_a_primary_that_its_daemon_can_not_see() {
 fn a_primary_in_another_directory_is_fenced_there() {
     let faults = vec![(15_000, Fault::WrongDirectory { member: A, alone: true, for_ms: 60_000 })];
     play(&scenario(three(), faults), |o, world| {
-        assert_eq!(when(o, " PROMOTED").len(), 1, "{}", tail(o));
+        assert_eq!(when!(o, HostEvent::Promoted).len(), 1, "{}", tail(o));
         assert_ne!(writers(world), [A]);
     });
 }

@@ -1,12 +1,15 @@
 //! Clusters, faults and expectations of the hand-written simulations.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
 
-use pgfo::events::MemberId;
-use pgfo::simulator::{Fault, Outcome, Scenario, ScenarioMember, TimedFault, World, run_with_story};
+use pgfo::events::{Decision, MemberId, Observation};
+use pgfo::simulator::{
+    Fault, HostEvent, Outcome, Scenario, ScenarioMember, TimedFault, TranscriptEvent, World, run_with_story,
+};
 
 pub const A: MemberId = MemberId(0);
 pub const B: MemberId = MemberId(1);
 pub const C: MemberId = MemberId(2);
+pub const D: MemberId = MemberId(3);
 
 pub fn data() -> ScenarioMember {
     ScenarioMember::default()
@@ -92,28 +95,96 @@ pub fn tail(outcome: &Outcome) -> String {
     outcome.story[from..].join("\n")
 }
 
-/// The instants at which lines with this text were told, in milliseconds.
-pub fn when(outcome: &Outcome, text: &str) -> Vec<f64> {
+/// Returns the times, in milliseconds, of the story's lines that contain `text`. Fails if there is none, so that a reworded
+/// line cannot disarm a test. For a decision, an observation or a host event, use `when!`.
+#[track_caller]
+pub fn when_logged(outcome: &Outcome, text: &str) -> Vec<f64> {
     let at = |line: &String| line.split_whitespace().next().and_then(|t| t.parse::<f64>().ok());
-    outcome.story.iter().filter(|l| l.contains(text)).filter_map(at).map(|s| s * 1e3).collect()
+    let lines = outcome.story.iter().filter(|l| l.contains(text));
+    let times: Vec<f64> = lines.filter_map(at).map(|s| s * 1e3).collect();
+    assert!(!times.is_empty(), "no {text:?}\n{}", tail(outcome));
+    times
 }
 
+/// Asserts that a line of the story contains `text`.
 #[track_caller]
-pub fn once_within(outcome: &Outcome, text: &str, from_ms: f64, within_ms: f64) {
-    let all = when(outcome, text);
-    let fits = all.len() == 1 && all[0] >= from_ms && all[0] <= from_ms + within_ms;
-    assert!(fits, "{text:?} at {all:?}, wanted once within {within_ms} ms from {from_ms}\n{}", tail(outcome));
+pub fn logged(outcome: &Outcome, text: &str) {
+    when_logged(outcome, text);
 }
 
-#[track_caller]
-pub fn never(outcome: &Outcome, text: &str) {
-    let all = when(outcome, text);
-    assert!(all.is_empty(), "{text:?} at {all:?}\n{}", tail(outcome));
+/// A type of event in the transcript. The macros below infer it from their pattern.
+pub trait EventKind {
+    fn of(event: &TranscriptEvent) -> Option<&Self>;
 }
 
+impl EventKind for Decision {
+    fn of(event: &TranscriptEvent) -> Option<&Self> {
+        if let TranscriptEvent::Decided(inner) = event { Some(inner) } else { None }
+    }
+}
+
+impl EventKind for Observation {
+    fn of(event: &TranscriptEvent) -> Option<&Self> {
+        if let TranscriptEvent::Observed(inner) = event { Some(inner) } else { None }
+    }
+}
+
+impl EventKind for HostEvent {
+    fn of(event: &TranscriptEvent) -> Option<&Self> {
+        if let TranscriptEvent::Host(inner) = event { Some(inner) } else { None }
+    }
+}
+
+/// Returns the times of the matching events of one member or of all members, in whole milliseconds as in the story.
 #[track_caller]
-pub fn some(outcome: &Outcome, text: &str) {
-    assert!(!when(outcome, text).is_empty(), "no {text:?}\n{}", tail(outcome));
+pub fn times_of<E: EventKind>(
+    outcome: &Outcome,
+    member: Option<MemberId>,
+    matches: impl Fn(&E) -> bool,
+) -> Vec<f64> {
+    assert!(!outcome.transcript.is_empty(), "the run recorded no transcript");
+    outcome
+        .transcript
+        .iter()
+        .filter(|entry| member.is_none_or(|m| m == entry.member) && E::of(&entry.event).is_some_and(&matches))
+        .map(|entry| (entry.at.0 as f64 / 1e6).round())
+        .collect()
+}
+
+/// `when!(outcome, [member,] pattern)` returns the times, in milliseconds, of the events that match a pattern of `Decision`,
+/// `Observation` or `HostEvent`. Routine events, such as heartbeats and renewals, are not recorded and never match.
+macro_rules! when {
+    ($outcome:expr, $pattern:pat) => {
+        $crate::simulate_support::times_of($outcome, None, |event| matches!(event, $pattern))
+    };
+    ($outcome:expr, $member:expr, $pattern:pat) => {
+        $crate::simulate_support::times_of($outcome, Some($member), |event| matches!(event, $pattern))
+    };
+}
+
+/// `never!(outcome, [member,] pattern)` asserts that no event matches.
+macro_rules! never {
+    ($outcome:expr, $($what:tt)+) => {{
+        let times = $crate::simulate_support::when!($outcome, $($what)+);
+        assert!(times.is_empty(), "{} at {times:?}\n{}", stringify!($($what)+), $crate::simulate_support::tail($outcome));
+    }};
+}
+
+/// `some!(outcome, [member,] pattern)` asserts that at least one event matches.
+macro_rules! some {
+    ($outcome:expr, $($what:tt)+) => {{
+        let times = $crate::simulate_support::when!($outcome, $($what)+);
+        assert!(!times.is_empty(), "no {}\n{}", stringify!($($what)+), $crate::simulate_support::tail($outcome));
+    }};
+}
+
+pub(crate) use {never, some, when};
+
+/// Asserts that `times`, as returned by `when!`, holds exactly one time, at most `within_ms` after `from_ms`.
+#[track_caller]
+pub fn once_within(outcome: &Outcome, times: &[f64], from_ms: f64, within_ms: f64) {
+    let fits = matches!(times, [at] if (from_ms..=from_ms + within_ms).contains(at));
+    assert!(fits, "at {times:?}, expected once within {within_ms} ms from {from_ms}\n{}", tail(outcome));
 }
 
 pub fn writers(world: &World) -> Vec<MemberId> {
