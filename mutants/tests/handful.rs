@@ -20,7 +20,7 @@ fn judged(changes: &[&str]) -> Output {
 fn a_handful_of_changes_is_noticed_and_what_is_not_is_told() {
     let noticed = [
         "Promoter::count_grant | !of_tenure -> false",
-        "Voter::is_first | ask.duration > self.view.promise_longest -> false",
+        "Voter::is_first | ask.duration > self.view.voting.promise_longest -> false",
         "Promoter::take_over_guard | self.view.is_unshown() -> false",
         "Voter::agree_to_pause | r >= pause -> true",
         "Machine::postmaster_ended | self.postmaster == Some(postmaster) -> false",

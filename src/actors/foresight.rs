@@ -91,10 +91,10 @@ pub async fn look_ahead(
 
 /// Whether no failover is in progress as far as this member knows: the primary responds, or there has never been a primary.
 fn is_calm(view: &MemberView) -> bool {
-    let frozen = view.freeze.as_ref().is_some_and(|f| f.term > view.announced_term());
+    let frozen = view.voting.freeze.as_ref().is_some_and(|f| f.term > view.announced_term());
     let primary = view.primary();
     let leads = |p: MemberId| postgres_of(view, p).is_some_and(|p| p.in_recovery == Some(false));
-    !frozen && primary.is_none_or(|p| view.verdict == Verdict::Reachable || leads(p))
+    !frozen && primary.is_none_or(|p| view.primary_status.verdict == Verdict::Reachable || leads(p))
 }
 
 /// Returns the state of a member's PostgreSQL instance as reported by that member's daemon, or `None` if it is unknown.
@@ -148,7 +148,7 @@ impl Ahead {
     async fn round(&mut self, view: &MemberView, everything: bool) -> Foresight {
         self.look_here(view, everything).await;
         // An instance that belongs to another cluster is no basis for checking the other members.
-        let own = self.own.as_ref().map(|(look, _)| look).filter(|_| view.stranger.is_none());
+        let own = self.own.as_ref().map(|(look, _)| look).filter(|_| view.instance.stranger.is_none());
         let elsewhere = self.others.round(view, own).await;
         let commits = own.and_then(|look| self.commits(view, look));
         let found = self.found.iter().cloned().chain(elsewhere).chain(commits).collect();
@@ -172,7 +172,7 @@ impl Ahead {
         let setting = &own.synchronous_standby_names;
         let names = names.join(", ");
         // The former primary that this member replaces may be down for a long time.
-        let leads = view.tenure.is_some();
+        let leads = view.leadership.tenure.is_some();
         let (hint, when) = match listed {
             _ if listed < needed && leads => (false, "every commit waits"),
             _ if listed < needed => (false, "if this member became the primary, every commit would wait"),

@@ -262,10 +262,11 @@ async fn open<'c>(held: &'c mut Option<Console>, pooler: &Pooler) -> Result<&'c 
 
 /// Returns until when this member's PostgreSQL is certain to be the writable primary, or `None` if it is not the primary.
 fn leads_until(view: &MemberView) -> Option<BootNanos> {
-    let leads = view.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
+    let leads = view.leadership.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
     // Without leases, an isolated former primary does not learn about its successor.
     let is_bound = if view.leases() { view.lease_stands() } else { view.hears_quorum() };
     let stands = leads && is_bound && view.is_writable() && !view.is_unshown();
-    let until = view.lease.filter(|_| view.leases()).map_or(BootNanos(u64::MAX), |lease| lease.until);
+    let until =
+        view.leadership.lease.filter(|_| view.leases()).map_or(BootNanos(u64::MAX), |lease| lease.until);
     stands.then_some(until)
 }

@@ -113,7 +113,9 @@ impl Sequencer {
         }
         // A fence is safe whether or not its record is stored (E11), so a stalled disk must not delay it.
         let none_waits = *self.stored.borrow() >= self.last_ordered;
-        if self.with.view.log_stalled || none_waits && batch.iter().any(|record| is_sweep(&batch, record)) {
+        if self.with.view.health.log_stalled
+            || none_waits && batch.iter().any(|record| is_sweep(&batch, record))
+        {
             let (fences, rest) = ordered.into_iter().partition(|e| matches!(e, Effect::Fence { .. }));
             now.extend::<Vec<Effect>>(fences);
             ordered = rest;

@@ -26,7 +26,7 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
     match decision {
         Decision::VoteGranted { candidate, ask, .. } => {
             let (of, term) = ((*candidate, ask.process.nonce), ask.term);
-            let Some(v) = view.voted.as_ref() else { return remembers(view, "a vote", term) };
+            let Some(v) = view.voting.voted.as_ref() else { return remembers(view, "a vote", term) };
             rule(
                 term >= v.ask.term,
                 "S3",
@@ -60,15 +60,15 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
                 "S7",
                 format_args!("term {term} was won with {votes} votes, but {needed} are needed"),
             )?;
-            let may = *kind != CandidacyKind::Failover || view.paused.is_none();
+            let may = *kind != CandidacyKind::Failover || view.pauses.paused.is_none();
             rule(may, "S9", format_args!("term {term} was won during a pause"))
         }
         Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-            let leads = view.tenure == Some(*term) && view.lease_stands();
+            let leads = view.leadership.tenure == Some(*term) && view.lease_stands();
             rule(leads, "E11", format_args!("a promotion in term {term} without a valid lease for that term"))
         }
         Decision::PrimaryAnnounced(a) => {
-            let second = view.history.iter().any(|w| w.term == a.term && w.primary != view.me());
+            let second = view.winners.history.iter().any(|w| w.term == a.term && w.primary != view.me());
             rule(!second, "S1", format_args!("a second winner of term {}", a.term))
         }
         _ => Ok(()),
@@ -77,7 +77,7 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
 
 fn remembers(view: &MemberView, what: &str, term: Term) -> Result<(), Forbidden> {
     rule(
-        !view.forgetful,
+        !view.membership.forgetful,
         "S8",
         format_args!(
             "{what} was granted in term {term} by a member whose event log may have been lost or rolled back"

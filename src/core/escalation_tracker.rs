@@ -78,7 +78,7 @@ impl EscalationTracker {
                 Class::Down(ProbeReport::Failed(ProbeFailure::InRecovery))
             }
             ProbeReport::Answered(a)
-                if self.view.verdict == Verdict::ConfirmedDown
+                if self.view.primary_status.verdict == Verdict::ConfirmedDown
                     && self.confirmed_started == Some(a.postmaster_started) =>
             {
                 Class::Down(report)
@@ -113,7 +113,8 @@ impl EscalationTracker {
 
     /// Returns whether the announced primary's tenure is known to have ended.
     fn is_over(&self) -> bool {
-        self.view.verdict == Verdict::ConfirmedDown || self.view.released >= self.view.announced_term()
+        self.view.primary_status.verdict == Verdict::ConfirmedDown
+            || self.view.voting.released >= self.view.announced_term()
     }
 
     fn sign_of_life_counts(&self, target: MemberId) -> bool {
@@ -136,8 +137,8 @@ impl EscalationTracker {
 
     fn change(&self, to: Verdict, evidence: Option<ProbeReport>, out: &mut Vec<Event>) {
         let Some((primary, term)) = self.subject() else { return };
-        if self.view.verdict != to {
-            let from = self.view.verdict;
+        if self.view.primary_status.verdict != to {
+            let from = self.view.primary_status.verdict;
             out.push(Event::Decided(Decision::VerdictChanged { primary, term, from, to, evidence }));
         }
     }
@@ -156,7 +157,7 @@ impl EscalationTracker {
 
     fn suspect(&self, evidence: ProbeReport, out: &mut Vec<Event>) {
         let Some((primary, term)) = self.subject() else { return };
-        if matches!(self.view.verdict, Verdict::Unknown | Verdict::Reachable) {
+        if matches!(self.view.primary_status.verdict, Verdict::Unknown | Verdict::Reachable) {
             out.push(Event::Decided(Decision::SuspicionRaised { primary, term, evidence }));
         }
     }
@@ -172,7 +173,7 @@ impl EscalationTracker {
         match self.classify(target, report) {
             Class::Up | Class::Bearable => self.change(Verdict::Reachable, Some(report), out),
             // The previous verdict remains until evidence contradicts it.
-            Class::Unseen if self.view.verdict == Verdict::Suspect => {
+            Class::Unseen if self.view.primary_status.verdict == Verdict::Suspect => {
                 self.change(Verdict::Unknown, Some(report), out);
             }
             Class::Unseen => {}
@@ -192,7 +193,7 @@ impl EscalationTracker {
     /// D3: the daemon confirms its own PostgreSQL instance down, once no process of it is left.
     fn confirm_own(&self, out: &mut Vec<Event>) {
         let Some((primary, term)) = self.subject() else { return };
-        if primary != self.view.me() || self.view.verdict == Verdict::ConfirmedDown {
+        if primary != self.view.me() || self.view.primary_status.verdict == Verdict::ConfirmedDown {
             return;
         }
         let boot_id = self.view.process.boot_id;
@@ -263,7 +264,7 @@ impl ViewRole for EscalationTracker {
                 Decision::VerdictChanged { .. }
                 | Decision::PrimaryAnnounced(_)
                 | Decision::AnnouncementAdopted(_),
-            ) if self.view.verdict != Verdict::Suspect => {
+            ) if self.view.primary_status.verdict != Verdict::Suspect => {
                 self.escalation = None;
                 if let Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) =
                     &record.event
@@ -295,7 +296,9 @@ impl Machine for EscalationTracker {
             {
                 self.judge_probe(*target, *kind, *report, stalled.0 > 0, out);
             }
-            Event::Observed(Observation::ReceiverEnded) if primary != me && self.view.freeze.is_none() => {
+            Event::Observed(Observation::ReceiverEnded)
+                if primary != me && self.view.voting.freeze.is_none() =>
+            {
                 self.suspect(ProbeReport::Failed(ProbeFailure::ReceiverLost), out);
             }
             Event::Observed(Observation::ServiceSeen { .. })
@@ -305,7 +308,7 @@ impl Machine for EscalationTracker {
             }
             // The kernel reported the exit, and no massage can bring a process back.
             Event::Observed(Observation::PostmasterGone { .. })
-                if primary == me && self.view.verdict != Verdict::ConfirmedDown =>
+                if primary == me && self.view.primary_status.verdict != Verdict::ConfirmedDown =>
             {
                 let seen = ProbeReport::Failed(ProbeFailure::PostmasterGone);
                 self.change(Verdict::Unreachable, Some(seen), out);

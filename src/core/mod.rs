@@ -33,8 +33,9 @@ pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::{
-    Adoption, Freeze, Lease, Local, MemberView, Peer, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX,
-    Unserved, Vote,
+    Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, MemberView, Membership,
+    Pauses, Peer, PrimaryStatus, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX, Unserved, Vote,
+    Voting, Winners,
 };
 pub use voter::Voter;
 pub use watch::Watch;

@@ -82,7 +82,7 @@ pub fn remedy(batch: &[Record], role: Actor, failed_on: Seq) -> Remedy<'_> {
 /// configured (E2). An order that waits for a stalled disk has not been performed yet.
 pub(crate) fn freeze_overdue(view: &MemberView, since: Option<BootNanos>) -> bool {
     let patience = view.settings.freeze_timeout.0.saturating_mul(2);
-    !view.log_stalled && since.is_some_and(|since| view.now.nanos_since(since) >= patience)
+    !view.health.log_stalled && since.is_some_and(|since| view.now.nanos_since(since) >= patience)
 }
 
 /// Runs role code that may panic. After a panic, the role must be rebuilt before it is used again.

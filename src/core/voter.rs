@@ -140,7 +140,7 @@ impl Voter {
     fn look_for_rollback(&self, peer: MemberId, h: &crate::events::Heartbeat, out: &mut Vec<Event>) {
         let l = &self.view;
         let Some(mark) = h.heard_flushed.get(usize::from(l.me().0)) else { return };
-        let found = !l.forgetful
+        let found = !l.membership.forgetful
             && !self.flush_unknown
             && mark.incarnation == l.process.incarnation
             && (mark.seq > l.flushed || self.isolation.is_some_and(|period| period.contains(mark.seq)));
@@ -163,7 +163,7 @@ impl ViewRole for Voter {
         self.isolation = Isolation::after(self.isolation, &self.view, record);
         match &record.event {
             Event::Observed(Observation::ProcessStarted(start)) => {
-                self.renewal_owed = self.view.forgetful && start.log == LogFound::Intact;
+                self.renewal_owed = self.view.membership.forgetful && start.log == LogFound::Intact;
                 self.pending = None;
                 self.refused_freeze = None;
                 self.stopping = false;
@@ -279,7 +279,7 @@ impl Machine for Voter {
             }
             Event::Decided(Decision::CandidacyOpened { term, kind: CandidacyKind::Failover, .. }) => {
                 let nonce = self.view.process.nonce;
-                self.freeze_for(me, *term, nonce, self.view.roster.number, out);
+                self.freeze_for(me, *term, nonce, self.view.membership.roster.number, out);
             }
             Event::Decided(Decision::VoteRequested(ask)) => self.vote(me, ask, out),
             Event::Decided(Decision::PauseRequested(pause)) => self.agree_to_pause(me, *pause, out),
@@ -291,7 +291,7 @@ impl Machine for Voter {
             Event::Observed(Observation::GuardReported(GuardReport::Armed { term, until }))
                 if !self.stopping
                     && (!self.view.holds_planned_pause() || planted(Plant::OperatorsPauseEnds))
-                    && self.view.tenure == Some(*term)
+                    && self.view.leadership.tenure == Some(*term)
                     && *until > self.view.now =>
             {
                 self.end_held_pause(out);

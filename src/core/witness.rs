@@ -32,12 +32,15 @@ impl Witness {
 
     fn heartbeat(&self) -> Event {
         let l = &self.view;
-        let lease_left =
-            l.lease_stands().then_some(l.lease).flatten().map(|e| Nanos(e.until.nanos_since(l.now)));
+        let lease_left = l
+            .lease_stands()
+            .then_some(l.leadership.lease)
+            .flatten()
+            .map(|e| Nanos(e.until.nanos_since(l.now)));
         // E8: an announcement is flushed before it is sent. The verdict must refer to the announcement that is sent.
         let announced = l.told().copied();
         let verdict = if announced.map(|a| a.term) == l.announced().map(|a| a.term) {
-            l.verdict
+            l.primary_status.verdict
         } else {
             Verdict::Unknown
         };
@@ -45,7 +48,7 @@ impl Witness {
             announced,
             verdict,
             term_seen: l.term_seen(),
-            roster_number: l.roster.number,
+            roster_number: l.membership.roster.number,
             incarnation: l.process.incarnation,
             flushed: FlushedMark { incarnation: l.process.incarnation, seq: l.flushed },
             heard_flushed: l.peers.iter().map(|p| p.flushed).collect(),
@@ -53,8 +56,8 @@ impl Witness {
             electable: l.electable_in_heartbeat(),
             priority: l.settings.priority,
             able: l.ability(),
-            paused: l.paused,
-            resumed: l.resumed,
+            paused: l.pauses.paused,
+            resumed: l.pauses.resumed,
             lease_left,
         })))
     }
@@ -66,20 +69,20 @@ impl Witness {
             nonce,
             number,
             about: l.announced_term(),
-            verdict: l.verdict,
+            verdict: l.primary_status.verdict,
             promise: l.standing_promise().map(|p| (p.holder, Nanos(p.until.nanos_since(l.now)))),
             able: l.ability(),
             term_seen: l.term_seen(),
             position: l.position_told(),
             electable: l.electable(),
             priority: l.settings.priority,
-            roster_number: l.roster.number,
+            roster_number: l.membership.roster.number,
         };
         Event::Decided(Decision::Testified { to, testimony: Box::new(testimony) })
     }
 
     fn tell_foresight(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
-        if let Some(foresight) = self.view.foreseen.clone() {
+        if let Some(foresight) = self.view.health.foreseen.clone() {
             out.push(Event::Decided(Decision::ForesightTold { to, foresight }));
         }
     }
@@ -89,16 +92,19 @@ impl Witness {
     fn share_losses(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
         let view = &self.view;
         let is_due = |loss: &LostCommits| {
-            loss.count != Count::Uncounted || loss.acknowledged || view.foreseen.is_some()
+            loss.count != Count::Uncounted || loss.acknowledged || view.health.foreseen.is_some()
         };
-        if view.losses.iter().any(is_due) {
-            out.push(Event::Decided(Decision::LossesShared { to, losses: Arc::new(view.losses.clone()) }));
+        if view.winners.losses.iter().any(is_due) {
+            out.push(Event::Decided(Decision::LossesShared {
+                to,
+                losses: Arc::new(view.winners.losses.clone()),
+            }));
         }
     }
 
     fn learn(&self, winner: &Announcement, out: &mut Vec<Event>) {
         let member = usize::from(winner.primary.0) < self.view.settings.members.len();
-        if member && !self.view.history.iter().any(|a| a.term == winner.term) {
+        if member && !self.view.winners.history.iter().any(|a| a.term == winner.term) {
             out.push(Event::Decided(Decision::AnnouncementAdopted(*winner)));
         }
     }
@@ -114,8 +120,8 @@ impl Witness {
 
     fn share_history(&self, to: MemberId, out: &mut Vec<Event>) {
         let l = &self.view;
-        if !l.misses_winners() && l.told() == l.announced() && !l.history.is_empty() {
-            out.push(Event::Decided(Decision::HistoryShared { to, history: l.history.clone() }));
+        if !l.misses_winners() && l.told() == l.announced() && !l.winners.history.is_empty() {
+            out.push(Event::Decided(Decision::HistoryShared { to, history: l.winners.history.clone() }));
         }
     }
 
@@ -127,17 +133,22 @@ impl Witness {
             self.learn(winner, out);
         }
         // M3: the end of a pause is sent again to a member that missed it, after that end has been flushed.
-        if let Some(pause) = h.paused.filter(|p| p.primary == l.me() && l.resumed.is_some_and(|r| r >= *p)) {
+        if let Some(pause) =
+            h.paused.filter(|p| p.primary == l.me() && l.pauses.resumed.is_some_and(|r| r >= *p))
+        {
             out.push(Event::Decided(Decision::ResumeRepeated { to: from, pause }));
         }
         let behind = h.announced.map_or(0, |a| a.term.0) < l.announced_term().0;
         if behind && l.primary() == Some(l.me()) {
-            out.push(Event::Decided(Decision::HistoryShared { to: from, history: l.history.clone() }));
+            out.push(Event::Decided(Decision::HistoryShared {
+                to: from,
+                history: l.winners.history.clone(),
+            }));
         }
-        if h.roster_number < l.roster.number {
-            out.push(Event::Decided(match &l.listed {
+        if h.roster_number < l.membership.roster.number {
+            out.push(Event::Decided(match &l.membership.listed {
                 Some(listed) => Decision::MembersShared { to: from, listed: Arc::clone(listed) },
-                None => Decision::RosterShared { to: from, roster: l.roster.clone() },
+                None => Decision::RosterShared { to: from, roster: l.membership.roster.clone() },
             }));
         }
     }
@@ -178,7 +189,7 @@ impl Machine for Witness {
             // E14: a candidate must receive the end of the WAL before it receives this member's response to its freeze
             // request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
-                if self.view.outage.is_some() =>
+                if self.view.instance.outage.is_some() =>
             {
                 out.push(self.heartbeat());
             }
@@ -250,7 +261,7 @@ impl Machine for Witness {
                 let other = l.primary().filter(|m| *m != l.me() && l.reaches(*m));
                 let passed_on = |primary| match asked {
                     OperatorRequest::Pause(wish) => {
-                        let (wish, resumed) = (Arc::clone(wish), l.resumed);
+                        let (wish, resumed) = (Arc::clone(wish), l.pauses.resumed);
                         Some(Decision::PauseForwarded { primary, wish, resumed })
                     }
                     OperatorRequest::ChangeMembers(list) => {

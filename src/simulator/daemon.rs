@@ -403,14 +403,14 @@ impl World {
         let is_log_older = node
             .kept
             .as_ref()
-            .map_or(roles.view().roster.number == 0, |kept| roles.view().is_older_than(kept));
+            .map_or(roles.view().membership.roster.number == 0, |kept| roles.view().is_older_than(kept));
         // This mirrors `settle` in the daemon's `members.rs`.
         if !is_log_older {
             // A list that was adopted but not flushed was not written to the file either.
             if let Some(before) = node.kept.take() {
                 node.settings.members = before.first;
             }
-            node.kept = roles.view().listed.as_ref().map(|listed| listed.list.clone());
+            node.kept = roles.view().membership.listed.as_ref().map(|listed| listed.list.clone());
         }
         if let Some(kept) = &node.kept {
             kept.put_into(&mut node.settings);
@@ -418,7 +418,7 @@ impl World {
         let kept = node.kept.clone().filter(|_| is_log_older);
         let term_seen = roles.view().term_seen();
         let watch = Watch::new(roles.view().announced().copied());
-        let turns = Turns::of_run(roles.view().promotion_ordered);
+        let turns = Turns::of_run(roles.view().leadership.promotion_ordered);
         let process = ProcessIdentity { incarnation: node.log.incarnation, boot_id: node.boot_id, nonce };
         let condition = std::mem::replace(&mut node.log.condition, LogFound::Intact);
         node.daemon = Some(Daemon {

@@ -23,7 +23,8 @@ impl World {
     /// Starts an automatic rejoin. Returns false if the scenario has no automatic rejoins, or if no WAL would be discarded.
     pub(super) fn rejoin_automatically(&mut self, id: MemberId, source: MemberId) -> bool {
         let Some(bytes) = self.scenario.rejoin_loss_max else { return false };
-        let may = self.node(id).view().is_some_and(|view| view.settings.automatic && view.paused.is_none());
+        let may =
+            self.node(id).view().is_some_and(|view| view.settings.automatic && view.pauses.paused.is_none());
         let Some(found) = self.divergence(id, source).filter(|_| may) else { return false };
         let run = RunId(self.fresh());
         // The operator takes over if the previous attempt got no verdict.

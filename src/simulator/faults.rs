@@ -250,7 +250,7 @@ impl World {
             if self.node(id).postgres.as_ref().is_some_and(|p| !p.lives()) {
                 self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
             }
-            if self.node(id).view().is_some_and(|l| l.quarantined) {
+            if self.node(id).view().is_some_and(|l| l.health.quarantined) {
                 self.tell(|_| {
                     format!("-- the operator restarts the daemon of m{} because a role is quarantined", id.0)
                 });

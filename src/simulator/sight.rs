@@ -46,7 +46,7 @@ impl World {
         let (sight, unknown) = (node.sight, now < node.unidentified_until);
         let Some(daemon) = node.daemon.as_mut() else { return };
         let new = daemon.sight_told.replace(sight) != Some(sight);
-        let told = &daemon.roles.view().stranger;
+        let told = &daemon.roles.view().instance.stranger;
         let is_news = match sight {
             _ if unknown != matches!(told, Some(PostgresIdentity::Unknown { .. })) => true,
             Sight::Whole => new && told.is_some(),

@@ -25,8 +25,8 @@ type Promises = (PauseId, Incarnation, Term, u32);
 
 /// Returns the promises of a primary whose pause is in force.
 fn promises(node: &Node) -> Option<Promises> {
-    let view = node.view().filter(|view| view.pause_protects() && view.tenure.is_some())?;
-    Some((view.paused?, node.log.incarnation, view.term_seen(), view.roster.number))
+    let view = node.view().filter(|view| view.pause_protects() && view.leadership.tenure.is_some())?;
+    Some((view.pauses.paused?, node.log.incarnation, view.term_seen(), view.membership.roster.number))
 }
 
 impl World {

@@ -45,23 +45,23 @@ fn fold(records: &[Record], until: Seq) -> States {
 fn bound_by(view: &MemberView) -> String {
     let mut text = String::new();
     let mut say = |name: &str, fact: &dyn std::fmt::Debug| writeln!(text, "{name}: {fact:?}").unwrap();
-    say("voted", &view.voted);
-    say("term_frozen", &view.term_frozen);
-    say("promise", &view.promise);
-    say("bound_at", &view.bound_at);
-    say("released", &view.released);
-    say("promise_longest", &view.promise_longest);
-    say("silent_until", &view.silent_until);
-    say("forgetful", &view.forgetful);
-    say("roster", &view.roster);
-    say("history", &view.history);
-    say("tenure", &view.tenure);
-    say("lineage", &view.lineage);
-    say("strayed", &view.strayed);
-    say("promotion_ordered", &view.promotion_ordered);
-    say("promotion_failed_at", &view.promotion_failed_at);
-    say("paused", &view.paused);
-    say("resumed", &view.resumed);
+    say("voted", &view.voting.voted);
+    say("term_frozen", &view.voting.term_frozen);
+    say("promise", &view.voting.promise);
+    say("bound_at", &view.voting.bound_at);
+    say("released", &view.voting.released);
+    say("promise_longest", &view.voting.promise_longest);
+    say("silent_until", &view.voting.silent_until);
+    say("forgetful", &view.membership.forgetful);
+    say("roster", &view.membership.roster);
+    say("history", &view.winners.history);
+    say("tenure", &view.leadership.tenure);
+    say("lineage", &view.data.lineage);
+    say("strayed", &view.data.strayed);
+    say("promotion_ordered", &view.leadership.promotion_ordered);
+    say("promotion_failed_at", &view.leadership.promotion_failed_at);
+    say("paused", &view.pauses.paused);
+    say("resumed", &view.pauses.resumed);
     text
 }
 

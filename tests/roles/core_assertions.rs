@@ -37,12 +37,12 @@ fn won_until(voters: &[pgfo_core::events::MemberId], until: u64) -> Decision {
 fn a_vote_is_cast_once_a_term_and_never_in_an_older_one() {
     let mut view = MemberView::new(Scenario::default().settings(C));
     assert_eq!(broken_by(&view, &vote(A, 3)), None);
-    view.voted = Some(Vote { candidate: A, ask: ask(A, 3, 1, 1) });
+    view.voting.voted = Some(Vote { candidate: A, ask: ask(A, 3, 1, 1) });
     assert_eq!(broken_by(&view, &vote(A, 3)), None, "the same vote, repeated");
     assert_eq!(broken_by(&view, &vote(B, 3)), Some("S4"));
     assert_eq!(broken_by(&view, &vote(B, 2)), Some("S3"));
     assert_eq!(broken_by(&view, &vote(B, 4)), None);
-    view.forgetful = true;
+    view.membership.forgetful = true;
     assert_eq!(broken_by(&view, &vote(B, 4)), Some("S8"));
     assert_eq!(broken_by(&view, &vote(A, 3)), None, "nobody is bound anew");
 }
@@ -53,7 +53,7 @@ fn an_election_needs_a_quorum_of_different_voters_and_no_pause() {
     assert_eq!(broken_by(&view, &won(&[B])), Some("S7"));
     assert_eq!(broken_by(&view, &won(&[B, B])), Some("S7"));
     assert_eq!(broken_by(&view, &won(&[B, C])), None);
-    view.paused = Some(PauseId { term: Term(2), number: 1, primary: A });
+    view.pauses.paused = Some(PauseId { term: Term(2), number: 1, primary: A });
     assert_eq!(broken_by(&view, &won(&[B, C])), Some("S9"));
 }
 
@@ -72,7 +72,7 @@ fn while_voters_change_an_election_needs_a_majority_of_both_lists() {
     let mut view = MemberView::new(Scenario::default().settings(B));
     let mut list = view.wish_for(Vec::new(), [0; 32]);
     list.voters_before = vec![A, B];
-    view.listed = Some(Arc::new(ListedRoster { roster: roster(2), list }));
+    view.membership.listed = Some(Arc::new(ListedRoster { roster: roster(2), list }));
     assert_eq!(broken_by(&view, &won(&[B, C])), Some("S7"), "half of those before");
     assert_eq!(broken_by(&view, &won(&[A, B])), None);
 }
@@ -95,7 +95,7 @@ fn what_is_won_or_released_is_a_lease() {
 fn a_member_that_won_knows_of_a_primary_before_it_is_announced() {
     let mut view = MemberView::new(Scenario::default().settings(B));
     assert!(view.knows_no_primary());
-    view.tenure = Some(Term(1));
+    view.leadership.tenure = Some(Term(1));
     assert!(!view.knows_no_primary(), "PostgreSQL must not start unsealed meanwhile (L9)");
 }
 
@@ -105,14 +105,14 @@ fn a_promotion_needs_its_lease_and_an_announcement_its_term() {
     let promoted = Decision::PromotionOrderedOf { term: Term(3), postmaster_started: 1 };
     assert_eq!(broken_by(&view, &promoted), Some("E11"));
     view.now = BootNanos(10);
-    view.tenure = Some(Term(3));
-    view.lease = Some(Lease { term: Term(3), until: BootNanos(10) });
+    view.leadership.tenure = Some(Term(3));
+    view.leadership.lease = Some(Lease { term: Term(3), until: BootNanos(10) });
     assert_eq!(broken_by(&view, &promoted), Some("E11"), "it has run out");
-    view.lease = Some(Lease { term: Term(3), until: BootNanos(11) });
+    view.leadership.lease = Some(Lease { term: Term(3), until: BootNanos(11) });
     assert_eq!(broken_by(&view, &promoted), None);
     let another = Decision::PromotionOrderedOf { term: Term(2), postmaster_started: 1 };
     assert_eq!(broken_by(&view, &another), Some("E11"), "the lease is another term's");
     let announced = |primary| announcement(3, primary, lineage(3, 2));
-    view.history.push(announced(C));
+    view.winners.history.push(announced(C));
     assert_eq!(broken_by(&view, &Decision::PrimaryAnnounced(announced(B))), Some("S1"));
 }

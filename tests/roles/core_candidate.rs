@@ -691,7 +691,7 @@ fn the_first_primary_adopts_itself_unless_something_speaks_against_it() {
     }
     let mut a = Member::new(A, true);
     a.adopt_first();
-    assert_eq!(a.view.tenure, Some(Term(1)), "C, a witness, has no PostgreSQL to look at");
+    assert_eq!(a.view.leadership.tenure, Some(Term(1)), "C, a witness, has no PostgreSQL to look at");
 }
 
 // ---- standing above (E9) --------------------------------------------------------------------
@@ -704,7 +704,7 @@ fn a_primary_that_can_not_lead_does_not_stand_above_itself() {
         for kind in std::iter::once(ProbeKind::Heartbeat).chain((1..=10).map(ProbeKind::Massage)) {
             a.probe_as(A, kind, report);
         }
-        assert!(a.view.verdict.is_down());
+        assert!(a.view.primary_status.verdict.is_down());
     };
     let cases: [Case; 5] = [
         ("it leads", |_| {}, true),

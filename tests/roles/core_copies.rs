@@ -23,9 +23,12 @@ fn only_the_boot_that_holds_the_promise_ends_it() {
     for (boot_id, counts) in [(process(A).boot_id, true), (BootId(77), false)] {
         let (mut b, _) = granted_and_reconnected(boot_id);
         b.a_confirms_down();
-        assert_eq!(b.view.verdict == Verdict::ConfirmedDown, counts);
+        assert_eq!(b.view.primary_status.verdict == Verdict::ConfirmedDown, counts);
         b.hear(A, Message::LeaseReleased { term: Term(1), last_number: 9 });
-        assert_eq!((b.view.standing_promise().is_none(), b.view.released == Term(1)), (counts, counts));
+        assert_eq!(
+            (b.view.standing_promise().is_none(), b.view.voting.released == Term(1)),
+            (counts, counts)
+        );
     }
 }
 

@@ -148,9 +148,9 @@ fn a_daemon_that_stays_after_all_holds_what_was_granted_meanwhile() {
     a.flushed();
     a.now = a.now.plus_nanos(SECOND);
     assert!(!extends(&is_granted(&mut a)));
-    let held = a.view.lease.expect("a lease").until;
+    let held = a.view.leadership.lease.expect("a lease").until;
     assert_eq!(over(&guard_says(&mut a, GuardReport::Lost)), Some(false));
-    assert!(a.view.lease.expect("a lease").until > held);
+    assert!(a.view.leadership.lease.expect("a lease").until > held);
 }
 
 /// M1: it could not agree to its own pause.
@@ -159,7 +159,7 @@ fn a_daemon_whose_log_was_rolled_back_does_not_leave_its_primary_alone() {
     let mut a = leads();
     a.heard = Seq(1 << 40);
     heartbeats(&mut a);
-    assert!(a.view.forgetful);
+    assert!(a.view.membership.forgetful);
     assert_eq!(over(&a.see(operator(OperatorRequest::Stop))), Some(false));
 }
 
@@ -206,8 +206,8 @@ fn what_hangs_within_a_pause_is_stopped_by_a_daemon_that_stays() {
         let report = ProbeReport::Failed(ProbeFailure::TimedOut);
         let kinds = std::iter::once(ProbeKind::Heartbeat).chain((1..=10).map(ProbeKind::Massage));
         kinds.for_each(|kind| drop(a.probe_as(A, kind, report)));
-        assert_eq!(a.view.verdict, Verdict::Unreachable);
-        (a.verdict, a.paused) = (Verdict::Unreachable, a.view.paused);
+        assert_eq!(a.view.primary_status.verdict, Verdict::Unreachable);
+        (a.verdict, a.paused) = (Verdict::Unreachable, a.view.pauses.paused);
         let agrees = FenceReason::HungAndQuorumAgrees;
         let said = heartbeats(&mut a);
         said.iter().any(|d| matches!(d, Decision::FenceOrdered { why, .. } if *why == agrees))

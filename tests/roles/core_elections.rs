@@ -235,7 +235,7 @@ fn a_sign_of_life_begins_no_other_wait_for_a_standby_that_starts() {
     assert_eq!(then(&testifies(&mut b, C, &asked, starts)), Then::GivesUp);
     b.now = b.now.plus_nanos(b.settings.lease_duration.0);
     b.probe(A, ProbeReport::Alive(SignOfLife::TooManyClients));
-    assert_eq!(b.view.verdict, Verdict::Reachable);
+    assert_eq!(b.view.primary_status.verdict, Verdict::Reachable);
     let asked = b.a_is_silent();
     let said = testifies(&mut b, C, &asked, starts);
     assert!(delay(&b, &said).is_some(), "{said:?}");
@@ -349,7 +349,7 @@ fn the_first_primary_stands_once_at_a_time() {
 #[test]
 fn a_primary_stands_above_itself_unless_it_could_not_lead_then() {
     let stands_above = |mut a: Member| {
-        (a.term_seen, a.paused) = (Term(5), a.view.paused);
+        (a.term_seen, a.paused) = (Term(5), a.view.pauses.paused);
         heartbeats(&mut a);
         opens(&a.flushed()) == Some(CandidacyKind::Incumbent)
     };

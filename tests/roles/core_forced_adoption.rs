@@ -64,7 +64,7 @@ fn a_survivor_waits_until_no_quorum_and_no_lease_is_left() {
     assert_eq!(refusal(&declare_others_gone(&mut c)), Some(NoAdoption::DataChanged));
     c.probe_own(answer(true, 7));
     assert_eq!(refusal(&declare_others_gone(&mut c)), None);
-    assert!(c.view.has_left(A) && c.view.has_left(B) && c.view.roster.number == 1_000_000);
+    assert!(c.view.has_left(A) && c.view.has_left(B) && c.view.membership.roster.number == 1_000_000);
     c.now = c.now.plus_nanos(20 * SECOND);
     assert_eq!(won(&c.probe_own(answer(true, 7))), Some(Term(1_000_001)));
 }
@@ -90,7 +90,7 @@ fn paused() -> Member {
     let mut a = leads();
     a.probe_own(answer(false, 5));
     a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
-    let pause = a.view.paused.expect("it agrees to its own pause");
+    let pause = a.view.pauses.paused.expect("it agrees to its own pause");
     a.hear(B, Message::PauseAgreed(pause));
     a.see(Observation::GuardReported(GuardReport::StoodDown));
     assert!(a.view.hands_off());
@@ -166,5 +166,5 @@ fn the_position_of_changed_data_does_not_make_the_standbys_lag() {
     b.electable = Err(Unelectable::DataChanged);
     b.hear_heartbeat(A, b.view.announced().copied(), 1);
     b.hear_of_postgres(A, |p| p.received = Some(Lsn(1 << 40)));
-    assert_eq!(b.view.primary_lsn, Some((Term(1), Lsn(0x200))));
+    assert_eq!(b.view.primary_status.primary_lsn, Some((Term(1), Lsn(0x200))));
 }

@@ -69,7 +69,7 @@ fn a_stop_that_is_said_to_hang_too_late_fences_nothing() {
     a.see(Observation::SwitchoverPrepared);
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
-    assert_eq!(a.view.tenure, None);
+    assert_eq!(a.view.leadership.tenure, None);
     let hangs = SwitchoverFailure::Hangs { why: "an archiver".to_owned() };
     assert!(!fences(&a.see(Observation::SwitchoverFailed(hangs))));
 }
@@ -82,7 +82,7 @@ fn a_successor_that_dies_has_not_given_over() {
     b.frozen(term, 0x200);
     let asked = vote_asked(&b.c_reports(term, 0x200)).expect("it asks for votes");
     b.hear(C, Message::VoteGranted(asked));
-    assert_eq!((b.view.tenure, b.view.successor()), (Some(term), Some(B)));
+    assert_eq!((b.view.leadership.tenure, b.view.successor()), (Some(term), Some(B)));
     let said = b.see(Observation::PostmasterGone { sealed: true });
     let why = FenceReason::PostmasterGone;
     assert!(said.contains(&Decision::FenceOrdered { term, why }), "{said:?}");

@@ -26,14 +26,24 @@ fn there_was_never_a_primary_only_if_nobody_may_have_forgotten_one() {
     type Case = (&'static str, fn(&mut Member), Option<Result<(), Refusal>>, bool);
     let cases: [Case; 5] = [
         ("all is new", |_| {}, Some(Ok(())), true),
-        ("it may have forgotten", |b| b.view.forgetful = true, Some(Err(Refusal::NotRegistered)), false),
+        (
+            "it may have forgotten",
+            |b| b.view.membership.forgetful = true,
+            Some(Err(Refusal::NotRegistered)),
+            false,
+        ),
         (
             "it is registered, though it knows no winner",
             |b| drop(b.hear(A, Message::RosterCommitted(roster(1)))),
             None,
             true,
         ),
-        ("it knows a winner", |b| b.view.history.push(announcement(1, A, lineage(1, 1))), None, false),
+        (
+            "it knows a winner",
+            |b| b.view.winners.history.push(announcement(1, A, lineage(1, 1))),
+            None,
+            false,
+        ),
         (
             "another can't vote",
             |b| {
@@ -70,7 +80,7 @@ fn a_voter_that_failed_is_silent_as_long_as_it_may_have_promised() {
         let said = c.hear(A, Message::RenewalRequested(ask(A, 1, 5, 1)));
         assert!(said.iter().any(|d| matches!(d, Decision::LeaseGranted { .. })), "{said:?}");
         c.decides_again(failed(role, false));
-        assert_eq!(c.view.role_failures.map(|f| (f.role, f.count)), Some((role.number(), 1)));
+        assert_eq!(c.view.health.role_failures.map(|f| (f.role, f.count)), Some((role.number(), 1)));
         c.view.silence_left()
     };
     assert_eq!((silence(Actor::Voter), silence(Actor::Promoter)), (Nanos(5 * SECOND), Nanos(0)));
@@ -88,7 +98,7 @@ fn a_member_with_a_quarantined_role_neither_votes_nor_stands() {
     assert_eq!(b.view.ability(), Err(Refusal::Quarantined));
     assert_eq!(b.view.electable(), Err(Unelectable::Quarantined));
     b.start(LogFound::Intact);
-    assert!(!b.view.quarantined, "the next process tries again");
+    assert!(!b.view.health.quarantined, "the next process tries again");
 }
 
 /// Without its start, a role would go on as the process before.
@@ -175,7 +185,7 @@ fn two_new_logs_take_no_longer_than_one() {
         _ => None,
     });
     a.hear(B, Message::RosterAgreed { roster: roster.expect("it asks again"), voted: Term(1) });
-    assert_eq!(a.view.roster.number, 2);
+    assert_eq!(a.view.membership.roster.number, 2);
     assert_eq!(registers(&mut a, d), Some(1));
 }
 
@@ -190,14 +200,18 @@ fn what_was_timed_before_a_boot_is_forgotten() {
         a.see(Observation::Foreseen(Arc::new(Foresight::new(1, "a", Vec::new()))));
         let identity = PostgresIdentity::Elsewhere { directory: "/else".to_owned() };
         a.see(Observation::PostgresIdentified { postmaster_started: 5, identity });
-        a.view.promotion_failed_at = Some(a.now);
+        a.view.leadership.promotion_failed_at = Some(a.now);
         match boots {
             true => a.reboot(),
             false => a.start(LogFound::Intact),
         }
         let v: MemberView = a.view;
-        assert_eq!(v.foreseen, None, "the next process looks itself");
-        (v.promotion_failed_at.is_some(), v.stranger.is_some(), v.planned_at > BootNanos(0))
+        assert_eq!(v.health.foreseen, None, "the next process looks itself");
+        (
+            v.leadership.promotion_failed_at.is_some(),
+            v.instance.stranger.is_some(),
+            v.pauses.planned_at > BootNanos(0),
+        )
     };
     assert_eq!(after(false), (true, true, true));
     assert_eq!(after(true), (false, false, false));
@@ -211,7 +225,7 @@ fn a_release_ends_what_was_asked_for_before_it() {
         c.led_by_a();
         c.hear(A, Message::RenewalRequested(ask(A, 1, 5, 1)));
         c.hear(A, Message::LeaseReleased { term: Term(1), last_number });
-        c.view.promise.is_some()
+        c.view.voting.promise.is_some()
     };
     assert!(stands(4) && !stands(5));
 }
@@ -226,9 +240,9 @@ fn a_planned_pause_outlives_the_news_of_earlier_winners() {
     let planned = PlannedPause { pause, since, until, by: "dba".to_owned(), why: "kernel".to_owned() };
     b.hear(C, Message::PausePlanned(Arc::new(planned)));
     b.hear(A, Message::PrimaryAnnounced(announcement(2, A, lineage(1, 1))));
-    assert!(b.view.planned_pause.is_some());
+    assert!(b.view.pauses.planned_pause.is_some());
     b.hear(A, Message::PrimaryAnnounced(announcement(4, A, lineage(1, 1))));
-    assert_eq!(b.view.planned_pause, None);
+    assert_eq!(b.view.pauses.planned_pause, None);
 }
 
 // ---- who could take over (I4) ---------------------------------------------------------------

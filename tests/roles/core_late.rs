@@ -196,7 +196,7 @@ fn what_is_left_of_a_paused_primary_is_swept_again() {
     a.adopt_first();
     a.renew();
     a.see(Observation::OperatorRequested(pgfo_core::events::OperatorRequest::Stop));
-    let pause = a.view.paused.expect("it agrees to its own pause");
+    let pause = a.view.pauses.paused.expect("it agrees to its own pause");
     a.hear(B, Message::PauseAgreed(pause));
     assert!(a.view.pause_protects());
     a.start(LogFound::Intact);
@@ -287,12 +287,15 @@ fn whoever_knows_a_primary_does_not_call_the_cluster_new() {
 #[test]
 fn a_new_process_begins_anew() {
     let mut a = Member::that_alone_has_a_vote();
-    a.view.role_failures = Some(pgfo_core::core::RoleFailures { role: 1, count: 2, last_at: a.now });
-    a.view.unguarded_since = Some(a.now);
-    assert!(a.view.answered_at > BootNanos(0));
+    a.view.health.role_failures = Some(pgfo_core::core::RoleFailures { role: 1, count: 2, last_at: a.now });
+    a.view.health.unguarded_since = Some(a.now);
+    assert!(a.view.instance.answered_at > BootNanos(0));
     a.start(LogFound::Intact);
     let v = &a.view;
-    assert_eq!((v.role_failures.is_some(), v.unguarded_since, v.answered_at), (false, None, BootNanos(0)));
+    assert_eq!(
+        (v.health.role_failures.is_some(), v.health.unguarded_since, v.instance.answered_at),
+        (false, None, BootNanos(0))
+    );
 }
 
 /// E3: after many failovers the first lines are forgotten. Nobody is asked for them for ever.

@@ -195,7 +195,7 @@ fn a_daemon_ends_once_its_guard_stood_down_if_nothing_is_left_unguarded() {
     let replaced = |a: &mut Member, _| {
         a.see(Observation::PostmasterGone { sealed: false });
         a.hear(B, Message::PrimaryAnnounced(announcement(2, B, lineage(2, 2))));
-        assert_eq!(a.view.tenure, None);
+        assert_eq!(a.view.leadership.tenure, None);
     };
     assert_eq!(ended(replaced), End::Allowed, "neither a pause nor a tenure");
 }
@@ -239,7 +239,7 @@ fn wins_within_its_pause() -> Member {
     for peer in [B, C] {
         a.hear(peer, Message::VoteGranted(asked));
     }
-    assert_eq!(a.view.tenure, Some(Term(6)));
+    assert_eq!(a.view.leadership.tenure, Some(Term(6)));
     assert!(a.view.pause_protects());
     a
 }
@@ -303,7 +303,7 @@ fn a_primary_that_alone_has_a_vote_stands_above_without_a_fence() {
     a.term_seen = Term(5);
     a.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
     a.flushed();
-    assert_eq!(a.view.tenure, Some(Term(6)));
+    assert_eq!(a.view.leadership.tenure, Some(Term(6)));
     assert!(a.view.lease_stands());
     assert!(!fences(&a.probe_own(answer(false, 5))));
 }
@@ -370,7 +370,7 @@ fn a_postgresql_that_starts_is_left_alone_only_behind_a_seal() {
                 said.extend(a.hear_heartbeat(peer, Some(announcement(1, A, lineage(1, 1))), 1));
             }
         }
-        assert_eq!(a.view.verdict, Verdict::Unreachable);
+        assert_eq!(a.view.primary_status.verdict, Verdict::Unreachable);
         let agrees = FenceReason::HungAndQuorumAgrees;
         said.iter().any(|d| matches!(d, Decision::FenceOrdered { why, .. } if *why == agrees))
     };
@@ -388,7 +388,7 @@ fn won() -> (Member, Term) {
     b.frozen(term, 0x200);
     let asked = vote_asked(&b.c_reports(term, 0x200)).expect("it asks for votes");
     b.hear(C, Message::VoteGranted(asked));
-    assert_eq!(b.view.tenure, Some(term));
+    assert_eq!(b.view.leadership.tenure, Some(term));
     (b, term)
 }
 
@@ -433,7 +433,7 @@ fn a_guard_that_speaks_of_an_earlier_tenure_does_not_end_the_next() {
 fn a_release_that_is_repeated_ends_no_later_tenure() {
     let (mut b, term) = won();
     b.decides_again(Decision::LeaseReleased { term: Term(1), last_number: 9 });
-    assert_eq!(b.view.tenure, Some(term));
+    assert_eq!(b.view.leadership.tenure, Some(term));
 }
 
 /// How a tenure ends.
@@ -469,7 +469,7 @@ fn a_winner_that_is_not_promoted_in_time_gives_up_and_is_fenced_if_it_may_yet_wr
     // Who writes already waits for its guard alone: its lease bounds that.
     let (mut a, asked) = Member::that_stands_first();
     a.hear(B, Message::VoteGranted(asked));
-    assert_eq!(a.view.tenure, Some(Term(1)));
+    assert_eq!(a.view.leadership.tenure, Some(Term(1)));
     a.now = a.now.plus_nanos(61 * SECOND);
     assert_eq!(over(&a.see(Observation::DeadlinePassed(Deadline::PromotionEnds))), Over::Stands);
 }

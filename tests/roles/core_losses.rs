@@ -120,11 +120,11 @@ fn a_standby_may_discard_what_it_streamed_and_nothing_that_was_written_later() {
 #[test]
 fn a_release_after_a_reboot_does_not_cover_the_time_before_it() {
     let mut a = leads();
-    let before = a.view.elected_until;
+    let before = a.view.data.elected_until;
     a.reboot();
     let mut view = a.view.clone();
     view.evolve(&decided(9_000, Decision::LeaseReleased { term: Term(1), last_number: 9 }));
-    assert_eq!(view.elected_until, before);
+    assert_eq!(view.data.elected_until, before);
 }
 
 #[test]
@@ -155,15 +155,15 @@ fn a_loss_is_shared_and_stays_open_across_a_restart_until_it_is_acknowledged() {
 fn a_successor_that_lacks_reported_wal_is_a_loss_until_a_count_finds_no_commit() {
     let mut b = standby();
     let mut view = b.view.clone();
-    view.primary_lsn = Some((Term(1), Lsn(900)));
+    view.primary_status.primary_lsn = Some((Term(1), Lsn(900)));
     let winner =
         Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
     view.evolve(&decided(9_000, Decision::AnnouncementAdopted(winner)));
-    assert_eq!(view.losses, [LostCommits { bytes: 400, ..loss(500, Count::Uncounted, false) }]);
-    b.hear(C, list(&view.losses));
+    assert_eq!(view.winners.losses, [LostCommits { bytes: 400, ..loss(500, Count::Uncounted, false) }]);
+    b.hear(C, list(&view.winners.losses));
     assert_eq!(open(&b), [Count::Uncounted]);
     b.hear(A, list(&[loss(500, Count::Exactly(0), false)]));
-    b.hear(C, list(&view.losses));
+    b.hear(C, list(&view.winners.losses));
     assert_eq!(open(&b), []);
 }
 
@@ -184,7 +184,7 @@ fn a_full_list_keeps_the_open_losses() {
     b.hear(A, list(&[loss(1, Count::Exactly(3), false)]));
     let closed: Vec<_> = (2..200).map(|fork| loss(fork, Count::Exactly(1), true)).collect();
     b.hear(A, list(&closed));
-    assert_eq!((b.view.losses.len(), open(&b)), (LOSSES_MAX, vec![Count::Exactly(3)]));
+    assert_eq!((b.view.winners.losses.len(), open(&b)), (LOSSES_MAX, vec![Count::Exactly(3)]));
 }
 
 #[test]
@@ -200,9 +200,9 @@ fn an_incomplete_record_of_the_old_primary_is_no_loss() {
     let mut b = standby();
     b.electable = Err(pgfo_core::events::Unelectable::Restarting { wal_end: Lsn(500) });
     b.hear_heartbeat(A, b.view.announced().copied(), 1);
-    b.view.primary_lsn = Some((Term(1), Lsn(900)));
+    b.view.primary_status.primary_lsn = Some((Term(1), Lsn(900)));
     let winner =
         Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
     b.view.evolve(&decided(b.view.now.0, Decision::AnnouncementAdopted(winner)));
-    assert_eq!(b.view.losses, []);
+    assert_eq!(b.view.winners.losses, []);
 }

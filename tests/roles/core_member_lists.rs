@@ -29,8 +29,8 @@ fn listed(
 ) -> Arc<ListedRoster> {
     let mut list = wished(of, change);
     list.voters_before = voters_before.to_vec();
-    list.edition = list.edition.max(of.view.roster.number + 1);
-    let mut roster = Roster { number, ..of.view.roster.clone() };
+    list.edition = list.edition.max(of.view.membership.roster.number + 1);
+    let mut roster = Roster { number, ..of.view.membership.roster.clone() };
     roster.incarnations.resize(list.members.len(), None);
     roster.vote_floor.resize(list.members.len(), pgfo_core::events::Term(0));
     Arc::new(ListedRoster { roster, list })
@@ -48,7 +48,7 @@ fn between_two_lists() -> Member {
     let mut b = below_a();
     let first = listed(&b, 2, &[A, B, C], swapped);
     b.hear(A, Message::MembersCommitted(first));
-    assert_eq!(b.view.roster.number, 2);
+    assert_eq!(b.view.membership.roster.number, 2);
     b
 }
 
@@ -116,7 +116,7 @@ fn only_a_later_list_is_adopted() {
     assert_eq!(b.hear(C, Message::MembersCommitted(second)), []);
     assert_eq!(b.hear(C, Message::MembersCommitted(same_number)), []);
     assert_eq!(b.hear(C, Message::RosterCommitted(roster(3))), []);
-    assert_eq!(b.view.listed, Some(third));
+    assert_eq!(b.view.membership.listed, Some(third));
 }
 
 /// Its primary died before a quorum had it: the others went on with the members that the configurations name.
@@ -125,7 +125,7 @@ fn a_change_that_was_lost_is_taken_back() {
     let mut b = between_two_lists();
     assert_eq!(b.view.settings.members.len(), 4);
     b.hear(C, Message::RosterCommitted(roster(3)));
-    assert_eq!((b.view.settings.members.len(), &b.view.listed), (3, &None));
+    assert_eq!((b.view.settings.members.len(), &b.view.membership.listed), (3, &None));
     assert!(b.view.votes(B) && !b.view.votes(D));
 }
 
@@ -191,7 +191,7 @@ fn who_missed_a_list_is_told_of_it() {
     };
     let mut out = Vec::new();
     effects(&record(Event::Decided(told)), &Scenario::default().settings(B), 1, &mut out);
-    let listed = b.view.listed.clone().expect("it has a list");
+    let listed = b.view.membership.listed.clone().expect("it has a list");
     assert_eq!(out, [Effect::Send { to: C, message: Message::MembersCommitted(listed) }]);
 }
 
@@ -213,7 +213,7 @@ fn only_the_primary_acts_on_a_wish() {
 #[test]
 fn who_has_a_list_accepts_no_roster_without_one() {
     let accepts = |mut b: Member| {
-        let next = Roster { number: 9, ..b.view.roster.clone() };
+        let next = Roster { number: 9, ..b.view.membership.roster.clone() };
         b.hear(A, Message::RosterProposed(next)).iter().any(|d| matches!(d, Decision::RosterAccepted { .. }))
     };
     let mut with_a_list = below_a();

@@ -33,7 +33,8 @@ pub(crate) fn wished(of: &Member, change: impl FnOnce(&mut Vec<ListedMember>)) -
         let named = (1..).zip(&of.view.settings.members);
         named.map(|(n, m)| ListedMember { votes: m.votes, ..newcomer(n) }).collect()
     };
-    let mut members = of.view.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone());
+    let mut members =
+        of.view.membership.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone());
     change(&mut members);
     of.view.wish_for(members, [7; 32])
 }
@@ -54,11 +55,11 @@ fn leads_beside(newcomers: u8) -> Member {
     let list = wished(&a, |members| {
         members.extend((0..newcomers).map(|n| ListedMember { votes: false, ..newcomer(4 + n) }));
     });
-    let mut roster = Roster { number: 2, ..a.view.roster.clone() };
+    let mut roster = Roster { number: 2, ..a.view.membership.roster.clone() };
     roster.incarnations.extend((0..newcomers).map(|n| Some(process(MemberId(3 + n)).incarnation)));
     roster.vote_floor.resize(list.members.len(), Term(0));
     a.hear(C, Message::MembersCommitted(Arc::new(ListedRoster { roster, list })));
-    assert_eq!(a.view.roster.number, 2);
+    assert_eq!(a.view.membership.roster.number, 2);
     a
 }
 
@@ -90,7 +91,7 @@ fn committed(said: &[Decision]) -> bool {
 }
 
 fn all_are_heard(a: &mut Member) {
-    let number = a.view.roster.number;
+    let number = a.view.membership.roster.number;
     for peer in [B, C] {
         a.hear_heartbeat(peer, Some(announcement(1, A, lineage(1, 1))), number);
     }
@@ -175,9 +176,9 @@ fn between_two_lists_a_lease_takes_grants_of_both() {
         let mut a = between_two_lists();
         a.now = a.now.plus_nanos(SECOND);
         let asked = renewal(&a.flushed());
-        let held = a.view.lease;
+        let held = a.view.leadership.lease;
         granting.iter().for_each(|m| drop(a.hear(*m, Message::LeaseGranted(asked))));
-        a.view.lease != held
+        a.view.leadership.lease != held
     };
     assert!(!extends(&[B]), "it is to go");
     assert!(!extends(&[D]), "it has just come");
@@ -294,7 +295,7 @@ fn who_has_not_joined_yet_gets_no_vote() {
     let gets_one = |log: Option<u64>| {
         let mut a = leads_beside(1);
         if let Some(log) = log {
-            let number = a.view.roster.number;
+            let number = a.view.membership.roster.number;
             a.hear_heartbeat(D, Some(announcement(1, A, lineage(1, 1))), number);
             let said = a.view.heartbeat(D).cloned().expect("it is heard");
             let said = Heartbeat { incarnation: Incarnation(log), ..said };
@@ -341,7 +342,7 @@ fn a_change_is_refused_for_each_reason_alone() {
     assert!(!is_heard(|a| {
         a.heard = pgfo_replay::Seq(1 << 40);
         all_are_heard(a);
-        assert!(a.view.forgetful && a.view.lease_stands());
+        assert!(a.view.membership.forgetful && a.view.lease_stands());
     }));
     let mut over = leads();
     over.electable = Ok(());
@@ -363,7 +364,7 @@ fn nobody_is_changed_while_the_daemon_ends_or_is_just_back() {
     let mut alone = leads();
     alone.see(Observation::OperatorRequested(OperatorRequest::Stop));
     alone.decides_again(Decision::PauseEnded(pause));
-    assert_eq!(alone.view.paused, None);
+    assert_eq!(alone.view.pauses.paused, None);
     let list = list_of(&alone);
     assert_eq!(asks(&mut alone, &list), None, "it waits for an answer still");
 
@@ -416,7 +417,7 @@ fn a_new_log_is_registered_beside_the_list_in_force() {
     assert!(agrees(&mut a, B, &step));
     let goes_on = |a: &mut Member, log: u64| {
         a.now = a.now.plus_nanos(SECOND);
-        a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), a.view.roster.number);
+        a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), a.view.membership.roster.number);
         let last = a.view.peer(C).and_then(|p| p.heartbeat.as_deref()).expect("it was heard").clone();
         let incarnation = Incarnation(log);
         a.hear(C, Message::Heartbeat(Arc::new(Heartbeat { incarnation, ..last })));
@@ -430,7 +431,11 @@ fn a_new_log_is_registered_beside_the_list_in_force() {
     assert_eq!(anew.roster.incarnations[usize::from(C.0)], Some(Incarnation(77)));
     assert!(!agrees(&mut a, C, &anew), "nobody registers itself");
     assert!(agrees(&mut a, B, &anew));
-    assert_eq!(a.view.roster.vote_floor[usize::from(C.0)], Term(1), "above what it may have forgotten");
+    assert_eq!(
+        a.view.membership.roster.vote_floor[usize::from(C.0)],
+        Term(1),
+        "above what it may have forgotten"
+    );
     assert!((0..20).all(|_| goes_on(&mut a, 77).is_none()), "once is enough");
 }
 
@@ -444,7 +449,7 @@ fn who_is_on_the_last_list_only_has_no_vote() {
     assert!(agrees(&mut a, C, &second));
     let mut b = Member::new(B, false);
     b.led_by_a();
-    b.hear(A, Message::MembersCommitted(a.view.listed.clone().expect("a list")));
+    b.hear(A, Message::MembersCommitted(a.view.membership.listed.clone().expect("a list")));
     assert_eq!(b.view.ability(), Err(Refusal::NoVoter));
 }
 
@@ -478,7 +483,7 @@ fn a_first_primary_waits_for_nobody_who_left() {
 
     // Each process is told anew, as the file may be another's by then.
     a.start_alone(LogFound::Intact);
-    assert!(a.view.listed.is_none());
+    assert!(a.view.membership.listed.is_none());
 }
 
 /// Else two lists could come to one edition, and who has the one in force would settle the other.
@@ -502,7 +507,7 @@ fn what_a_log_has_in_force_counts_before_a_file() {
     let members = a.view.settings.members.clone();
     let list = wished(&a, |members| members.push(newcomer(4)));
     a.see(Observation::MembersKept(Arc::new(list)));
-    assert!(a.view.listed.is_none() && a.view.settings.members == members);
+    assert!(a.view.membership.listed.is_none() && a.view.settings.members == members);
 }
 
 /// M1: who was removed comes back with another log, or one that missed what the others did.
@@ -539,7 +544,7 @@ fn who_lost_its_log_has_not_joined() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     assert!(b.view.has_joined(B));
-    let mut roster = Roster { number: 9, ..b.view.roster.clone() };
+    let mut roster = Roster { number: 9, ..b.view.membership.roster.clone() };
     roster.incarnations[usize::from(B.0)] = Some(Incarnation(99));
     b.hear(A, Message::RosterCommitted(roster));
     assert!(!b.view.has_joined(B));

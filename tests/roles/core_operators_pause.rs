@@ -56,7 +56,7 @@ fn a_pause_that_nobody_agreed_to_is_asked_for_anew() {
     let last = stops(&mut a);
     a.start(LogFound::Intact);
     a.probe_own(answer(false, 5));
-    assert_eq!(a.view.paused, Some(last));
+    assert_eq!(a.view.pauses.paused, Some(last));
     let said = asks(&mut a);
     assert!(asked_for(&said).is_some_and(|pause| pause > last), "{said:?}");
     assert!(!said.iter().any(|d| matches!(d, Decision::PauseBegun(_))), "{said:?}");
@@ -73,7 +73,7 @@ fn a_primary_that_is_elected_again_goes_on_with_the_rest_of_its_pause() {
         a.probe_own(answer(false, 5));
         let ask = vote_asked(&a.flushed()).expect("it stands above");
         a.hear(B, Message::VoteGranted(ask));
-        assert_eq!(a.view.tenure, Some(ask.term));
+        assert_eq!(a.view.leadership.tenure, Some(ask.term));
         a.now = a.now.plus_nanos(waits_s * SECOND);
         let until = a.now.plus_nanos(SECOND);
         let said = guard_says(&mut a, GuardReport::Armed { term: ask.term, until });
@@ -139,14 +139,16 @@ fn a_new_log_is_registered_within_a_pause_beside_a_list() {
     let asked = OperatorRequest::ChangeMembers(Arc::new(wished(&a, change)));
     let listed = proposed(&a.see(operator(asked))).expect("it leads");
     a.hear(B, Message::MembersAgreed { listed, voted: Term(1) });
-    assert!(a.view.listed.is_some());
+    assert!(a.view.membership.listed.is_some());
     let pause = plans(&mut a);
     a.hear(B, Message::PauseAgreed(pause));
     guard_says(&mut a, GuardReport::StoodDown);
-    let mut anew = a.view.roster.clone();
+    let mut anew = a.view.membership.roster.clone();
     (anew.number, anew.incarnations[usize::from(C.0)]) = (3, Some(Incarnation(77)));
-    let listed =
-        Arc::new(ListedRoster { roster: anew, list: a.view.listed.clone().expect("a list").list.clone() });
+    let listed = Arc::new(ListedRoster {
+        roster: anew,
+        list: a.view.membership.listed.clone().expect("a list").list.clone(),
+    });
     is_granted(&mut a);
     a.paused = Some(pause);
     heartbeats(&mut a);
@@ -198,7 +200,7 @@ fn without_leases_a_pause_outlives_a_look_at_postgresql() {
     let pause = plans(&mut a);
     a.hear(B, Message::PauseAgreed(pause));
     a.probe_own(answer(false, 5));
-    assert_eq!(a.view.paused, Some(pause), "it is the operator's");
+    assert_eq!(a.view.pauses.paused, Some(pause), "it is the operator's");
 
     let ends = |again: bool| {
         let (mut a, pause) = agreed(stops);

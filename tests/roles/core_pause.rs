@@ -243,7 +243,7 @@ fn who_has_no_vote_passes_the_vouching_on() {
     let pause = told.pause;
     b.hear(A, Message::PausePlanned(told));
     b.hear(A, Message::PauseRequested(pause));
-    assert!(b.view.paused.is_none());
+    assert!(b.view.pauses.paused.is_none());
     let said = b.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: true }));
     assert!(said.contains(&Decision::PauseVouchedOver(pause)), "{said:?}");
 }
@@ -352,7 +352,7 @@ fn a_wall_clock_that_is_set_forward_ends_nothing() {
     let over = |wall_s: i64| a.view.planned_pause_over_for(WallNanos(wall_s * 1_000_000_000));
     assert_eq!(over(1_000_000), None);
     let mut booted = a.view.clone();
-    booted.planned_at = pgfo_replay::BootNanos(0);
+    booted.pauses.planned_at = pgfo_replay::BootNanos(0);
     assert!(booted.planned_pause_over_for(WallNanos(i64::MAX)).is_some());
 }
 
@@ -363,7 +363,7 @@ fn one_that_is_over_is_not_noted_again() {
     let told = kernel_update(7);
     b.hear(A, Message::PausePlanned(Arc::clone(&told)));
     b.hear(A, Message::Resumed(told.pause));
-    assert!(b.view.planned_pause.is_none());
+    assert!(b.view.pauses.planned_pause.is_none());
     assert_eq!(b.hear(A, Message::PausePlanned(told)), []);
 }
 
@@ -393,7 +393,7 @@ fn an_order_to_restart_that_came_to_nothing_is_forgotten() {
 fn it_is_over_once_another_leads() {
     let (mut a, _) = paused();
     a.hear_heartbeat(C, Some(announcement(2, C, lineage(2, 2))), 1);
-    assert_eq!(a.view.planned_pause, None);
+    assert_eq!(a.view.pauses.planned_pause, None);
 }
 
 /// I2, M5: the operator may stop what led from another directory, too.
@@ -416,7 +416,7 @@ fn the_end_of_another_says_nothing_of_this_one() {
     b.led_by_a();
     b.hear(A, Message::PausePlanned(kernel_update(8)));
     b.hear(A, Message::Resumed(kernel_update(7).pause));
-    assert!(b.view.planned_pause.is_some());
+    assert!(b.view.pauses.planned_pause.is_some());
 }
 
 /// M3: the process that asked for the operator's pause ended before anybody agreed, and so does this one, in a pause of its own.

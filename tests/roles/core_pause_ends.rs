@@ -114,5 +114,5 @@ fn a_pause_ends_though_the_daemon_is_back_without_leases() {
         a.flushed();
     }
     a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
-    assert_eq!(a.view.paused, None, "the others vote for nobody for ever");
+    assert_eq!(a.view.pauses.paused, None, "the others vote for nobody for ever");
 }

@@ -55,7 +55,7 @@ fn an_expired_pause_ends_though_the_stopped_primary_cannot_be_sealed() {
         a.flushed();
         let outcome = FenceOutcome { sealed: false, nothing_left, killed: 0, took: Nanos(1), trouble: None };
         a.see(Observation::FenceCompleted(outcome));
-        a.view.paused.is_none()
+        a.view.pauses.paused.is_none()
     };
     assert!(ends(70, true) && !ends(70, false) && !ends(10, true));
 }

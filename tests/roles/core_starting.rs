@@ -48,7 +48,7 @@ fn attempts_that_fail_come_at_growing_intervals() {
     let failed =
         || Observation::StartCompleted { outcome: StartOutcome::Failed { why: "no space".to_owned() } };
     b.see(failed());
-    assert_eq!(b.view.start_trouble.as_deref(), Some("no space"));
+    assert_eq!(b.view.instance.start_trouble.as_deref(), Some("no space"));
     assert_eq!((after(&mut b, 0), after(&mut b, 2)), (None, Some(2)));
     b.see(failed());
     // Neither its silence nor another's answer says that it is well again.
@@ -142,7 +142,7 @@ fn what_answers_has_no_trouble_to_start() {
     after(&mut b, 3);
     b.see(Observation::StartCompleted { outcome: StartOutcome::Failed { why: "no space".to_owned() } });
     b.probe_own(answer(true, 60));
-    assert_eq!(b.view.start_trouble, None);
+    assert_eq!(b.view.instance.start_trouble, None);
 }
 
 /// While the cluster has no other primary than this one, an election is due, and goes first.

@@ -69,7 +69,7 @@ fn an_old_primary_follows_nobody_before_its_tenure_is_over() {
     a.now = a.now.plus_nanos(30 * SECOND);
     a.hear_heartbeat(C, Some(winner()), 1);
     let said = a.probe_own(answer(true, 9));
-    assert!(a.view.tenure.is_some() && !is_told(&said), "{said:?}");
+    assert!(a.view.leadership.tenure.is_some() && !is_told(&said), "{said:?}");
 }
 
 /// E2: it promised to receive nothing but from a winner of that term or later.
@@ -182,7 +182,7 @@ fn what_can_not_be_compared_has_no_position() {
         (view.last_position().is_some(), view.past_fork_bytes().is_some())
     };
     assert_eq!(has(|_| {}), (true, true));
-    assert_eq!(has(|view| view.strayed = true), (false, false));
+    assert_eq!(has(|view| view.data.strayed = true), (false, false));
     let mut unshown = attached();
     unshown.see(elsewhere());
     assert_eq!(unshown.view.last_position(), None);
@@ -224,7 +224,7 @@ fn a_fenced_primary_tells_where_it_stood_while_it_is_about_to_start() {
     assert_eq!(told(true, true).position_told(), None, "the operator wants it down");
     assert_eq!(told(false, false).position_told(), None, "something of it may write");
     let mut failed = told(true, false);
-    failed.promotion_failed_at = Some(failed.now);
+    failed.leadership.promotion_failed_at = Some(failed.now);
     assert_eq!(failed.position_told(), None);
 }
 
@@ -242,8 +242,8 @@ fn a_frozen_position_counts_for_its_own_term() {
 /// `B` is on the first line; `C` has won on timeline 2, and `B` was told to follow it.
 fn told_to_follow() -> MemberView {
     let mut view = attached().view;
-    view.history.push(Announcement { forked: Some((lineage(1, 1), Lsn(0x100))), ..winner() });
-    view.attached = Some(winner().term);
+    view.winners.history.push(Announcement { forked: Some((lineage(1, 1), Lsn(0x100))), ..winner() });
+    view.data.attached = Some(winner().term);
     view
 }
 
@@ -253,7 +253,7 @@ fn who_strayed_is_not_on_the_winners_line_though_it_streams_that_number() {
     let mut view = told_to_follow();
     view.local.answer = Some(streaming(2));
     assert!(view.streams_line_of(&winner()));
-    view.strayed = true;
+    view.data.strayed = true;
     assert!(!view.streams_line_of(&winner()));
 }
 
@@ -263,7 +263,7 @@ fn where_a_standby_was_frozen_tells_more_than_its_last_answer() {
     let mut view = told_to_follow();
     assert_eq!(view.past_fork_bytes(), Some(0x100));
     let (term, candidate, nonce) = (Term(3), A, 1);
-    view.freeze = Some(Freeze { term, candidate, nonce, outcome: Some(frozen_on(0x200, 2)) });
+    view.voting.freeze = Some(Freeze { term, candidate, nonce, outcome: Some(frozen_on(0x200, 2)) });
     assert_eq!(view.past_fork_bytes(), Some(0));
 }
 
@@ -272,9 +272,9 @@ fn where_a_standby_was_frozen_tells_more_than_its_last_answer() {
 fn who_catches_up_is_attached_to_no_winner() {
     let mut b = attached();
     b.decides_again(Decision::FollowOrdered { term: Term(1), primary: A });
-    assert_eq!(b.view.attached, Some(Term(1)));
+    assert_eq!(b.view.data.attached, Some(Term(1)));
     b.decides_again(Decision::CatchUpOrdered { term: Term(2), from: C, until: Lsn(0x300) });
-    assert_eq!(b.view.attached, None);
+    assert_eq!(b.view.data.attached, None);
 }
 
 /// E3: timeline numbers say something only up to where the first promotion under pgfo left off.
@@ -282,7 +282,7 @@ fn who_catches_up_is_attached_to_no_winner() {
 fn before_any_fork_is_what_the_first_winner_left() {
     let is_before = |first: Announcement, seen: u32| {
         let mut view = folded([]);
-        view.history.push(first);
+        view.winners.history.push(first);
         view.local.answer = Some(Answer { timeline: Some(Timeline(seen)), ..answer(true, 5) });
         view.before_any_fork()
     };
@@ -300,7 +300,7 @@ fn before_any_fork_is_what_the_first_winner_left() {
 fn nobody_lags_behind_a_primary_of_another_term() {
     let behind = |of: u64| {
         let mut view = attached().view;
-        view.primary_lsn = Some((Term(of), Lsn(0x900)));
+        view.primary_status.primary_lsn = Some((Term(of), Lsn(0x900)));
         view.behind_bytes()
     };
     assert_eq!((behind(1), behind(2)), (Some(0x700), None));

@@ -299,7 +299,7 @@ fn only_a_primary_with_a_lease_gives_over() {
     let why = NoSwitchover::NotPrimary;
     assert_eq!(b.hear(C, passed_on(1)), [Decision::SwitchoverRefused { why, to: Some(C) }]);
     b.hear(A, Message::SwitchoverRefused(NoSwitchover::Ending));
-    assert_eq!(b.view.not_given_over.as_ref().map(|r| &r.why), Some(&NoSwitchover::Ending));
+    assert_eq!(b.view.leadership.not_given_over.as_ref().map(|r| &r.why), Some(&NoSwitchover::Ending));
 }
 
 /// The daemon beside the successor is asked as often as any other.

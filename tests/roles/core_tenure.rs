@@ -710,7 +710,7 @@ fn a_restarted_daemon_gives_its_primary_time_to_serve() {
 fn a_first_winner_without_a_lease_is_fenced_though_it_was_not_announced() {
     let (mut a, asked) = Member::that_stands_first();
     a.hear(B, Message::VoteGranted(asked));
-    assert!(a.view.tenure.is_some() && a.view.announced().is_none());
+    assert!(a.view.leadership.tenure.is_some() && a.view.announced().is_none());
     a.start_alone(LogFound::Intact);
     a.now = a.now.plus_nanos(60 * SECOND);
     assert!(fenced_for_want_of_a_lease(&a.probe_own(answer(false, 5))));

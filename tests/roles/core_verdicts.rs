@@ -63,7 +63,7 @@ fn a_slow_observer_sees_a_dead_primary_all_the_same() {
         (1..=20).find(|attempt| {
             let (target, took, kind) = (A, Nanos(0), ProbeKind::Massage(*attempt));
             c.see(Observation::ProbeCompleted { target, kind, report: SILENT, took, stalled });
-            c.view.verdict == Verdict::Unreachable
+            c.view.primary_status.verdict == Verdict::Unreachable
         })
     };
     assert_eq!(massages(Nanos(0)), Some(3));

@@ -76,8 +76,9 @@ fn a_lease_stands_in_its_own_term_until_it_ends() {
     let stands = |tenure: Option<u64>, lease: Option<(u64, u64)>| {
         let mut view = folded([]);
         view.now = BootNanos(10);
-        view.tenure = tenure.map(Term);
-        view.lease = lease.map(|(term, until)| Lease { term: Term(term), until: BootNanos(until) });
+        view.leadership.tenure = tenure.map(Term);
+        view.leadership.lease =
+            lease.map(|(term, until)| Lease { term: Term(term), until: BootNanos(until) });
         view.lease_stands()
     };
     assert!(stands(Some(2), Some((2, 11))));
@@ -120,7 +121,7 @@ fn a_log_that_may_have_forgotten_grants_no_lease() {
     let granted = Decision::LeaseGranted { to: A, ask: ask(A, 3, 1, 1), until: BootNanos(0), first: true };
     let mut view = folded([]);
     assert_eq!(assert_allowed(&view, &granted), Ok(()));
-    view.forgetful = true;
+    view.membership.forgetful = true;
     assert_eq!(assert_allowed(&view, &granted).map_err(|why| why.invariant), Err("S8"));
 }
 
@@ -194,7 +195,7 @@ fn a_pause_is_over_once_somebody_won_after_it() {
     let pause = PauseId { term: Term(5), number: 1, primary: A };
     let paused = |winner: u64| {
         let won = announcement(winner, A, lineage(1, 1));
-        folded([Decision::PauseAgreed(pause), Decision::AnnouncementAdopted(won)]).paused
+        folded([Decision::PauseAgreed(pause), Decision::AnnouncementAdopted(won)]).pauses.paused
     };
     assert_eq!(paused(3), Some(pause));
     assert_eq!(paused(5), Some(pause));
@@ -207,7 +208,7 @@ fn a_freeze_ends_with_a_winner_of_its_term() {
     let frozen = |winner: u64| {
         let promised = Decision::FreezePromised { term: Term(3), candidate: C, nonce: 1 };
         let follows = Decision::FollowOrdered { term: Term(winner), primary: A };
-        folded([promised, follows]).freeze.is_some()
+        folded([promised, follows]).voting.freeze.is_some()
     };
     assert!(frozen(2));
     assert!(!frozen(3));
@@ -223,8 +224,8 @@ fn only_a_later_roster_takes_the_place_of_another() {
         for told in [roster(2), other.clone()] {
             b.hear(A, pgfo_core::events::Message::RosterCommitted(told));
         }
-        assert!([&roster(2), &other].contains(&&b.view.roster));
-        b.view.roster == other
+        assert!([&roster(2), &other].contains(&&b.view.membership.roster));
+        b.view.membership.roster == other
     };
     assert!(!taken(1));
     assert!(!taken(2), "one content a number");
@@ -320,11 +321,11 @@ fn a_promotion_is_of_the_postmaster_that_was_named() {
 fn data_is_off_the_history_unless_its_promotion_was_announced() {
     let diverged = |tenure: Option<u64>, line: Lineage, winner: Option<(u64, MemberId)>| {
         let mut view = folded([]);
-        view.promotion_ordered = Some(Term(3));
-        view.tenure = tenure.map(Term);
-        view.lineage = Some(line);
+        view.leadership.promotion_ordered = Some(Term(3));
+        view.leadership.tenure = tenure.map(Term);
+        view.data.lineage = Some(line);
         // It was a primary before, and went on with its line.
-        view.history.extend(winner.map(|(term, primary)| announcement(term, primary, line)));
+        view.winners.history.extend(winner.map(|(term, primary)| announcement(term, primary, line)));
         view.diverged()
     };
     let first = lineage(1, 1);
@@ -344,10 +345,10 @@ fn data_is_off_the_history_unless_its_promotion_was_announced() {
 fn a_new_timeline_is_known_only_from_a_later_winner() {
     let known = |attached: Option<u64>| {
         let mut view = folded([]);
-        view.lineage = Some(lineage(5, 3));
+        view.data.lineage = Some(lineage(5, 3));
         let lines = [lineage(3, 4), lineage(5, 3), lineage(6, 4)];
-        view.history.extend(lines.map(|line| announcement(line.opened.0, C, line)));
-        view.attached = attached.map(Term);
+        view.winners.history.extend(lines.map(|line| announcement(line.opened.0, C, line)));
+        view.data.attached = attached.map(Term);
         view.local.answer = Some(Answer { timeline: Some(Timeline(4)), ..answer(true, 5) });
         !view.diverged()
     };
@@ -373,7 +374,7 @@ fn whose_line_was_streamed_counts_for_two_heartbeats() {
         b.probe_own(streams);
         let boot_id = process(C).boot_id;
         b.hear(C, Message::ConfirmedDown { term: winner.term, boot_id, postmaster_started: 1 });
-        b.now = b.view.answered_at.plus_nanos(seen_before - SECOND / 1_000);
+        b.now = b.view.instance.answered_at.plus_nanos(seen_before - SECOND / 1_000);
         let request = Message::FreezeRequested { term: Term(3), nonce: process(A).nonce, roster_number: 1 };
         assert!(freezes(&b.hear(A, request)));
         b.probe_own(answer(true, 5));
@@ -526,7 +527,7 @@ fn a_second_recovery_is_bounded_from_the_first_sign_on() {
     let mut sees = |service, allowed: u64| {
         a.now = a.now.plus_nanos(5 * SECOND);
         a.see(Observation::ServiceSeen { service, allowed: Nanos(allowed * SECOND) });
-        a.view.unserved.unwrap()
+        a.view.instance.unserved.unwrap()
     };
     let starts = Service::Refused(SignOfLife::StartingUp);
     sees(starts, 300);
@@ -596,7 +597,7 @@ fn a_full_history_forgets_first_who_went_on_with_a_line() {
         let line = lineage(opened, u32::try_from(opened).unwrap());
         b.hear(A, Message::PrimaryAnnounced(announcement(term, A, line)));
     }
-    let terms: Vec<u64> = b.view.history.iter().map(|a| a.term.0).collect();
+    let terms: Vec<u64> = b.view.winners.history.iter().map(|a| a.term.0).collect();
     assert_eq!(terms, (1..=65).filter(|term| *term != 30).collect::<Vec<_>>());
 }
 

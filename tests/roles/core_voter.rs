@@ -17,7 +17,7 @@ use crate::member_support;
 pub(crate) fn witness() -> Member {
     let mut c = Member::new(C, true);
     c.led_by_a();
-    assert_eq!(c.view.verdict, Verdict::Reachable);
+    assert_eq!(c.view.primary_status.verdict, Verdict::Reachable);
     c
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn loses_a(c: &mut Member) {
         let report = ProbeReport::Failed(ProbeFailure::TimedOut);
         c.probe_as(A, kind, report);
     }
-    assert_eq!(c.view.verdict, Verdict::Unreachable);
+    assert_eq!(c.view.primary_status.verdict, Verdict::Unreachable);
 }
 
 /// What a member answers to a request for its vote.
@@ -87,7 +87,7 @@ fn agrees(voter: &mut Member) -> bool {
 /// The candidacy of `B` in term 2 is over: whoever voted for it is free.
 fn b_gives_up(c: &mut Member) {
     c.hear(B, Message::CandidacyEnded { term: Term(2), nonce: process(B).nonce });
-    assert_eq!(c.view.promise, None);
+    assert_eq!(c.view.voting.promise, None);
 }
 
 // ---- votes (E6, E9, E10) --------------------------------------------------------------------
@@ -243,7 +243,7 @@ pub(crate) fn leads_without_vote() -> Member {
     }
     let until = a.now.plus_nanos(4 * SECOND);
     a.see(Observation::GuardReported(GuardReport::Armed { term: Term(1), until }));
-    assert_eq!((a.view.primary(), a.view.verdict), (Some(A), Verdict::Unknown));
+    assert_eq!((a.view.primary(), a.view.primary_status.verdict), (Some(A), Verdict::Unknown));
     a
 }
 
@@ -372,7 +372,7 @@ fn who_streams_what_it_lacks_freezes_for_the_better_placed_only() {
 fn a_primary_without_a_vote_freezes_for_nobody_while_its_lease_stands() {
     let mut a = leads_without_vote();
     a.see(Observation::PostmasterGone { sealed: false });
-    assert_eq!(a.view.verdict, Verdict::Unreachable);
+    assert_eq!(a.view.primary_status.verdict, Verdict::Unreachable);
     let leads = freezes(&mut a, B, 2);
     assert!(matches!(leads, Err(Refusal::PromiseStands { holder: A, .. })), "{leads:?}");
     a.now = a.now.plus_nanos(60 * SECOND);
@@ -425,7 +425,7 @@ fn who_leads_again_ends_a_pause_of_the_tenure_before() {
     for voter in [B, C] {
         a.hear(voter, Message::VoteGranted(asked));
     }
-    assert_eq!(a.view.tenure, Some(Term(2)));
+    assert_eq!(a.view.leadership.tenure, Some(Term(2)));
     a.paused = Some(PAUSE);
     let said = a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
     assert!(said.contains(&Decision::PauseEnded(PAUSE)), "{said:?}");

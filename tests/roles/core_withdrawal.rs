@@ -74,7 +74,7 @@ fn only_a_lease_holder_replaces_a_newer_list_in_the_file() {
         let heard = b.view.heartbeat(A).cloned().expect("it is heard");
         b.hear(A, Message::Heartbeat(Arc::new(Heartbeat { lease_left, ..heard })));
         b.hear(A, Message::RosterCommitted(roster(1)));
-        b.view.listed.is_none()
+        b.view.membership.listed.is_none()
     };
     assert!(!is_replaced(None) && is_replaced(Some(Nanos(1))));
 }

@@ -29,7 +29,8 @@ fn voters_change_back_and_forth_a_thousand_times() {
     play_seeds(&scenario, 1, |outcome, world| {
         assert_eq!(outcome.promotions, 0);
         for node in &world.nodes {
-            let listed = node.view().and_then(|view| view.listed.clone()).expect("a list is in force");
+            let listed =
+                node.view().and_then(|view| view.membership.listed.clone()).expect("a list is in force");
             // Each takes two steps, and a roster for each.
             assert_eq!((listed.list.edition, listed.list.voters_before.len()), (2 * CHANGES + 1, 0));
         }

@@ -59,7 +59,7 @@ impl Gathering {
                 self.found.resumed = view.announced().copied();
                 self.reading = Reading::behind(&view.settings, view.announced());
                 self.memory.resume(&view.settings, self.reading.known());
-                self.found.pauses.push(Paused { seq: Seq(0), planned: view.planned_pause.clone() });
+                self.found.pauses.push(Paused { seq: Seq(0), planned: view.pauses.planned_pause.clone() });
                 for who in view.settings.ids() {
                     let found = view.foreseen_by(who).map(|found| Arc::new(found.clone()));
                     let foretold = |found| Foretold { seq: Seq(0), who, found };

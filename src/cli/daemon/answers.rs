@@ -384,7 +384,7 @@ fn may_start(view: &MemberView) -> serde_json::Value {
         allowed("nobody", "all members agree that the cluster has never had a primary")
     } else if view.knows_no_primary() {
         refused("this member knows of no primary, but some other members are unreachable".to_owned())
-    } else if view.duplicate {
+    } else if view.health.duplicate {
         refused("another process runs under this member's name, so this host is a clone".to_owned())
     } else if view.is_copy() {
         refused(
@@ -393,7 +393,7 @@ fn may_start(view: &MemberView) -> serde_json::Value {
     } else if view.pause_allows_start() {
         // Check the pause before the lease: a lease from before the pause may still be valid, but its guard is disarmed.
         allowed("pause", "the cluster is paused for this primary")
-    } else if view.pause_protects() && view.tenure.is_some() {
+    } else if view.pause_protects() && view.leadership.tenure.is_some() {
         refused(
             "the cluster is paused, but too few members are reachable to rule out a restored snapshot"
                 .to_owned(),

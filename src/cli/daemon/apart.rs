@@ -52,7 +52,7 @@ pub(super) fn last_known(view: &MemberView) -> String {
 
 /// Reports that this member cannot reach the primary although other members can.
 pub(super) fn alone_with_its_verdict(view: &MemberView) -> Option<String> {
-    let primary = view.primary().filter(|p| *p != view.me() && view.verdict.is_down())?;
+    let primary = view.primary().filter(|p| *p != view.me() && view.primary_status.verdict.is_down())?;
     let names: Vec<&str> = seers(view).into_iter().map(|m| view.settings.name(m)).collect();
     let (me, primary) = (view.settings.name(view.me()), view.settings.name(primary));
     (!names.is_empty()).then(|| {

@@ -99,7 +99,8 @@ impl ArchiveGapWatch {
             None => self.begin(view, answer).await?,
         });
         let Some(segment_bytes) = run.segment_bytes else { return Ok(()) };
-        let own = view.announced().filter(|winner| winner.primary == view.me() && view.tenure.is_some());
+        let own =
+            view.announced().filter(|winner| winner.primary == view.me() && view.leadership.tenure.is_some());
         if let Some(winner) = own.filter(|_| !answer.in_recovery && run.gap.archived_before.is_some()) {
             let (mut gap, dir, timeline) = (run.gap.clone(), self.data_dir.clone(), winner.lineage.timeline);
             run.gap = in_thread(move || {
@@ -195,8 +196,13 @@ impl ArchiveGapWatch {
         if let Err(why) = in_thread(move || copy.keep_copies(&dir)).await {
             warn!(self.logger, "could not copy unarchived WAL segments"; "why" => why);
         }
-        let former =
-            view.history.iter().rev().map(|winner| winner.primary).find(|member| *member != view.me());
+        let former = view
+            .winners
+            .history
+            .iter()
+            .rev()
+            .map(|winner| winner.primary)
+            .find(|member| *member != view.me());
         if let Some(former) = former.filter(|member| view.heartbeat(*member).is_some()) {
             match self.last_archived_by(view, former).await {
                 Ok(last) => gap.note_archived_through(&last),

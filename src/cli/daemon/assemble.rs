@@ -133,7 +133,7 @@ pub(super) async fn serve(
     let operator_config = settings::operator(&config)?;
     let (clock, clock_hand) = Clock::new();
     let winner = view.announced().copied();
-    let (unit, promotion_ordered) = (view.unit.clone(), view.promotion_ordered);
+    let (unit, promotion_ordered) = (view.instance.unit.clone(), view.leadership.promotion_ordered);
     let data_dir = config.postgres.as_ref().map(|p| p.data_directory.clone());
     let held = Held::default();
     let notes = Notes::default();
@@ -143,7 +143,7 @@ pub(super) async fn serve(
         process: process.incarnation,
         lost_guard,
         postmaster: held.clone(),
-        promotion_ordered: view.promotion_ordered,
+        promotion_ordered: view.leadership.promotion_ordered,
         notes: notes.clone(),
         guard: guard_in,
         poolers: poolers.clone(),

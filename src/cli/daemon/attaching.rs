@@ -39,11 +39,14 @@ pub(super) async fn watch(
 fn wanted(view: &MemberView, config: &Config) -> Option<MemberId> {
     let named = config.this_member().upstream.as_ref()?;
     let primary = view.primary().filter(|p| *p != view.me() && is_primary(view, *p))?;
-    let calm = view.verdict == Verdict::Reachable && view.paused.is_none() && view.planned_pause.is_none();
+    let calm = view.primary_status.verdict == Verdict::Reachable
+        && view.pauses.paused.is_none()
+        && view.pauses.planned_pause.is_none();
     let upstream = config.membership.id_of(named).filter(|id| follows(view, *id) && !leads_back(config, *id));
     // E3: the local data must be on the elected primary's timeline history.
-    let fits =
-        view.freeze.is_none() && !view.diverged() && view.lineage == view.announced().map(|w| w.lineage);
+    let fits = view.voting.freeze.is_none()
+        && !view.diverged()
+        && view.data.lineage == view.announced().map(|w| w.lineage);
     (calm && fits).then_some(upstream.unwrap_or(primary))
 }
 

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 /// Returns the members, and whether a quorum knows this list.
 pub(super) fn members(view: &MemberView, config: &Config) -> Members {
-    let list = view.listed.as_ref().map(|listed| &listed.list);
+    let list = view.membership.listed.as_ref().map(|listed| &listed.list);
     let is_up_to_date = |m: MemberId| {
-        m == view.me() || view.heartbeat(m).is_some_and(|h| h.roster_number >= view.roster.number)
+        m == view.me() || view.heartbeat(m).is_some_and(|h| h.roster_number >= view.membership.roster.number)
     };
     let listed = (0..=u8::MAX).map(MemberId).zip(in_force(view, config)).map(|(id, member)| Listed {
         member,
@@ -86,7 +86,7 @@ pub(super) async fn withdraw(
 /// process started with.
 pub(super) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
     let configured = || config.membership.members().iter().map(Member::listed).collect();
-    view.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
+    view.membership.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
 }
 
 /// Requests a member list that contains `wanted` as a new or changed entry. `seen` is the edition that the change is based on.
@@ -98,7 +98,7 @@ pub(super) async fn change(
     peers: &Peers,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
-    let edition = view.listed.as_ref().map_or(0, |listed| listed.list.edition);
+    let edition = view.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
     if edition != seen {
         return Err(ControlError::new(
             "changed-meanwhile",
@@ -192,7 +192,7 @@ fn possible(
         let remedy = "run `pgfo switchover` first";
         return refused("is-primary", format!("{leads} is the primary"), remedy);
     }
-    if view.paused.is_some() || view.planned_pause.is_some() {
+    if view.pauses.paused.is_some() || view.pauses.planned_pause.is_some() {
         return refused("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`");
     }
     let older = |m: &MemberId| peers.release(*m) == Release::V0_1;

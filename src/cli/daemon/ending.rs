@@ -31,7 +31,7 @@ async fn await_release(sequencer: &Addr<Sequencer>, logger: &Logger) {
     let until = Instant::now() + RELEASE_MAX;
     let mut said = false;
     while let Ok(view) = sequencer.send(GetLedger).await {
-        if view.tenure.is_none() {
+        if view.leadership.tenure.is_none() {
             return;
         }
         if Instant::now() >= until {

@@ -33,7 +33,8 @@ pub(super) fn faults(
         )
     }));
     let is_apart = is_apart(view);
-    let may_elect = primary.is_none() && !is_apart && view.announced().is_some() && view.paused.is_none();
+    let may_elect =
+        primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
     let stuck = may_elect.then(|| nobody_takes_over(view, members, beside)).flatten();
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
@@ -153,9 +154,9 @@ fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> 
 }
 
 fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
-    let pause = view.paused?;
+    let pause = view.pauses.paused?;
     let whose = view.settings.name(pause.primary);
-    if let Some(planned) = view.planned_pause.as_ref().filter(|_| view.holds_planned_pause()) {
+    if let Some(planned) = view.pauses.planned_pause.as_ref().filter(|_| view.holds_planned_pause()) {
         let heard = pause.primary == view.me() || view.heartbeat(pause.primary).is_some();
         let more = match heard {
             true => String::new(),
@@ -182,7 +183,7 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
     let name = &m.name;
     let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
     let down = |more: &str| Some(Fault::new(Heading::PostgresDown, format!("{so}{more}")));
-    let own_trouble = view.start_trouble.as_ref().filter(|_| id == view.me());
+    let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
     let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
     let rejoin = rejoin(view, id, m, beside);
     let other_data = super::forcing::fault(view, id);
@@ -235,7 +236,7 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         found.push(Fault::new(heading, what));
     }
     // A pause is reported once, not for each member.
-    if m.able == Some(false) && m.votes && view.paused.is_none() {
+    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() {
         let why = m.unable_because.as_deref().unwrap_or("unknown");
         found.push(Fault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }
@@ -298,7 +299,7 @@ fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
 /// Reports that a standby's data belongs to another history, in the cases where [`cannot_follow`] reports nothing or gives no
 /// reason.
 fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<String> {
-    let why = match view.foreign_history.as_ref().filter(|_| member == view.me()) {
+    let why = match view.data.foreign_history.as_ref().filter(|_| member == view.me()) {
         Some(why) => format!(" ({why})"),
         None if state == State::Streaming && has_diverged(view, member) => String::new(),
         None => return None,
@@ -317,7 +318,7 @@ pub(super) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<Strin
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
         match view.past_fork_bytes() {
             // A standby that is frozen and past a fork can no longer learn its timeline history.
-            None if view.lineage.is_none()
+            None if view.data.lineage.is_none()
                 && !view.diverged()
                 && (view.frozen_at().is_none() || view.before_any_fork()) =>
             {

@@ -38,13 +38,15 @@ pub(super) async fn force(
         return Err(ControlError::new("not-local", why, format!("run the command on {name}")));
     }
     let alone = view.settings.others().all(|m| view.has_left(m));
-    let leads = view.tenure == Some(view.announced_term()) && view.lease_stands() && view.is_writable();
-    let pending = view.adoption.sole_survivor || view.adoption.changed.is_some() || view.paused.is_some();
-    let members_apply = config.membership.is_by(view.listed.as_ref().map(|listed| &listed.list));
+    let leads =
+        view.leadership.tenure == Some(view.announced_term()) && view.lease_stands() && view.is_writable();
+    let pending =
+        view.adoption.sole_survivor || view.adoption.changed.is_some() || view.pauses.paused.is_some();
+    let members_apply = config.membership.is_by(view.membership.listed.as_ref().map(|listed| &listed.list));
     if leads && !pending && (alone || !asked.others_gone) && members_apply {
         return Ok(json!({ "asked": name, "primary": true, "term": view.announced_term().0 }));
     }
-    if view.adoption.sole_survivor || view.tenure > Some(view.announced_term()) || !members_apply {
+    if view.adoption.sole_survivor || view.leadership.tenure > Some(view.announced_term()) || !members_apply {
         return Ok(json!({ "asked": name, "primary": false }));
     }
     // A sole member is a quorum by itself, so no other member has to be removed.

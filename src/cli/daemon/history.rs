@@ -90,7 +90,7 @@ impl HistoryWatch {
             streams: answer.streaming,
             term: view.announced_term(),
         };
-        if progress.mark.is_due(situation) || view.foreign_history.is_some() {
+        if progress.mark.is_due(situation) || view.data.foreign_history.is_some() {
             self.report_mark(view, answer, progress).await?;
             progress.mark.done(situation, ROUND);
         }
@@ -100,8 +100,12 @@ impl HistoryWatch {
             return Ok(());
         };
         let on_its_line =
-            view.lineage == Some(winner.lineage) || answer.timeline == Some(winner.lineage.timeline);
-        if on_its_line && view.freeze.is_none() && !view.diverged() && progress.archive.is_due(situation) {
+            view.data.lineage == Some(winner.lineage) || answer.timeline == Some(winner.lineage.timeline);
+        if on_its_line
+            && view.voting.freeze.is_none()
+            && !view.diverged()
+            && progress.archive.is_due(situation)
+        {
             let timeline = winner.lineage.timeline;
             let streams = answer.streaming && answer.timeline == Some(timeline);
             if self.controller.send(AdjustArchiveAccess { timeline, streams }).await == Ok(true) {
@@ -110,7 +114,7 @@ impl HistoryWatch {
         }
         // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
         let paused = view.pause_known().is_some();
-        if view.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
+        if view.data.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
             progress.comparison.done(situation, SOON);
             self.compare(view, answer, winner, progress).await?;
             progress.comparison.done(situation, if answer.streaming { ROUND } else { SOON });
@@ -129,7 +133,8 @@ impl HistoryWatch {
         let dir = self.data_dir.clone();
         if !answer.in_recovery {
             // Marked data becomes the primary only on the operator's request. Its base backups must not inherit the mark.
-            let leads = view.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
+            let leads =
+                view.leadership.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
             return if leads { in_thread(move || DivergenceMark::remove(&dir)).await } else { Ok(()) };
         }
         if let Some((_, divergence)) =
@@ -139,7 +144,7 @@ impl HistoryWatch {
             in_thread(move || divergence.write(&dir)).await?;
         }
         progress.unwritten = None;
-        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, &view.foreign_history) {
+        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, &view.data.foreign_history) {
             (Some(mark), None) => HistoryCheck::Foreign { why: mark.why },
             (None, Some(_)) => HistoryCheck::Replaced,
             (Some(_), Some(_)) | (None, None) => return Ok(()),
@@ -161,7 +166,7 @@ impl HistoryWatch {
             let primary = view.settings.name(winner.primary);
             crate::cli::rejoin::job(&config, postgres, primary, false).map_err(|refusal| refusal.why)?
         };
-        let logged = view.lineage.map(|lineage| lineage.timeline);
+        let logged = view.data.lineage.map(|lineage| lineage.timeline);
         let (check, unwritten) = in_thread(move || {
             compare_history(&job, &winner, logged).map(|compared| match compared {
                 Compared::Diverged(divergence) => {
@@ -175,7 +180,7 @@ impl HistoryWatch {
         })
         .await?;
         progress.unwritten = unwritten.map(|divergence| (answer.postmaster_started, divergence));
-        let is_known = view.lineage == Some(winner.lineage) || view.left_history();
+        let is_known = view.data.lineage == Some(winner.lineage) || view.left_history();
         if let Some(check) =
             check.filter(|check| !(is_known && matches!(check, HistoryCheck::Matches { .. })))
         {
@@ -189,7 +194,8 @@ impl HistoryWatch {
 pub(super) fn leading(view: &MemberView) -> Option<Announcement> {
     let winner = view.announced().filter(|winner| winner.primary != view.me())?;
     let leased = !view.leases() || view.heartbeat(winner.primary).is_some_and(|h| h.lease_left.is_some());
-    (view.verdict == Verdict::Reachable && (leased || view.pause_known().is_some())).then_some(*winner)
+    (view.primary_status.verdict == Verdict::Reachable && (leased || view.pause_known().is_some()))
+        .then_some(*winner)
 }
 
 /// Runs blocking work on a dedicated thread. The daemon's shutdown would have to wait for a thread of the runtime's pool.

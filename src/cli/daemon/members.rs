@@ -27,10 +27,10 @@ pub(super) fn known(membership: &Membership) -> KnownMembers {
 /// Returns whether the daemon has to restart because the members file differed from the list in the event log. The file is
 /// corrected before this function returns. A log without a roster has no list yet, and uses the list of the file.
 pub(super) fn settle(config: &Config, view: &MemberView) -> anyhow::Result<bool> {
-    let in_force = view.listed.as_ref().map(|listed| &listed.list);
+    let in_force = view.membership.listed.as_ref().map(|listed| &listed.list);
     // M10: an old copy of the log may have been restored. Without the file, this member could not reach the members that have
     // the newer list.
-    if config.membership.list().map_or(view.roster.number == 0, |list| view.is_older_than(list)) {
+    if config.membership.list().map_or(view.membership.roster.number == 0, |list| view.is_older_than(list)) {
         return Ok(false);
     }
     anyhow::ensure!(

@@ -45,7 +45,7 @@ pub(super) async fn adopt(
         if primary == member {
             return Ok(json!({ "asked": name, "primary": true, "term": term.0 }));
         }
-        if view.verdict == Verdict::Reachable {
+        if view.primary_status.verdict == Verdict::Reachable {
             let lives = view.settings.name(primary);
             return Err(ControlError::new(
                 "primary-lives",
@@ -56,7 +56,7 @@ pub(super) async fn adopt(
             ));
         }
     }
-    if let Some(pause) = view.paused.filter(|_| !vouched) {
+    if let Some(pause) = view.pauses.paused.filter(|_| !vouched) {
         let paused = view.settings.name(pause.primary);
         if view.holds_planned_pause() {
             return Err(ControlError::new(
@@ -116,7 +116,8 @@ pub(super) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
         let other = last_reported(m).filter(|p| p.system_id == own.system_id)?;
         Some((other.received.max(other.replayed)?, m))
     });
-    let of_primary = view.primary_lsn.zip(view.announced()).filter(|((term, _), a)| *term == a.term);
+    let of_primary =
+        view.primary_status.primary_lsn.zip(view.announced()).filter(|((term, _), a)| *term == a.term);
     let (furthest, holder) = of_members.chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
     let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
     let (name, holder) = (view.settings.name(member), view.settings.name(holder));

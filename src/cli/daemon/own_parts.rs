@@ -112,7 +112,7 @@ impl OwnParts {
         }));
         if let Ok(view) = self.sequencer.send(GetLedger).await {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
-            found.extend(view.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
+            found.extend(view.health.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
         }
         // If the check times out, nothing is reported.
         let looking = tokio::task::spawn_blocking(move || hooks::missing(&config));
@@ -137,18 +137,18 @@ impl OwnParts {
         }
         let Ok(view) = self.sequencer.send(GetLedger).await else { return };
         let report = match answer {
-            Ok(Reply::Status(status)) if view.unguarded_since.is_some() => {
+            Ok(Reply::Status(status)) if view.health.unguarded_since.is_some() => {
                 let armed = match status.state {
                     GuardState::Armed { term, deadline, .. } => Some((term, deadline)),
                     _ => None,
                 };
                 GuardReport::Present { armed }
             }
-            Err(GuardError::Unknown { .. }) if view.unguarded_since.is_none() => GuardReport::Lost,
+            Err(GuardError::Unknown { .. }) if view.health.unguarded_since.is_none() => GuardReport::Lost,
             _ => return,
         };
         // A primary arms its guard with every heartbeat, and learns the guard's state from that.
-        if view.tenure.is_none() {
+        if view.leadership.tenure.is_none() {
             self.observer.tell(Observation::GuardReported(report)).await;
         }
     }

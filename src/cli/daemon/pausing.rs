@@ -25,7 +25,7 @@ pub(super) async fn pause(
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let refused = |code, why: String, remedy: &str| Err(ControlError::new(code, why, remedy));
-    let last = view.planned_pause.as_ref();
+    let last = view.pauses.planned_pause.as_ref();
     let held = view.holds_planned_pause();
     let Some(primary) = view.primary().filter(|p| held || is_primary(view, *p)) else {
         return refused(
@@ -99,10 +99,10 @@ async fn with_primarys_answer(
 
 /// Returns the operator's pause, whether it is only requested or already active.
 pub(super) fn seen(view: &MemberView) -> Option<PauseSeen> {
-    let planned = view.planned_pause.as_ref()?;
+    let planned = view.pauses.planned_pause.as_ref()?;
     let pause = Some(planned.pause);
     let holds = |m: MemberId| match m == view.me() {
-        true => view.paused == pause,
+        true => view.pauses.paused == pause,
         false => view.heartbeat(m).is_some_and(|h| h.paused == pause),
     };
     let holders = view.settings.ids().filter(|m| view.settings.votes(*m) && holds(*m)).count();

@@ -131,7 +131,8 @@ impl Rejoining {
             return None;
         }
         // In manual mode, only the operator starts a rejoin.
-        let rests = !view.settings.automatic || view.paused.is_some() || view.tenure.is_some();
+        let rests =
+            !view.settings.automatic || view.pauses.paused.is_some() || view.leadership.tenure.is_some();
         let is_busy = self.rejoins.is_busy(Instant::now());
         if rests || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
             return None;

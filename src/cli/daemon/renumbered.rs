@@ -13,7 +13,7 @@ use std::path::Path;
 /// Returns why the log cannot be used with these settings, including the remedy. Returns `None` if it can be used.
 pub(super) fn renumbered(recovered: &States, new: &Settings) -> Option<String> {
     // The member list in effect takes precedence over the list that the last process started with.
-    let listed = recovered.view.listed.as_ref().map(|listed| listed.list.settings());
+    let listed = recovered.view.membership.listed.as_ref().map(|listed| listed.list.settings());
     let old = match listed {
         Some(members) => members.into_iter().map(|member| member.name).collect(),
         None => names_of(&recovered.start.as_ref()?.settings),
@@ -98,7 +98,7 @@ mod tests {
             process: ProcessIdentity::default(),
             log: LogFound::Intact,
         }));
-        recovered.view.history.push(Announcement {
+        recovered.view.winners.history.push(Announcement {
             term: Term(2),
             primary: MemberId(2),
             lineage: Lineage::UNKNOWN,

@@ -11,7 +11,7 @@ pub(super) fn takes_writes(view: &MemberView, member: MemberId) -> bool {
 
 /// Returns whether the announced member is a responsive primary, as far as this member knows.
 pub(super) fn is_primary(view: &MemberView, member: MemberId) -> bool {
-    view.verdict == Verdict::Reachable || takes_writes(view, member) || !seers(view).is_empty()
+    view.primary_status.verdict == Verdict::Reachable || takes_writes(view, member) || !seers(view).is_empty()
 }
 
 /// Returns the other members whose heartbeats report the announced primary as up. The primary itself is included if it reports
@@ -51,7 +51,7 @@ pub(super) fn past_fork_of(view: &MemberView, member: MemberId) -> Option<u64> {
     }
     let postgres = postgres_of(view, member)?;
     let mut line = view.announced()?.lineage;
-    for winner in view.history.iter().rev() {
+    for winner in view.winners.history.iter().rev() {
         let Some((parent, at)) = winner.forked.filter(|_| winner.lineage == line) else { continue };
         if postgres.timeline == Some(parent.timeline) {
             return Some(postgres.received.max(postgres.replayed)?.bytes_since(at));

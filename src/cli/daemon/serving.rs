@@ -9,7 +9,7 @@ use crate::story::service;
 pub(super) fn unserved(view: &MemberView) -> Option<String> {
     let primary = view.primary()?;
     let name = view.settings.name(primary);
-    let Some(seen) = view.unserved else {
+    let Some(seen) = view.instance.unserved else {
         let reports = view.heartbeat(primary)?.electable == Err(Unelectable::PrimaryNotServing);
         return reports.then(|| {
             format!(

@@ -27,7 +27,7 @@ pub(super) async fn watch_others(sequencer: Addr<Sequencer>, operator: Observer,
         let Ok(view) = sequencer.send(GetLedger).await else { continue };
         let other_writes = view.settings.others().any(|member| writes(&view, member));
         taken.send_replace(other_writes);
-        let led = view.tenure.is_some() || view.before_rosters();
+        let led = view.leadership.tenure.is_some() || view.before_rosters();
         // If two instances accept writes, it is unknown which one is the intended primary.
         if view.is_writable() && !led && !other_writes {
             let asked = OperatorRequest::Adopt { member: view.me() };
@@ -46,7 +46,7 @@ fn made_to_follow(view: &MemberView) -> Option<Observation> {
     let answer = view.answer().filter(|answer| answer.in_recovery && answer.streaming)?;
     let timeline = answer.timeline.filter(|timeline| *timeline == winner.lineage.timeline)?;
     let outcome = FollowOutcome::Streaming { timeline, lsn: answer.received };
-    let news = view.lineage != Some(winner.lineage);
+    let news = view.data.lineage != Some(winner.lineage);
     news.then_some(Observation::FollowCompleted { term: winner.term, outcome, commands: Vec::new() })
 }
 

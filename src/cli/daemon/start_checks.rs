@@ -98,7 +98,7 @@ impl StartChecks {
             };
             let Ok(view) = sequencer.send(GetLedger).await else { return };
             let Some(postgres) = config.borrow().postgres.clone() else { continue };
-            let same_command_line = postgres.start_command.is_some() || view.unit.is_some();
+            let same_command_line = postgres.start_command.is_some() || view.instance.unit.is_some();
             let checking = tokio::task::spawn_blocking(move || {
                 check_start(&postgres.bin_directory, &postgres.data_directory, same_command_line)
             });

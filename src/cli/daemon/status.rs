@@ -55,7 +55,7 @@ pub(super) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
         hints: small_loss.into_iter().chain(hints).chain(words(&sites)).collect(),
         sites,
         foreseen: foreseen::details(view),
-        paused: view.paused.map(|p| name(p.primary)),
+        paused: view.pauses.paused.map(|p| name(p.primary)),
         pause: pausing::seen(view),
         switchover: switching::last_seen(view),
         voters: view.quorum().voters,
@@ -108,7 +108,8 @@ fn fencing(fencing: Fencing) -> &'static str {
 }
 
 fn verdict_of(view: &MemberView, member: MemberId) -> Option<Verdict> {
-    let said = if member == view.me() { view.verdict } else { view.heartbeat(member)?.verdict };
+    let said =
+        if member == view.me() { view.primary_status.verdict } else { view.heartbeat(member)?.verdict };
     // A new primary has no verdict about itself until it has been the primary for some time.
     let is_primary = said == Verdict::Unknown && view.primary() == Some(member) && takes_writes(view, member);
     Some(if is_primary { Verdict::Reachable } else { said })
@@ -158,7 +159,8 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let me = member == view.me();
     let heartbeat = view.heartbeat(member);
     let postgres = postgres_of(view, member);
-    let primary_lsn = view.primary_lsn.filter(|(t, _)| *t == view.announced_term()).map(|(_, lsn)| lsn);
+    let primary_lsn =
+        view.primary_status.primary_lsn.filter(|(t, _)| *t == view.announced_term()).map(|(_, lsn)| lsn);
     let received = postgres.and_then(|p| p.received);
     let replayed = postgres.and_then(|p| p.replayed);
     let lsn = received.max(replayed);
@@ -169,7 +171,7 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
     let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
     let lease_left = if me {
-        let standing = view.lease.filter(|_| view.lease_stands());
+        let standing = view.leadership.lease.filter(|_| view.lease_stands());
         standing.map(|l| Nanos(l.until.nanos_since(view.now)))
     } else {
         heartbeat.and_then(|h| h.lease_left)

@@ -98,12 +98,12 @@ const fn may_pass(why: NoSwitchover) -> bool {
 
 /// Returns the last switchover, for as long as a client may still ask for its outcome.
 pub(super) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
-    let refused = view.not_given_over.as_ref().map(|refused| SwitchoverSeen {
+    let refused = view.leadership.not_given_over.as_ref().map(|refused| SwitchoverSeen {
         id: refused.at.0,
         to: None,
         given_up: Some(no_switchover(&view.settings, &refused.why)),
     });
-    let given = view.giving_over.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
+    let given = view.leadership.giving_over.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
         id: g.begun.0,
         to: Some(view.settings.name(g.to).to_owned()),
         given_up: g.given_up.as_ref().map(|why| went_on(&view.settings, why)),

@@ -36,7 +36,7 @@ impl Promoter {
             return self.abandon_refused(*term, self.view.me(), why, out);
         }
         let over = self.now() >= *ends_at;
-        let outcome = self.view.freeze.as_ref().and_then(|f| f.outcome.as_ref());
+        let outcome = self.view.voting.freeze.as_ref().and_then(|f| f.outcome.as_ref());
         let Some(own) = outcome.and_then(|_| self.view.frozen_position(*term)) else {
             if over || outcome.is_some() {
                 self.abandon(Some(*term), NoElection::NotFrozen, out);
@@ -213,7 +213,7 @@ impl Promoter {
             if electable && self.gives_way(self.view.frozen_position(ask.term), position) {
                 return out.push(decided(Decision::CandidacyYielded { term: ask.term, to, position }));
             }
-            if !self.candidate.tries.accepts_loss && self.view.lineage == Some(position.lineage) {
+            if !self.candidate.tries.accepts_loss && self.view.data.lineage == Some(position.lineage) {
                 let until = position.lsn;
                 return out.push(decided(Decision::CatchUpOrdered { term: ask.term, from: to, until }));
             }

@@ -173,9 +173,9 @@ impl Candidate {
     fn hear_answer(&mut self, l: &MemberView, from: MemberId, message: &Message) {
         let now = l.now;
         let nonce = l.process.nonce;
-        let released = l.released >= l.announced_term();
+        let released = l.voting.released >= l.announced_term();
         let primary = l.primary();
-        let confirmed = l.verdict == Verdict::ConfirmedDown;
+        let confirmed = l.primary_status.verdict == Verdict::ConfirmedDown;
         // The voter refuses for a reason that this member knows to be outdated. The voter will freeze as soon as it learns
         // that too.
         let passes = |why: &Refusal| match why {
@@ -233,7 +233,7 @@ impl Candidate {
         if naming_forbidden(l, vouched).is_some() {
             return;
         }
-        self.tries.named = l.verdict.is_down() || l.announced().is_none();
+        self.tries.named = l.primary_status.verdict.is_down() || l.announced().is_none();
     }
 
     fn idle_until(&mut self, at: BootNanos) {
@@ -365,7 +365,7 @@ impl Candidate {
             Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
                 if a.term == l.announced_term() =>
             {
-                if l.tenure.is_none_or(|t| t <= l.announced_term()) {
+                if l.leadership.tenure.is_none_or(|t| t <= l.announced_term()) {
                     self.idle_until(l.now);
                 }
                 self.tries = Tries::default();
@@ -455,7 +455,7 @@ fn meets_unknown_line(why: &NoElection) -> bool {
 /// may stream that WAL.
 fn meets_wal_to_stream(l: &MemberView, why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
-    let own = l.lineage;
+    let own = l.data.lineage;
     refused.iter().any(|(_, why)| match why {
         Refusal::PositionBehind { own: theirs, electable } => Some(theirs.lineage) == own && !electable,
         _ => false,

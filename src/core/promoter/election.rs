@@ -97,7 +97,7 @@ impl Promoter {
     }
 
     pub(super) fn open_candidacy(&self, term: Term, kind: CandidacyKind, out: &mut Vec<Event>) {
-        let roster_number = self.view.roster.number;
+        let roster_number = self.view.membership.roster.number;
         out.push(decided(Decision::CandidacyOpened { term, kind, roster_number }));
     }
 
@@ -107,7 +107,7 @@ impl Promoter {
 
     /// Returns this member's vote for another candidate in `term` or a later term.
     pub(super) fn vote_for_another(&self, term: Term) -> Option<Vote> {
-        self.view.voted.filter(|v| v.candidate != self.view.me() && v.ask.term >= term)
+        self.view.voting.voted.filter(|v| v.candidate != self.view.me() && v.ask.term >= term)
     }
 
     /// Abandons the candidacy because a member, possibly this one, blocks it before any vote was requested.
@@ -120,7 +120,7 @@ impl Promoter {
     /// L8, for a candidacy: notifies the voters, so that they need not wait for the promises that came with their votes to
     /// expire. This is skipped while the member holds a lease, because the lease's grants are the same voters' promises (E9).
     fn close_candidacy(&self, term: Term, out: &mut Vec<Event>) {
-        if self.view.tenure.is_none() || planted(Plant::ClosedUnderItsLease) {
+        if self.view.leadership.tenure.is_none() || planted(Plant::ClosedUnderItsLease) {
             let nonce = self.view.process.nonce;
             out.push(decided(Decision::CandidacyClosed { term, nonce }));
         }
@@ -167,7 +167,7 @@ impl Promoter {
     // ---- terms ----------------------------------------------------
 
     pub(super) fn next_term(&self) -> Term {
-        let seen = self.view.term_heard().max(self.candidate.term_asked()).max(self.view.released);
+        let seen = self.view.term_heard().max(self.candidate.term_asked()).max(self.view.voting.released);
         let highest = seen.max(self.candidate.opened.unwrap_or_default());
         Term(highest.0.saturating_add(1))
     }
@@ -187,7 +187,8 @@ impl Promoter {
     pub(super) fn election_deadlines(&self, out: &mut Vec<(Deadline, BootNanos)>) {
         match &self.candidate.phase {
             Phase::Idle => {
-                let waits = self.view.verdict.is_down() && self.view.tenure.is_none();
+                let waits =
+                    self.view.primary_status.verdict.is_down() && self.view.leadership.tenure.is_none();
                 if waits && self.candidate.retry_at > self.now() {
                     out.push((Deadline::ElectionDue, self.candidate.retry_at));
                 }

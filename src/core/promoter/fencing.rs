@@ -76,7 +76,7 @@ impl Orders {
 
 impl Promoter {
     pub(super) fn expire(&self, out: &mut Vec<Event>) {
-        let Some((term, lease)) = self.view.tenure.zip(self.view.lease) else { return };
+        let Some((term, lease)) = self.view.leadership.tenure.zip(self.view.leadership.lease) else { return };
         if self.now() < lease.until && !planted(Plant::DeadlineActsEarly) || self.fence_blocked() {
             return;
         }
@@ -102,7 +102,7 @@ impl Promoter {
             // I2: the state of an unidentified instance proves nothing about the instance that would be fenced.
             self.view.answer().is_some_and(|a| a.in_recovery) && !self.view.is_unshown()
         };
-        if standby && self.view.promotion_ordered != Some(term) && !self.lease.repeated {
+        if standby && self.view.leadership.promotion_ordered != Some(term) && !self.lease.repeated {
             out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
         } else {
             out.push(decided(Decision::FenceOrdered { term, why }));
@@ -128,7 +128,10 @@ impl Promoter {
         };
         // A log that was lost or rolled back may have forgotten that there is a history (S8).
         let l = &self.view;
-        let has_history = l.announced_term().0 > 0 || l.tenure.is_some() || l.forgetful || others_have();
+        let has_history = l.announced_term().0 > 0
+            || l.leadership.tenure.is_some()
+            || l.membership.forgetful
+            || others_have();
         if !self.view.is_writable() || !has_history || self.fence_blocked() || !self.view.leases() {
             return;
         }
@@ -140,7 +143,7 @@ impl Promoter {
         if self.view.pause_protects() || stands || self.waits_for_guard() || self.leads_unseen() {
             return;
         }
-        let term = self.view.tenure.unwrap_or_default();
+        let term = self.view.leadership.tenure.unwrap_or_default();
         out.push(decided(Decision::FenceOrdered { term, why: FenceReason::NoLease }));
     }
 
@@ -148,7 +151,9 @@ impl Promoter {
     /// processes are known to be gone.
     pub(super) fn look_for_stranger(&self, out: &mut Vec<Event>) {
         let l = &self.view;
-        let led = l.primary() == Some(l.me()) && l.verdict != Verdict::ConfirmedDown && !l.pause_protects();
+        let led = l.primary() == Some(l.me())
+            && l.primary_status.verdict != Verdict::ConfirmedDown
+            && !l.pause_protects();
         if led && l.leases() && l.stranger_is_gone() {
             self.fence(l.announced_term(), FenceReason::FoundDown, out);
         }
@@ -164,7 +169,7 @@ impl Promoter {
     /// protects anything, and no other member may end it. The report of a completed fence may have been lost.
     pub(super) fn end_vain_pause(&self, out: &mut Vec<Event>) {
         let l = &self.view;
-        let Some(term) = l.tenure.filter(|_| self.is_vain() && !l.hands_off()) else { return };
+        let Some(term) = l.leadership.tenure.filter(|_| self.is_vain() && !l.hands_off()) else { return };
         if l.pause_protects() && self.candidate.phase == Phase::Idle {
             self.release_or_fence(term, FenceReason::PostmasterGone, out);
         }
@@ -174,9 +179,9 @@ impl Promoter {
     /// and a quorum considers it down. The fence lets this member report that no process is left, which ends the pause.
     pub(super) fn end_forgotten_pause(&self, out: &mut Vec<Event>) {
         let l = &self.view;
-        let (me, unsaid) = (l.me(), l.verdict != Verdict::ConfirmedDown);
-        let led = |a: &&Announcement| a.primary == me && a.term > l.released && unsaid;
-        let Some(winner) = l.announced().filter(led).filter(|_| l.tenure.is_none()) else {
+        let (me, unsaid) = (l.me(), l.primary_status.verdict != Verdict::ConfirmedDown);
+        let led = |a: &&Announcement| a.primary == me && a.term > l.voting.released && unsaid;
+        let Some(winner) = l.announced().filter(led).filter(|_| l.leadership.tenure.is_none()) else {
             return;
         };
         let waits = |m| l.heartbeat(m).and_then(|h| h.paused).is_some_and(|p| p.primary == me);
@@ -185,7 +190,7 @@ impl Promoter {
             // An instance that answers is a standby or belongs to another system. It does not hang, and the pause protects
             // nothing of it.
             _ if matches!(l.local.report, Some(ProbeReport::Answered(_))) => return,
-            _ if l.verdict == Verdict::Unreachable && l.quorum_holds_down() => {
+            _ if l.primary_status.verdict == Verdict::Unreachable && l.quorum_holds_down() => {
                 FenceReason::HungAndQuorumAgrees
             }
             _ => return,
@@ -199,7 +204,8 @@ impl Promoter {
     /// instant from which the daemon acts on the logged lease. That is immediately if the guard has answered or is lost, or if
     /// this process has extended the lease. Otherwise it is one heartbeat after the start.
     pub(super) fn logged_lease_counts_from(&self) -> BootNanos {
-        let known = self.lease.guard_present || self.lease.extended || self.view.unguarded_since.is_some();
+        let known =
+            self.lease.guard_present || self.lease.extended || self.view.health.unguarded_since.is_some();
         match known || planted(Plant::LoggedLeaseCounts) {
             true => BootNanos(0),
             false => self.view.started_at.plus_nanos(self.settings().heartbeat_interval.0),
@@ -208,7 +214,7 @@ impl Promoter {
 
     /// A restarted daemon first asks the guard for its deadline. The guard enforces that deadline in the meantime.
     fn waits_for_guard(&self) -> bool {
-        self.view.tenure.is_some()
+        self.view.leadership.tenure.is_some()
             && !self.lease.guard_present
             && self.now().nanos_since(self.view.started_at) < self.settings().heartbeat_interval.0
     }
@@ -219,8 +225,8 @@ impl Promoter {
     pub(super) fn leads_unseen(&self) -> bool {
         let l = &self.view;
         let patience = SHOWN_HEARTBEATS * self.settings().heartbeat_interval.0;
-        let shown = l.shown_at.0 > 0 && self.now().nanos_since(l.shown_at) < patience;
-        l.tenure == Some(l.announced_term()) && (shown || !l.sees_its_postgres())
+        let shown = l.instance.shown_at.0 > 0 && self.now().nanos_since(l.instance.shown_at) < patience;
+        l.leadership.tenure == Some(l.announced_term()) && (shown || !l.sees_its_postgres())
     }
 
     /// Stops PostgreSQL immediately, instead of at the end of the lease, if it does not answer its own daemon and a quorum
@@ -233,9 +239,9 @@ impl Promoter {
         let local = &self.view.local;
         let starts = self.view.is_unshown() && local.started_since_fence && local.sealed;
         let may = !self.orders.fencing && !protected && !starts;
-        let Some(term) = self.view.tenure.filter(|_| may) else { return };
+        let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };
         let own = self.view.announced().is_some_and(|a| a.primary == self.view.me() && a.term == term);
-        if own && self.view.verdict == Verdict::Unreachable && self.view.quorum_holds_down() {
+        if own && self.view.primary_status.verdict == Verdict::Unreachable && self.view.quorum_holds_down() {
             out.push(decided(Decision::FenceOrdered { term, why: FenceReason::HungAndQuorumAgrees }));
         }
     }
@@ -244,7 +250,7 @@ impl Promoter {
     pub(super) fn end_superseded(&self, out: &mut Vec<Event>) {
         let Some(winner) = self.view.announced() else { return };
         let newer = winner.term;
-        if let Some(term) = self.view.tenure.filter(|t| *t < newer) {
+        if let Some(term) = self.view.leadership.tenure.filter(|t| *t < newer) {
             self.fence(term, FenceReason::Superseded { term: newer }, out);
         }
     }

@@ -122,8 +122,11 @@ impl Promoter {
             // R3: without a WAL receiver, the WAL itself shows the timeline history. That WAL may have come from the archive.
             Observation::HistoryChecked(HistoryCheck::Matches { term }) => {
                 let view = &self.view;
-                let winner = view.announced().filter(|w| w.term == *term && view.lineage != Some(w.lineage));
-                if let Some(winner) = winner.filter(|_| !view.left_history() && view.tenure.is_none()) {
+                let winner =
+                    view.announced().filter(|w| w.term == *term && view.data.lineage != Some(w.lineage));
+                if let Some(winner) =
+                    winner.filter(|_| !view.left_history() && view.leadership.tenure.is_none())
+                {
                     out.push(decided(Decision::LineageConfirmed(winner.lineage)));
                 }
             }
@@ -138,7 +141,7 @@ impl Promoter {
             } => {
                 // A late completion belongs to an attempt to follow an older winner.
                 if let Some(winner) = self.view.announced().filter(|w| w.term == *term) {
-                    let new = self.view.lineage != Some(winner.lineage);
+                    let new = self.view.data.lineage != Some(winner.lineage);
                     if winner.lineage.timeline == *timeline && winner.primary != self.view.me() && new {
                         out.push(decided(Decision::LineageConfirmed(winner.lineage)));
                     }
@@ -152,10 +155,10 @@ impl Promoter {
     /// it streamed from, and that evidence is lost when this daemon restarts or catches up from another standby.
     fn confirm_frozen_line(&self, term: Term, out: &mut Vec<Event>) {
         let l = &self.view;
-        let line = l.frozen_position(term).map(|p| p.lineage).filter(|line| l.lineage != Some(*line));
+        let line = l.frozen_position(term).map(|p| p.lineage).filter(|line| l.data.lineage != Some(*line));
         // A winner's timeline history must stay as it was when the promotion was ordered, even if an operation completes late
         // (E8).
-        if let Some(line) = line.filter(|_| l.tenure.is_none()) {
+        if let Some(line) = line.filter(|_| l.leadership.tenure.is_none()) {
             out.push(decided(Decision::LineageConfirmed(line)));
         }
     }
@@ -173,15 +176,15 @@ impl Promoter {
         let Some(answer) = l.answer().filter(|a| a.in_recovery && a.system_id == winner.system_id) else {
             return;
         };
-        if l.tenure.is_some() || self.orders.fencing {
+        if l.leadership.tenure.is_some() || self.orders.fencing {
             return;
         }
         // The standby already streams from the winner: a previous process ordered that, or the operator set it up or rebuilt
         // it.
-        let strange = l.lineage.is_none() && !l.diverged()
+        let strange = l.data.lineage.is_none() && !l.diverged()
             || self.cannot_have_made(winner.lineage.timeline)
             || l.former_data_cannot_stream(winner);
-        let there = strange && l.foreign_history.is_none() && l.streams_line_of(winner);
+        let there = strange && l.data.foreign_history.is_none() && l.streams_line_of(winner);
         if there {
             // The timeline history of the data does not depend on whether an election is in progress.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
@@ -190,12 +193,12 @@ impl Promoter {
             return;
         }
         let thaws = planted(Plant::ThawsForOldPrimary);
-        let frozen = l.freeze.as_ref().is_some_and(|f| f.term <= winner.term || thaws);
-        if l.freeze.is_some() && !frozen {
+        let frozen = l.voting.freeze.as_ref().is_some_and(|f| f.term <= winner.term || thaws);
+        if l.voting.freeze.is_some() && !frozen {
             // E2: this member promised to attach only to a winner of a higher term.
             return;
         }
-        if (there || l.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
+        if (there || l.data.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
             return;
         }
         if there {
@@ -205,7 +208,7 @@ impl Promoter {
             return;
         }
         let right_timeline = answer.streaming && answer.timeline == Some(winner.lineage.timeline);
-        let set_up = l.lineage.is_none() && right_timeline && !frozen;
+        let set_up = l.data.lineage.is_none() && right_timeline && !frozen;
         if set_up && l.before_any_fork() {
             // The standby already streams as the operator set it up, so nothing is changed.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
@@ -229,7 +232,7 @@ impl Promoter {
         // E3: the WAL receiver may have received more since the last probe, possibly from a member that was promoted and never
         // announced. So the receiver is stopped and the position is checked before the standby attaches to another timeline
         // history.
-        let switches = l.lineage != Some(winner.lineage) && !l.diverged();
+        let switches = l.data.lineage != Some(winner.lineage) && !l.diverged();
         if switches && l.frozen_at().is_none() {
             if !self.may_attach_yet() {
                 let nonce = l.process.nonce;
@@ -240,7 +243,7 @@ impl Promoter {
         }
         let told = self.follower.following.is_some_and(|f| f.refused);
         let past_fork_bytes = l.past_fork_bytes();
-        let unknown = l.lineage.is_none() && !l.diverged();
+        let unknown = l.data.lineage.is_none() && !l.diverged();
         // E3: after a log was lost, the member does not know the timeline history of its data.
         let unknown = unknown && l.before_any_fork();
         if !l.diverged() && (past_fork_bytes == Some(0) || unknown) {
@@ -265,7 +268,7 @@ impl Promoter {
     /// promotion that was not announced. Any higher timeline came from elsewhere.
     fn cannot_have_made(&self, timeline: crate::events::Timeline) -> bool {
         let own = u32::from(self.view.diverged());
-        self.view.lineage.is_some_and(|mine| mine.timeline.0 + own < timeline.0)
+        self.view.data.lineage.is_some_and(|mine| mine.timeline.0 + own < timeline.0)
     }
 
     /// A standby that has just started answers queries a moment before it connects to its upstream. The operator may have
@@ -292,17 +295,17 @@ impl Promoter {
     fn is_detached(&self) -> bool {
         let l = &self.view;
         let patience = self.settings().follow_timeout.0;
-        l.verdict == Verdict::Reachable
+        l.primary_status.verdict == Verdict::Reachable
             && l.registered()
-            && l.paused.is_none()
-            && l.term_frozen <= l.announced_term()
+            && l.pauses.paused.is_none()
+            && l.voting.term_frozen <= l.announced_term()
             && self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) >= patience)
     }
 
     /// While this member runs for election or promotes, it does not attach to an older primary.
     fn election_in_the_way(&self) -> bool {
         !matches!(self.candidate.phase, Phase::Idle | Phase::Asking { .. } | Phase::Planned { .. })
-            || self.view.verdict.is_down()
+            || self.view.primary_status.verdict.is_down()
     }
 
     pub(super) fn follow_deadlines(&self, out: &mut Vec<(Deadline, BootNanos)>) {

@@ -61,7 +61,7 @@ impl Promoter {
             (member.removed, member.votes) = (id != me, id == me);
             member.upstream = None;
         }
-        let mut roster = Roster { number, ..view.roster.clone() };
+        let mut roster = Roster { number, ..view.membership.roster.clone() };
         roster.incarnations.resize(list.members.len(), None);
         roster.vote_floor.resize(list.members.len(), Term(0));
         if let Some(own) = roster.incarnations.get_mut(usize::from(me.0)) {
@@ -84,7 +84,7 @@ impl Promoter {
             // have expired (M1).
             let vote_floor = vec![view.term_heard(); view.settings.members.len()];
             let number = self.highest_roster().saturating_add(1);
-            let list = view.listed.as_ref().map(|listed| listed.list.clone());
+            let list = view.membership.listed.as_ref().map(|listed| listed.list.clone());
             commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
         }
         // New logs refuse this first request, but it keeps their members from running for election themselves.
@@ -95,7 +95,7 @@ impl Promoter {
     fn highest_roster(&self) -> u32 {
         let view = &self.view;
         let of_peers = view.peers.iter().filter_map(|peer| Some(peer.heartbeat.as_ref()?.roster_number));
-        let agreed = view.roster_agreed.as_ref().map(|roster| roster.number);
+        let agreed = view.membership.roster_agreed.as_ref().map(|roster| roster.number);
         of_peers.chain(agreed).fold(view.next_edition(), u32::max)
     }
 
@@ -117,7 +117,7 @@ impl Promoter {
     /// O2, M3: only a paused primary can end its pause. It does so for another member's data once it cannot write any more.
     fn give_way_to_new_history(&self, term: Term, out: &mut Vec<Event>) {
         let paused = self.view.pause_protects() && self.is_vain();
-        if let Some(tenure) = self.view.tenure.filter(|tenure| paused && *tenure < term) {
+        if let Some(tenure) = self.view.leadership.tenure.filter(|tenure| paused && *tenure < term) {
             self.release_or_fence(tenure, FenceReason::Superseded { term }, out);
         }
     }
@@ -128,11 +128,12 @@ impl Promoter {
         if !view.is_writable() || !view.leases() || view.is_unshown() || out.iter().any(is_fence) {
             return;
         }
-        let replaced = view.history.iter().any(Announcement::replaces_history);
-        let former_member = self.rests() && replaced && (view.has_former_data() || view.lineage.is_none());
-        let leads = view.tenure == Some(view.announced_term()) && !view.adoption.sole_survivor;
+        let replaced = view.winners.history.iter().any(Announcement::replaces_history);
+        let former_member =
+            self.rests() && replaced && (view.has_former_data() || view.data.lineage.is_none());
+        let leads = view.leadership.tenure == Some(view.announced_term()) && !view.adoption.sole_survivor;
         if former_member || leads && view.adoption.changed.is_some() && !view.hands_off() {
-            self.fence(view.tenure.unwrap_or_default(), FenceReason::DataNotElected, out);
+            self.fence(view.leadership.tenure.unwrap_or_default(), FenceReason::DataNotElected, out);
         }
     }
 

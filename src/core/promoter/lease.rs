@@ -93,7 +93,7 @@ pub(super) fn counts_until(echo: &LeaseAsk) -> BootNanos {
 
 impl Promoter {
     pub(super) fn count_grant(&mut self, from: MemberId, echo: &LeaseAsk) {
-        let of_tenure = self.view.tenure == Some(echo.term) || self.candidate.stands_in(echo.term);
+        let of_tenure = self.view.leadership.tenure == Some(echo.term) || self.candidate.stands_in(echo.term);
         if !of_tenure || !self.is_own_echo(echo) || !self.view.votes(from) {
             return;
         }
@@ -114,7 +114,7 @@ impl Promoter {
             Observation::PostmasterGone { .. } => {
                 // M5: the operator who paused the cluster may restart PostgreSQL.
                 let hands_off = self.view.hands_off() && !planted(Plant::OperatorFenced);
-                if let Some(term) = self.view.tenure.filter(|_| !hands_off) {
+                if let Some(term) = self.view.leadership.tenure.filter(|_| !hands_off) {
                     if planted(Plant::ConfirmedWithoutScan) {
                         out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
                     } else if !self.orders.fencing {
@@ -138,7 +138,7 @@ impl Promoter {
                 self.fence(self.view.announced_term(), FenceReason::NotServing, out);
             }
             Observation::FenceCompleted(outcome) => {
-                if let (true, Some(term)) = (self.view.is_complete(outcome), self.view.tenure) {
+                if let (true, Some(term)) = (self.view.is_complete(outcome), self.view.leadership.tenure) {
                     out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
                 }
             }
@@ -151,7 +151,9 @@ impl Promoter {
                     self.release_or_fence(*term, FenceReason::PromotionUnknown, out);
                 }
             }
-            Observation::PromotionCompleted { term, outcome, .. } if self.view.tenure == Some(*term) => {
+            Observation::PromotionCompleted { term, outcome, .. }
+                if self.view.leadership.tenure == Some(*term) =>
+            {
                 match outcome {
                     PromotionOutcome::Promoted { .. } => {}
                     PromotionOutcome::Unknown { .. } if planted(Plant::UnknownIsFailure) => {
@@ -191,14 +193,14 @@ impl Promoter {
                 self.release_again(term, out);
                 // M3: the guard did not get the order to stand down in time, and fenced during the pause. The other members
                 // wait for the pause to end, and it no longer protects anything.
-                if self.view.tenure == Some(term) && self.view.pause_protects() {
+                if self.view.leadership.tenure == Some(term) && self.view.pause_protects() {
                     self.release_or_fence(term, FenceReason::GuardDecided, out);
                 }
             }
             // L6: the guard acts on its own. This decision records the fence and its reason before the postmaster's exit is
             // observed.
             Some(GuardReport::FenceBegun { lease_over }) => {
-                if let Some(term) = self.view.tenure.filter(|_| !self.orders.fencing) {
+                if let Some(term) = self.view.leadership.tenure.filter(|_| !self.orders.fencing) {
                     let why = if lease_over { FenceReason::LeaseExpired } else { FenceReason::GuardDecided };
                     out.push(decided(Decision::FenceOrdered { term, why }));
                 }
@@ -229,9 +231,9 @@ impl Promoter {
                 self.commit_roster(out);
             }
             Decision::AnnouncementAdopted(winner) => {
-                let superseded = self.view.tenure.is_some_and(|t| t < winner.term);
+                let superseded = self.view.leadership.tenure.is_some_and(|t| t < winner.term);
                 if superseded && winner.primary != self.view.me() && !self.orders.fencing {
-                    let term = self.view.tenure.unwrap_or_default();
+                    let term = self.view.leadership.tenure.unwrap_or_default();
                     let why = FenceReason::Superseded { term: winner.term };
                     out.push(decided(Decision::FenceOrdered { term, why }));
                 }
@@ -242,7 +244,7 @@ impl Promoter {
 
     /// L1: the primary requests a renewal with every heartbeat.
     fn renew(&self, out: &mut Vec<Event>) {
-        let current = self.view.tenure.filter(|t| *t >= self.view.announced_term());
+        let current = self.view.leadership.tenure.filter(|t| *t >= self.view.announced_term());
         // I2: a member must not be the primary with an instance that it could not fence.
         let may = self.view.leases() && !self.orders.fencing && !self.view.is_unshown();
         if let Some(term) = current.filter(|_| may) {
@@ -266,9 +268,9 @@ impl Promoter {
         // L6: an extension would arm the guard, which was ordered to stand down.
         let stood_down = self.stands_down() && !self.departure.is_flushing();
         let may = !self.orders.fencing && !stood_down && !self.view.is_unshown();
-        let Some(term) = self.view.tenure.filter(|_| may) else { return };
+        let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };
         let until = self.granted_until();
-        let held = self.view.lease.map_or(BootNanos(0), |l| l.until);
+        let held = self.view.leadership.lease.map_or(BootNanos(0), |l| l.until);
         if until > self.now() && (until > held || !self.lease.extended) {
             out.push(decided(Decision::LeaseExtended { term, until: until.max(held) }));
         }
@@ -282,8 +284,8 @@ impl Promoter {
         // A deadline in the past was left by a guard that was not running in the meantime.
         let ahead = armed.filter(|(_, until)| *until > self.now());
         let Some((term, until)) = ahead else { return self.arm_anew(out) };
-        let held = self.view.lease.map_or(BootNanos(0), |l| l.until);
-        if self.view.tenure == Some(term) && until > held && !self.orders.fencing {
+        let held = self.view.leadership.lease.map_or(BootNanos(0), |l| l.until);
+        if self.view.leadership.tenure == Some(term) && until > held && !self.orders.fencing {
             out.push(decided(Decision::LeaseExtended { term, until }));
         }
     }
@@ -292,7 +294,7 @@ impl Promoter {
     /// lease, and nothing later.
     pub(super) fn arm_anew(&self, out: &mut Vec<Event>) {
         let l = &self.view;
-        let held = l.lease.filter(|_| l.leases() && l.lease_stands());
+        let held = l.leadership.lease.filter(|_| l.leases() && l.lease_stands());
         // A daemon that has just returned during a pause waits for its own grants. A lease that is about to end would fence
         // the primary that the pause protects.
         let may = !self.orders.fencing && !self.stands_down() && (self.lease.extended || !l.pause_protects());
@@ -304,13 +306,13 @@ impl Promoter {
     /// L8: this log shows that the tenure is over, but the daemon died before it notified the guard. The guard would keep
     /// sealing, or at its deadline would stop an instance that is a standby by now.
     fn release_again(&self, term: Term, out: &mut Vec<Event>) {
-        if self.view.tenure.is_none() && term.0 > 0 && term <= self.view.released {
+        if self.view.leadership.tenure.is_none() && term.0 > 0 && term <= self.view.voting.released {
             out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
         }
     }
 
     pub(super) fn tenure_deadlines(&self, out: &mut Vec<(Deadline, BootNanos)>) {
-        if let Some((_, lease)) = self.view.tenure.zip(self.view.lease)
+        if let Some((_, lease)) = self.view.leadership.tenure.zip(self.view.leadership.lease)
             && !self.orders.fencing
             && !self.view.pause_protects()
             && self.view.leases()

@@ -108,7 +108,7 @@ impl Departure {
         let me = l.me();
         match decision {
             Decision::PauseRequested(pause) => {
-                let planned = l.planned_pause.as_ref().is_some_and(|p| p.pause == *pause);
+                let planned = l.pauses.planned_pause.as_ref().is_some_and(|p| p.pause == *pause);
                 self.pausing = Some(Pausing {
                     stays: planned,
                     pause: *pause,
@@ -179,19 +179,19 @@ impl Promoter {
         }
         let confirmed = self.departure.pausing.as_ref().is_some_and(|p| p.confirmed);
         let told = confirmed && self.departure.pausing.as_ref().is_some_and(|p| p.was_told());
-        let holds = self.departure.pausing.as_ref().is_some_and(|p| self.view.paused == Some(p.pause));
+        let holds = self.departure.pausing.as_ref().is_some_and(|p| self.view.pauses.paused == Some(p.pause));
         match guard_said(observation) {
             // The guard cannot be ordered to stand down, so it would stop PostgreSQL. Do not refuse before the order was due
             // to be sent: an order that still waits for the disk would then be performed after the refusal.
             Some(GuardReport::Lost) if told => self.refuse_stop(out),
             // L12: an extension may have followed that order, so only the answer to the repeated order counts.
             Some(GuardReport::StoodDown) if self.rearmed_pause().is_some() => {}
-            Some(GuardReport::StoodDown) if confirmed && (holds || self.view.tenure.is_none()) => {
+            Some(GuardReport::StoodDown) if confirmed && (holds || self.view.leadership.tenure.is_none()) => {
                 out.push(self.ready());
             }
             // The guard missed the order, or has replaced another guard. It would fence during the operator's pause.
             Some(GuardReport::Present { armed: Some(_) }) if self.departure.pausing.is_none() => {
-                if let Some(pause) = self.view.paused.filter(|_| self.view.hands_off()) {
+                if let Some(pause) = self.view.pauses.paused.filter(|_| self.view.hands_off()) {
                     begin_again(pause, out);
                 }
             }
@@ -235,9 +235,11 @@ impl Promoter {
         }
         let l = &self.view;
         let runs = l.leases() && l.local.runs != Some(false) && !self.orders.fencing;
-        let Some(term) = l.tenure.filter(|_| runs) else { return out.push(decided(Decision::StopAllowed)) };
+        let Some(term) = l.leadership.tenure.filter(|_| runs) else {
+            return out.push(decided(Decision::StopAllowed));
+        };
         // G2: a pause in the middle of a switchover would leave no member able to take over.
-        if l.log_stalled || !l.registered() || self.starting.returns() {
+        if l.health.log_stalled || !l.registered() || self.starting.returns() {
             // This member could not agree to the pause itself, and its request would arrive when it no longer waits for
             // responses.
             let needed = l.quorum().needed_u8();
@@ -245,14 +247,14 @@ impl Promoter {
         }
         // If a pause already protects this primary, request the same pause again. A new pause would replace it before any
         // member had agreed to the new one.
-        let held = l.paused.filter(|p| l.pause_protects() && p.term == term);
+        let held = l.pauses.paused.filter(|p| l.pause_protects() && p.term == term);
         let another = || PauseId { term, number: l.next_pause_number(self.number), primary: l.me() };
         out.push(decided(Decision::PauseRequested(held.unwrap_or_else(another))));
     }
 
     /// Returns the pause that this member holds and whose guard may have been armed after its first order to stand down.
     fn rearmed_pause(&self) -> Option<&Pausing> {
-        self.departure.pausing.as_ref().filter(|p| p.rearmed && self.view.paused == Some(p.pause))
+        self.departure.pausing.as_ref().filter(|p| p.rearmed && self.view.pauses.paused == Some(p.pause))
     }
 
     /// Returns the next decision once the guard can no longer fence.
@@ -266,7 +268,7 @@ impl Promoter {
     fn confirm_pause(&self, out: &mut Vec<Event>) {
         let Some(p) = self.departure.pausing.as_ref().filter(|p| !p.confirmed) else { return };
         let agreed: Vec<MemberId> = p.agreed.iter().copied().filter(|m| self.view.votes(*m)).collect();
-        if self.view.is_quorum(|m| agreed.contains(&m)) && self.view.paused == Some(p.pause) {
+        if self.view.is_quorum(|m| agreed.contains(&m)) && self.view.pauses.paused == Some(p.pause) {
             out.push(decided(Decision::PauseConfirmed { pause: p.pause, agreed }));
         }
     }
@@ -280,7 +282,7 @@ impl Promoter {
             true => Decision::PauseNotAgreed { pause: p.pause, agreed, needed },
             false => Decision::StopRefused { agreed, needed },
         }));
-        if self.view.pause_confirmed != Some(p.pause) {
+        if self.view.pauses.pause_confirmed != Some(p.pause) {
             out.push(decided(Decision::PauseEnded(p.pause)));
         }
     }

@@ -66,7 +66,7 @@ impl Promoter {
     /// A witness never becomes the primary. A member that is removed while it is the primary stays active until its lease is
     /// released, because it still has to fence.
     fn rests(&self) -> bool {
-        !self.settings().has_postgres() && self.view.tenure.is_none()
+        !self.settings().has_postgres() && self.view.leadership.tenure.is_none()
     }
 
     /// Creates the promoter of a member with an empty log.
@@ -126,7 +126,7 @@ impl Promoter {
             duration: self.settings().lease_duration,
             sent_at: self.now(),
             process: self.view.process,
-            roster_number: self.view.roster.number,
+            roster_number: self.view.membership.roster.number,
         }
     }
 
@@ -158,9 +158,10 @@ impl Promoter {
         self.follower.learned_in = seq;
         self.candidate.retry_at = l.now;
         self.reunion.apart_since = Some(l.now).filter(|_| l.revision >= 5);
-        self.lease.repeated = l.tenure.is_some() && l.promotion_ordered == l.tenure;
+        self.lease.repeated =
+            l.leadership.tenure.is_some() && l.leadership.promotion_ordered == l.leadership.tenure;
         // E11: an election that was won but not announced continues only with fresh grants for its own term.
-        let unannounced = l.tenure.filter(|t| *t > l.announced_term());
+        let unannounced = l.leadership.tenure.filter(|t| *t > l.announced_term());
         if let Some(term) = unannounced {
             let kind = CandidacyKind::Failover;
             let ends_at = l.after(l.settings.promote_timeout);

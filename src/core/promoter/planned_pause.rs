@@ -33,7 +33,7 @@ impl Promoter {
             Observation::OperatorRequested(OperatorRequest::Pause(wish)) => self.plan_pause(wish, now, out),
             // Ignore a delayed request that arrives after the end of the pause that it was for.
             Observation::MessageReceived { message: Message::PauseWished { wish, resumed }, .. }
-                if *resumed >= l.resumed =>
+                if *resumed >= l.pauses.resumed =>
             {
                 self.plan_pause(wish, now, out);
             }
@@ -50,13 +50,16 @@ impl Promoter {
             Observation::HeartbeatDue { .. } => self.keep_planned_pause(now, out),
             // M8: the data cannot be sealed, so the tenure is never released. The guard keeps PostgreSQL down, as outside a pause.
             Observation::FenceCompleted(outcome) if outcome.nothing_left && !outcome.sealed => {
-                let is_over =
-                    l.pause_protects() && l.planned_pause.is_none() && self.departure.pausing.is_none();
+                let is_over = l.pause_protects()
+                    && l.pauses.planned_pause.is_none()
+                    && self.departure.pausing.is_none();
                 let is_down = l.local.runs == Some(false) && l.sees_its_postgres() && l.leases();
-                out.extend(l.paused.filter(|_| is_over && is_down).map(|p| decided(Decision::PauseEnded(p))));
+                out.extend(
+                    l.pauses.paused.filter(|_| is_over && is_down).map(|p| decided(Decision::PauseEnded(p))),
+                );
             }
             Observation::PeerConnected { member, .. } if l.hands_off() => {
-                out.extend(l.planned_pause.as_ref().map(|planned| {
+                out.extend(l.pauses.planned_pause.as_ref().map(|planned| {
                     decided(Decision::PauseTold { to: *member, planned: Arc::clone(planned) })
                 }));
             }
@@ -90,13 +93,13 @@ impl Promoter {
         let l = &self.view;
         let runs = l.local.runs != Some(false) || l.pause_protects();
         let ends = self.orders.fencing || self.departure.pausing.is_some();
-        let leads = l.tenure == Some(l.announced_term()) && !self.gives_over();
+        let leads = l.leadership.tenure == Some(l.announced_term()) && !self.gives_over();
         if !leads || !runs || ends {
             return;
         }
         // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
         // the new one.
-        let held = l.paused.filter(|_| l.pause_protects());
+        let held = l.pauses.paused.filter(|_| l.pause_protects());
         let number = l.next_pause_number(self.number);
         let pause = held.unwrap_or(PauseId { term: l.announced_term(), number, primary: l.me() });
         let (by, why) = (by.to_owned(), why.to_owned());
@@ -112,7 +115,7 @@ impl Promoter {
     /// The operator resumes, so the pause expires now.
     fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
         let l = &self.view;
-        let planned = l.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
+        let planned = l.pauses.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
         match planned {
             // O3: the end of the pause would fence the changed data.
             Some(_) if l.adoption.changed.is_some() && l.answer().is_some() => {}
@@ -126,9 +129,9 @@ impl Promoter {
             }
             // The log that held the pause is lost, and no process of the primary that it protected is left.
             None if pause.primary == l.me()
-                && l.resumed < Some(pause)
-                && l.tenure.is_none()
-                && l.verdict == Verdict::ConfirmedDown =>
+                && l.pauses.resumed < Some(pause)
+                && l.leadership.tenure.is_none()
+                && l.primary_status.verdict == Verdict::ConfirmedDown =>
             {
                 out.push(decided(Decision::PauseEnded(pause)));
             }
@@ -139,11 +142,12 @@ impl Promoter {
     fn keep_planned_pause(&self, now: WallNanos, out: &mut Vec<Event>) {
         let l = &self.view;
         let begins = self.departure.pausing.is_some();
-        let Some(planned) = l.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == l.me()) else {
+        let Some(planned) = l.pauses.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == l.me())
+        else {
             return;
         };
         // M7: PostgreSQL may still be running unguarded. The release after the fence ends the pause.
-        if l.is_copy() && l.tenure.is_some() && l.pause_confirmed == Some(planned.pause) {
+        if l.is_copy() && l.leadership.tenure.is_some() && l.pauses.pause_confirmed == Some(planned.pause) {
             return;
         }
         if l.hands_off() {
@@ -173,7 +177,9 @@ impl Promoter {
     /// M8: a pause that was begun for a restart has no purpose once PostgreSQL has failed to start. The command that would end it
     /// may have been interrupted.
     fn has_restart_failed(&self, planned: &PlannedPause) -> bool {
-        planned.is_for_restart() && self.view.local.runs == Some(false) && self.view.start_trouble.is_some()
+        planned.is_for_restart()
+            && self.view.local.runs == Some(false)
+            && self.view.instance.start_trouble.is_some()
     }
 
     /// M1: a member whose log was registered during the pause does not know of the pause, and could elect another primary.
@@ -196,7 +202,7 @@ impl Promoter {
     /// pause; otherwise members whose logs do not know of it could elect another primary.
     pub(super) fn leads_on(&self) -> bool {
         let l = &self.view;
-        let holds = |m| m == l.me() || l.heartbeat(m).is_some_and(|h| h.paused == l.paused);
+        let holds = |m| m == l.me() || l.heartbeat(m).is_some_and(|h| h.paused == l.pauses.paused);
         let led = l.lease_stands() || l.hands_off() && self.granted_until() > self.now();
         led && (!l.pause_protects() || l.is_quorum(holds))
     }

@@ -16,11 +16,11 @@ impl Promoter {
     pub(super) fn open(&self, out: &mut Vec<Event>) {
         if self.candidate.phase != Phase::Idle
             || self.now() < self.candidate.retry_at
-            || !self.view.verdict.is_down()
+            || !self.view.primary_status.verdict.is_down()
         {
             return;
         }
-        if self.view.tenure.is_some()
+        if self.view.leadership.tenure.is_some()
             || self.orders.fencing
             || self.view.ability().is_err() && !self.asks_anyway()
         {
@@ -77,9 +77,9 @@ impl Promoter {
         let reasons = [
             (!l.registered(), Unelectable::NotRegistered),
             (unnamed && l.settings.priority == 0, Unelectable::PriorityZero),
-            (l.paused.is_some() && !planted(Plant::VotesWhilePaused), Unelectable::Paused),
-            (l.log_stalled, Unelectable::LogStalled),
-            (l.quarantined, Unelectable::Quarantined),
+            (l.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused), Unelectable::Paused),
+            (l.health.log_stalled, Unelectable::LogStalled),
+            (l.health.quarantined, Unelectable::Quarantined),
             (unnamed && !l.settings.automatic, Unelectable::Manual),
         ];
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
@@ -177,12 +177,17 @@ impl Promoter {
         let me = self.view.me();
         if member == me {
             let promised = self.view.standing_promise().filter(|p| p.holder != me).map(|p| p.until);
-            let free = promised.unwrap_or_default().max(self.view.silent_until);
-            return Some((self.view.announced_term(), self.view.verdict, free, self.view.ability()));
+            let free = promised.unwrap_or_default().max(self.view.voting.silent_until);
+            return Some((
+                self.view.announced_term(),
+                self.view.primary_status.verdict,
+                free,
+                self.view.ability(),
+            ));
         }
         let (heard_at, t) = answers.get(&member)?;
         // A promise to a primary whose tenure is over ends as soon as the release reaches the voter.
-        let released = self.view.released >= self.view.announced_term();
+        let released = self.view.voting.released >= self.view.announced_term();
         let over = |holder| holder == me || (released && Some(holder) == self.view.primary());
         let promised = t.promise.filter(|(holder, _)| !over(*holder)).map_or(Nanos(0), |(_, left)| left);
         let silence = match t.able {

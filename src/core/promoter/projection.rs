@@ -69,7 +69,7 @@ impl Promoter {
         // As in the view's shape, a heartbeat interval never elapses in the model.
         s.put("unattached", (self.follower.unattached_since.is_some(), self.follower.doubt_since.is_some()));
         // A member runs only once per term. The term that it opened matters only while no other known term is as high.
-        let known = self.view.term_seen().max(self.view.released);
+        let known = self.view.term_seen().max(self.view.voting.released);
         s.put("opened", self.candidate.opened.filter(|t| *t > known));
         s.put("asked_in", self.candidate.asked_in);
         s.put("starting", self.starting);
@@ -109,7 +109,7 @@ impl Promoter {
             self.candidate.tries.waited_since.map(|since| since.plus_nanos(self.settings().lease_duration.0)),
         );
         // A daemon that restarted waits for its guard for a while.
-        let waits = self.view.tenure.is_some() && !self.lease.guard_present;
+        let waits = self.view.leadership.tenure.is_some() && !self.lease.guard_present;
         s.maybe("started_at", waits.then_some(self.view.started_at));
     }
 
@@ -128,7 +128,7 @@ impl Promoter {
             }
             Phase::Planned { at, above } => {
                 ends = Some(*at);
-                let known = self.view.term_seen().max(self.view.released);
+                let known = self.view.term_seen().max(self.view.voting.released);
                 s.put("above", Some(*above).filter(|t| *t > known));
             }
             Phase::Freezing { term, ends_at, answers } => {

@@ -13,7 +13,7 @@ use crate::prelude::*;
 impl Promoter {
     pub(super) fn ask_as_primary(&self, term: Term, kind: CandidacyKind, out: &mut Vec<Event>) {
         let position = self.view.rough_position();
-        let roster = (self.view.roster.number == 0).then(|| self.first_roster());
+        let roster = (self.view.membership.roster.number == 0).then(|| self.first_roster());
         self.request_votes(term, kind, position, roster, out);
     }
 
@@ -39,13 +39,13 @@ impl Promoter {
         let l = &self.view;
         if self.candidate.phase != Phase::Idle
             || self.now() < self.candidate.retry_at
-            || !l.history.is_empty()
+            || !l.winners.history.is_empty()
             || !l.is_writable()
             || l.is_unshown()
         {
             return;
         }
-        if l.roster.number > 0 || l.log_stalled || l.forgetful {
+        if l.membership.roster.number > 0 || l.health.log_stalled || l.membership.forgetful {
             return;
         }
         let all_agree = self.settings().others().filter(|m| !l.has_left(*m)).all(|m| {
@@ -68,13 +68,16 @@ impl Promoter {
         if let Some(why) = naming_forbidden(&self.view, kind == CandidacyKind::OperatorVouched) {
             return out.push(decided(Decision::AdoptionRefused { why }));
         }
-        if self.candidate.phase != Phase::Idle || self.view.tenure.is_some() || self.orders.fencing {
+        if self.candidate.phase != Phase::Idle || self.view.leadership.tenure.is_some() || self.orders.fencing
+        {
             return;
         }
         // The operator's choice decides when the rules can elect no member, for example because the only member with the
         // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
         let l = &self.view;
-        if l.answer().is_some() && (l.is_writable() || l.announced().is_none() || l.verdict.is_down()) {
+        if l.answer().is_some()
+            && (l.is_writable() || l.announced().is_none() || l.primary_status.verdict.is_down())
+        {
             self.open_candidacy(self.next_term(), kind, out);
         } else {
             self.open(out);
@@ -84,7 +87,7 @@ impl Promoter {
     /// E9: a lease holder that learns of a higher voted term runs for election in a still higher term, and keeps its lease.
     pub(super) fn stand_above(&self, out: &mut Vec<Event>) {
         let l = &self.view;
-        let Some(tenure) = l.tenure.filter(|t| *t == l.announced_term()) else { return };
+        let Some(tenure) = l.leadership.tenure.filter(|t| *t == l.announced_term()) else { return };
         let heard = l.term_heard();
         // M3: its own pause, which a quorum agreed to, protects it as a lease does. When it returns during the pause it may
         // get no lease, because members that voted in a higher term refuse.
@@ -104,7 +107,7 @@ impl Promoter {
         }
         // A primary that is not a voter needs only the other members' votes.
         let able = l.ability_but(|why| *why == Refusal::NoVoter || paused && *why == Refusal::Paused).is_ok();
-        if !l.is_writable() || !able || l.verdict.is_down() || l.is_unshown() {
+        if !l.is_writable() || !able || l.primary_status.verdict.is_down() || l.is_unshown() {
             return;
         }
         let term = Term(heard.max(self.candidate.opened.unwrap_or_default()).0.saturating_add(1));
@@ -122,10 +125,10 @@ impl Promoter {
     /// M1: the first winner commits the first roster. If its role failed on the win, it commits the roster before it is
     /// announced. With a primary but no registered log, no member could ever be elected again.
     fn commit_first_roster(&self, out: &mut Vec<Event>) {
-        if self.view.roster.number == 0 {
+        if self.view.membership.roster.number == 0 {
             let roster =
                 self.candidate.asked_roster.as_deref().cloned().unwrap_or_else(|| self.first_roster());
-            commit(roster, self.view.listed.as_ref().map(|kept| kept.list.clone()), out);
+            commit(roster, self.view.membership.listed.as_ref().map(|kept| kept.list.clone()), out);
         }
     }
 
@@ -164,7 +167,7 @@ impl Promoter {
         // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
         // promote would then report that primary's old fork as a new one.
         let Some(answer) = self.view.answer() else { return };
-        if answer.in_recovery || self.view.promotion_ordered == Some(term) {
+        if answer.in_recovery || self.view.leadership.promotion_ordered == Some(term) {
             return self.order_promotion(term, out);
         }
         let Some(timeline) = answer.timeline else { return };
@@ -190,7 +193,7 @@ impl Promoter {
 
     pub(super) fn announce(&self, term: Term, outcome: &PromotionOutcome, out: &mut Vec<Event>) {
         let PromotionOutcome::Promoted { timeline, switched_at, system_id } = outcome else { return };
-        if self.view.tenure != Some(term) || self.orders.fencing || !self.view.lease_stands() {
+        if self.view.leadership.tenure != Some(term) || self.orders.fencing || !self.view.lease_stands() {
             return;
         }
         // I2: the PostgreSQL instance became unidentified during the promotion, so this member cannot be the primary with it.
@@ -198,8 +201,9 @@ impl Promoter {
             return self.fence(term, FenceReason::PromotionUnknown, out);
         }
         let me = self.view.me();
-        let own = |line: &Lineage| self.view.history.iter().any(|a| a.lineage == *line && a.primary == me);
-        let (lineage, forked) = match self.view.lineage.filter(|l| l.timeline == *timeline && own(l)) {
+        let own =
+            |line: &Lineage| self.view.winners.history.iter().any(|a| a.lineage == *line && a.primary == me);
+        let (lineage, forked) = match self.view.data.lineage.filter(|l| l.timeline == *timeline && own(l)) {
             // PostgreSQL was already a primary before this order, so there is no new fork. The same number alone does not
             // identify another member's timeline history (E3).
             Some(same) => (same, None),
@@ -220,14 +224,14 @@ impl Promoter {
     /// Returns the timeline history from which the member was promoted.
     fn parent_line(&self, term: Term) -> Option<Lineage> {
         let frozen = self.view.frozen_position(term);
-        frozen.map(|p| p.lineage).or(self.view.lineage)
+        frozen.map(|p| p.lineage).or(self.view.data.lineage)
     }
 
     /// E3: a member that the operator named may be promoted with an unknown timeline history. It still forked, so a member that
     /// is already on the same timeline number did not get that timeline from here. Only the first primary's parent was opened
     /// in term 0.
     fn unknown_parent(&self, term: Term, made: Timeline) -> Lineage {
-        let opened = if self.view.history.is_empty() { Term(0) } else { term };
+        let opened = if self.view.winners.history.is_empty() { Term(0) } else { term };
         Lineage { opened, timeline: Timeline(made.0.saturating_sub(1)) }
     }
 
@@ -262,7 +266,7 @@ impl Promoter {
 /// E10: if no primary was ever announced, no lease bounds a PostgreSQL instance that accepts writes. Also, an unreachable
 /// member may remember an announced primary.
 pub(super) fn naming_forbidden(l: &MemberView, vouched: bool) -> Option<Refusal> {
-    if !vouched && l.paused.is_some() && !planted(Plant::NamedWhilePaused) {
+    if !vouched && l.pauses.paused.is_some() && !planted(Plant::NamedWhilePaused) {
         return Some(Refusal::Paused);
     }
     if l.is_unshown() {

@@ -15,7 +15,7 @@ impl Promoter {
             return out.push(decided(Decision::DiscardJudged { run: *run, verdict }));
         }
         let Some((_, Message::RejoinWished(wish))) = heard(observation) else { return };
-        let follows = self.view.tenure.is_none() && wish.term == self.view.announced_term();
+        let follows = self.view.leadership.tenure.is_none() && wish.term == self.view.announced_term();
         if follows || planted(Plant::RejoinsWhoLeads) {
             out.push(decided(Decision::RejoinOrdered(*wish)));
         }

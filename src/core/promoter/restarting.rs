@@ -29,7 +29,7 @@ impl Promoter {
         let named = |a: &&Answer| a.postmaster_started == postmaster_started && !l.is_unshown();
         let Some(answer) = l.answer().filter(named) else { return };
         let elects = self.candidate.phase != Phase::Idle || self.orders.freezing || self.is_successor();
-        let standby = answer.in_recovery && l.tenure.is_none() && !elects;
+        let standby = answer.in_recovery && l.leadership.tenure.is_none() && !elects;
         let paused = !answer.in_recovery && l.hands_off();
         if standby || paused {
             out.push(decided(Decision::RestartOrdered { postmaster_started }));

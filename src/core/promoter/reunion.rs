@@ -33,7 +33,7 @@ impl Reunion {
             self.apart_since = self.apart_since.or(Some(l.now));
         } else if let Some(since) = self.apart_since.take()
             && (l.now.nanos_since(since) > l.settings.heartbeat_interval.0 || was_down(l, since))
-            && l.verdict != Verdict::Reachable
+            && l.primary_status.verdict != Verdict::Reachable
             && self.reunited_at.is_none_or(|at| l.now.nanos_since(at) > rest)
         {
             self.reunited_at = Some(l.now);

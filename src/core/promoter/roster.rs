@@ -56,7 +56,7 @@ impl Registrar {
             // L6: a lease taken over from the previous process may last longer than the leases that this process requests, and
             // it is no longer known which voters granted it.
             let owed = longest_owed(l).0;
-            let ends_at = l.lease.map_or(0, |lease| lease.until.0.saturating_sub(owed));
+            let ends_at = l.leadership.lease.map_or(0, |lease| lease.until.0.saturating_sub(owed));
             self.strangers.insert(from, (h.incarnation, l.now.max(BootNanos(ends_at))));
         }
         match heard(observation) {
@@ -139,7 +139,7 @@ impl Promoter {
     /// content under that number from an earlier proposer does not accept this proposal, so after a while the proposal takes a
     /// higher number.
     fn propose_roster(&self, out: &mut Vec<Event>) {
-        if !self.leads_on() || !self.view.registered() || self.view.log_stalled {
+        if !self.leads_on() || !self.view.registered() || self.view.health.log_stalled {
             return;
         }
         if let Some(p) = &self.registrar.proposal {
@@ -149,7 +149,7 @@ impl Promoter {
             }
             return propose(roster, p.list.as_deref().cloned(), out);
         }
-        let list = self.view.listed.as_ref().map(|listed| listed.list.clone());
+        let list = self.view.membership.listed.as_ref().map(|listed| listed.list.clone());
         if let Some(list) = list.clone().filter(|list| !list.voters_before.is_empty()) {
             let settled = MemberList { edition: self.view.next_edition(), voters_before: Vec::new(), ..list };
             return propose(self.next_roster(settled.members.len()), Some(settled), out);
@@ -170,8 +170,8 @@ impl Promoter {
     /// Returns the roster in force, resized to `members`, under the next number. That number is never below the edition of its
     /// list, which may be all that is left of a cluster whose logs are lost. Otherwise another list could get the same edition.
     fn next_roster(&self, members: usize) -> Roster {
-        let mut roster = self.view.roster.clone();
-        let agreed = self.view.roster_agreed.as_ref().map_or(0, |r| r.number);
+        let mut roster = self.view.membership.roster.clone();
+        let agreed = self.view.membership.roster_agreed.as_ref().map_or(0, |r| r.number);
         roster.number = agreed.saturating_add(1).max(self.view.next_edition());
         roster.incarnations.resize(members, None);
         roster.vote_floor.resize(members, Term(0));
@@ -185,15 +185,16 @@ impl Promoter {
         if list.edition == MemberList::WITHDRAWAL {
             return self.withdraw_change(list, out);
         }
-        let (edition, origin) = match &l.listed {
+        let (edition, origin) = match &l.membership.listed {
             Some(listed) => (listed.list.edition, listed.list.origin),
             None => (0, list.origin),
         };
         let next = list.edition == edition.saturating_add(1) && list.origin == origin;
         let changes = self.registrar.proposal.is_some() || !l.listed_before().is_empty();
         let ends = self.departure.leaving || self.departure.pausing.is_some() || self.gives_over();
-        let paused = l.paused.is_some() || l.planned_pause.is_some();
-        let may = self.leads_on() && l.registered() && !l.log_stalled && l.roster.number > 0;
+        let paused = l.pauses.paused.is_some() || l.pauses.planned_pause.is_some();
+        let may =
+            self.leads_on() && l.registered() && !l.health.log_stalled && l.membership.roster.number > 0;
         if !next || changes || ends || paused || !may || !list.may_follow(self.settings(), l.me()) {
             return;
         }
@@ -221,11 +222,12 @@ impl Promoter {
     /// members in force also replaces the acceptances of the voters, including those that an earlier primary left behind.
     fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) {
         let l = &self.view;
-        let in_force = l.listed.as_ref().map_or(asked, |listed| &listed.list);
+        let in_force = l.membership.listed.as_ref().map_or(asked, |listed| &listed.list);
         let pending = self.registrar.proposal.as_ref();
         let is_repeated =
             pending.and_then(|p| p.list.as_ref()).is_some_and(|p| p.members == in_force.members);
-        let may = self.leads_on() && l.registered() && !l.log_stalled && l.roster.number > 0;
+        let may =
+            self.leads_on() && l.registered() && !l.health.log_stalled && l.membership.roster.number > 0;
         // The first step of a change of voters is in force already.
         if !may || is_repeated || !l.listed_before().is_empty() || in_force.settings() != l.settings.members {
             return;
@@ -239,8 +241,8 @@ impl Promoter {
     /// new voters could then elect a second primary.
     fn may_settle(&self) -> bool {
         let l = &self.view;
-        let rests_on_both = l.lease.is_none_or(|lease| self.granted_until() >= lease.until);
-        l.paused.is_none() && (!l.leases() || rests_on_both) || planted(Plant::MembersSettledEarly)
+        let rests_on_both = l.leadership.lease.is_none_or(|lease| self.granted_until() >= lease.until);
+        l.pauses.paused.is_none() && (!l.leases() || rests_on_both) || planted(Plant::MembersSettledEarly)
     }
 
     /// M1: commits a proposal that a quorum of the other members has flushed. The new log votes only above their highest voted
@@ -249,7 +251,7 @@ impl Promoter {
         // M2: only the lease holder commits a roster.
         let Some(p) = self.registrar.proposal.as_ref().filter(|_| self.leads_on()) else { return };
         // The renewals would carry a roster number that no other member learns until the disk recovers.
-        if self.view.log_stalled {
+        if self.view.health.log_stalled {
             return;
         }
         if !self.view.may_commit(|m| p.accepted.contains_key(&m), p.member) {
@@ -284,19 +286,19 @@ fn propose(roster: Roster, list: Option<MemberList>, out: &mut Vec<Event>) {
 
 /// Returns whether a member's log differs from the registered one.
 fn is_stranger(l: &MemberView, member: MemberId, log: Incarnation) -> bool {
-    let registered = l.roster.incarnations.get(usize::from(member.0)).copied().flatten();
+    let registered = l.membership.roster.incarnations.get(usize::from(member.0)).copied().flatten();
     registered != Some(log)
 }
 
 fn longest_owed(l: &MemberView) -> Nanos {
-    let longest = l.promise_longest.max(l.silence_owed);
+    let longest = l.voting.promise_longest.max(l.membership.silence_owed);
     let longest = longest.max(l.settings.lease_duration).max(l.settings.freeze_timeout);
     // The other clock may run 2 % slower.
     Nanos(longest.0 + longest.0 / 50)
 }
 
 fn changed_member(l: &MemberView, roster: &Roster) -> Option<MemberId> {
-    l.settings
-        .ids()
-        .find(|m| roster.incarnations.get(usize::from(m.0)) != l.roster.incarnations.get(usize::from(m.0)))
+    l.settings.ids().find(|m| {
+        roster.incarnations.get(usize::from(m.0)) != l.membership.roster.incarnations.get(usize::from(m.0))
+    })
 }

@@ -146,13 +146,13 @@ impl Promoter {
         let Some(left_at) = s.left_at.or_else(needed).filter(|_| l.local.runs == Some(false)) else { return };
         // A fence is in progress or was incomplete, so some processes may be left.
         let restarts = s.restarts();
-        let fenced = self.orders.fencing || l.tenure.is_some() && !(restarts && l.hands_off());
-        let rests = l.paused.is_some() && !restarts || s.ends;
+        let fenced = self.orders.fencing || l.leadership.tenure.is_some() && !(restarts && l.hands_off());
+        let rests = l.pauses.paused.is_some() && !restarts || s.ends;
         let under_way = s.ordered_at.is_some_and(|at| self.now().nanos_since(at) < START_MAX.0);
         // Before the first primary is known, the operator who sets up the cluster starts PostgreSQL. Also do not start an
         // instance other than the one that answered.
         if fenced
-            || l.stranger.is_some()
+            || l.instance.stranger.is_some()
             || rests
             || under_way
             || l.announced().is_none()
@@ -164,7 +164,7 @@ impl Promoter {
         if self.now() >= due {
             out.push(decided(Decision::StartOrdered {
                 attempt: s.tries.saturating_add(1),
-                unit: l.unit.clone(),
+                unit: l.instance.unit.clone(),
             }));
         }
     }
@@ -173,7 +173,7 @@ impl Promoter {
     /// quorum holds up no election.
     fn start_patience(&self) -> Nanos {
         let l = &self.view;
-        if l.unit.is_some() {
+        if l.instance.unit.is_some() {
             return UNIT_PATIENCE;
         }
         let calm = CALM_HEARTBEATS * l.settings.heartbeat_interval.0;

@@ -68,7 +68,7 @@ impl Promoter {
     /// G1: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
         let (l, term) = (&self.view, self.view.announced_term());
-        let Some(to) = l.giving_over.as_ref().map(|g| g.to) else { return };
+        let Some(to) = l.leadership.giving_over.as_ref().map(|g| g.to) else { return };
         out.push(decided(match self.can_give_over().and_then(|()| l.can_take_over(to, true)) {
             Ok(()) => Decision::SwitchoverConfirmed(Switchover { term, to, length_max: STOP_MAX }),
             Err(why) => Decision::SwitchoverGivenUp { term, why: WentOn::Forbidden(why) },
@@ -90,14 +90,14 @@ impl Promoter {
     /// progress.
     fn can_give_over(&self) -> Result<(), NoSwitchover> {
         let l = &self.view;
-        let leads = l.tenure == Some(l.announced_term());
+        let leads = l.leadership.tenure == Some(l.announced_term());
         if !leads || !l.is_writable() || l.is_unshown() || l.leases() && !l.lease_stands() {
             return Err(NoSwitchover::NotPrimary);
         }
         if self.orders.fencing || self.departure.leaving || self.departure.pausing.is_some() {
             return Err(NoSwitchover::Ending);
         }
-        if l.log_stalled {
+        if l.health.log_stalled {
             return Err(NoSwitchover::LogStalled);
         }
         if !l.is_quorum(|m| l.is_able(m)) {
@@ -111,20 +111,20 @@ impl Promoter {
     /// they arrive.
     fn is_under_way(&self) -> bool {
         let l = &self.view;
-        let goes_on = l.giving_over.as_ref().is_some_and(|g| g.given_up.is_none());
-        goes_on && l.primary() == Some(l.me()) && l.tenure.is_some()
+        let goes_on = l.leadership.giving_over.as_ref().is_some_and(|g| g.given_up.is_none());
+        goes_on && l.primary() == Some(l.me()) && l.leadership.tenure.is_some()
     }
 
     /// Returns whether the previous process had ordered the shutdown.
     fn is_left_behind(&self) -> bool {
-        let stop = self.view.giving_over.as_ref().map(|g| g.stop);
+        let stop = self.view.leadership.giving_over.as_ref().map(|g| g.stop);
         stop == Some(Stop::OrderedBefore) && self.is_under_way()
     }
 
     /// Returns whether a switchover is in progress that ends this member's tenure.
     pub(super) fn gives_over(&self) -> bool {
         let l = &self.view;
-        l.successor().is_some() && l.tenure == Some(l.announced_term())
+        l.successor().is_some() && l.leadership.tenure == Some(l.announced_term())
     }
 
     /// Returns whether the operator named this member, for an adoption or as the target of a switchover.

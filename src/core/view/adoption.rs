@@ -42,7 +42,7 @@ impl MemberView {
         match observation {
             Observation::ProcessStarted(_) => self.adoption.requested_at = None,
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
-                if *target == self.me() && self.revision >= 6 && self.stranger.is_none() =>
+                if *target == self.me() && self.revision >= 6 && self.instance.stranger.is_none() =>
             {
                 self.adoption.changed = self.compare_data(answer);
                 self.adoption.changed_lsn =
@@ -55,7 +55,7 @@ impl MemberView {
             }
             Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
                 // The rest of the view must still see that the data needed the rejoin.
-                self.strayed |= self.adoption.changed.take().is_some();
+                self.data.strayed |= self.adoption.changed.take().is_some();
             }
             _ => {}
         }
@@ -65,15 +65,15 @@ impl MemberView {
         match decision {
             Decision::OthersDeclaredGone { above, .. } => {
                 self.adoption.sole_survivor = true;
-                self.term_frozen = self.term_frozen.max(*above);
+                self.voting.term_frozen = self.voting.term_frozen.max(*above);
                 // L4: every promise to another member has expired, and no such member is left.
-                (self.promise_longest, self.silence_owed) = (Nanos(0), Nanos(0));
+                (self.voting.promise_longest, self.membership.silence_owed) = (Nanos(0), Nanos(0));
                 // The survivor's own pause protects its PostgreSQL until it has won.
                 if !self.pause_protects() {
-                    self.resumed = self.resumed.max(self.paused.take());
-                    self.planned_pause = None;
+                    self.pauses.resumed = self.pauses.resumed.max(self.pauses.paused.take());
+                    self.pauses.planned_pause = None;
                 }
-                self.forgetful = false;
+                self.membership.forgetful = false;
             }
             Decision::VoteRequested(ask) if ask.kind == CandidacyKind::NewHistory => {
                 self.adoption.requested_at = Some(self.now);
@@ -81,13 +81,13 @@ impl MemberView {
             Decision::ElectionWon { term, kind: CandidacyKind::NewHistory, .. } => {
                 self.adoption.won = Some(*term);
                 // The promotion needs a lease that is renewed, which an operator's pause would prevent.
-                self.planned_pause = None;
+                self.pauses.planned_pause = None;
             }
             Decision::PrimaryAnnounced(_) => self.adoption = Adoption::default(),
             Decision::AnnouncementAdopted(winner) if winner.term > self.announced_term() => {
                 self.adoption.requested_at = None;
                 if winner.replaces_history() {
-                    self.planned_pause = None;
+                    self.pauses.planned_pause = None;
                 }
             }
             Decision::LineageConfirmed(_) => self.adoption.changed = None,
@@ -103,7 +103,7 @@ impl MemberView {
         // A pause for a stopped daemon may end before the first answer of a PostgreSQL instance that was started in the
         // meantime.
         let could_change = self.pause_protects() || !self.is_writable();
-        if self.tenure != Some(elected.term) || !could_change || planted(Plant::ChangedDataLeads) {
+        if self.leadership.tenure != Some(elected.term) || !could_change || planted(Plant::ChangedDataLeads) {
             return known;
         }
         if !same_system {
@@ -122,7 +122,7 @@ impl MemberView {
 
     /// Returns whether a restart has brought the elected data back: it reaches a position that the older copy never did.
     fn is_put_back(&self, answer: &Answer) -> bool {
-        let reached = self.primary_lsn.map(|(_, lsn)| lsn);
+        let reached = self.primary_status.primary_lsn.map(|(_, lsn)| lsn);
         let restarted = answer.postmaster_started > self.local.last_started;
         restarted && self.adoption.changed_lsn < reached && answer.lsn() >= reached
     }
@@ -130,8 +130,11 @@ impl MemberView {
     /// Returns whether the WAL of this answer ends before the position that this member reached as the primary.
     fn ends_before_tenure(&self, answer: &Answer) -> bool {
         // A crash of the host may lose WAL that was written and not flushed, so the pause must have begun in this boot.
-        let same_boot = self.hands_off() && self.planned_at != BootNanos(0);
-        let reached = self.primary_lsn.filter(|(term, _)| same_boot && self.tenure == Some(*term));
+        let same_boot = self.hands_off() && self.pauses.planned_at != BootNanos(0);
+        let reached = self
+            .primary_status
+            .primary_lsn
+            .filter(|(term, _)| same_boot && self.leadership.tenure == Some(*term));
         reached.zip(answer.lsn()).is_some_and(|((_, reached), lsn)| lsn < reached)
     }
 
@@ -139,8 +142,8 @@ impl MemberView {
 
     /// O2: returns whether the local data was last confirmed on a history that the operator has replaced since.
     pub fn has_former_data(&self) -> bool {
-        let replaced = |opened| self.history.iter().any(|a| a.replaces_history() && a.term > opened);
-        self.lineage.is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
+        let replaced = |opened| self.winners.history.iter().any(|a| a.replaces_history() && a.term > opened);
+        self.data.lineage.is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
     }
 
     /// O2, O3: returns whether the local data is known not to be on the cluster's history.
@@ -151,16 +154,19 @@ impl MemberView {
     /// Returns whether only the operator may have the local data rewound or rebuilt. A new log cannot tell on which side of a
     /// replacement its data lies.
     pub fn keeps_its_data(&self) -> bool {
-        let unknown = self.lineage.is_none() && self.history.iter().any(Announcement::replaces_history);
+        let unknown =
+            self.data.lineage.is_none() && self.winners.history.iter().any(Announcement::replaces_history);
         self.has_left(self.me()) || self.has_other_data() || unknown
     }
 
     /// O2: returns whether the former data could not stream from this winner, so that streaming proves a new base backup. A
     /// former timeline with the same number would stream without an error (E3).
     pub fn former_data_cannot_stream(&self, winner: &Announcement) -> bool {
-        let Some(line) = self.lineage.filter(|_| self.has_former_data()) else { return false };
-        let other_system = self.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
-        let own_promotion = u32::from(self.strayed || self.promotion_ordered > Some(line.opened));
+        let Some(line) = self.data.lineage.filter(|_| self.has_former_data()) else { return false };
+        let other_system =
+            self.winners.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
+        let own_promotion =
+            u32::from(self.data.strayed || self.leadership.promotion_ordered > Some(line.opened));
         other_system || line.timeline.0.saturating_add(own_promotion) < winner.lineage.timeline.0
     }
 
@@ -173,7 +179,7 @@ impl MemberView {
         }
         let hold = HOLD_LEASES * self.settings.lease_duration.0;
         let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold);
-        match self.tenure {
+        match self.leadership.tenure {
             Some(_) => None,
             None if self.has_former_data() => Some(Unelectable::FormerData),
             None => (requested || self.adoption.sole_survivor).then_some(Unelectable::AdoptionUnderWay),
@@ -200,7 +206,9 @@ impl MemberView {
         }
         let answer = self.ready_to_lead()?;
         let other_system = self.system_id().is_some_and(|id| id != answer.system_id);
-        match (other_system || self.has_other_data() || self.foreign_history.is_some()) && !replace_history {
+        match (other_system || self.has_other_data() || self.data.foreign_history.is_some())
+            && !replace_history
+        {
             true => Err(NoAdoption::DataChanged),
             false => Ok(()),
         }
@@ -244,10 +252,10 @@ impl MemberView {
         if !has_postgres {
             return Err(NoAdoption::NoPostgres);
         }
-        if self.duplicate {
+        if self.health.duplicate {
             return Err(NoAdoption::Duplicate);
         }
-        if self.log_stalled || self.quarantined {
+        if self.health.log_stalled || self.health.quarantined {
             return Err(NoAdoption::DaemonImpaired);
         }
         if self.is_unshown() {
@@ -256,7 +264,8 @@ impl MemberView {
         let writes = |m: &MemberId| {
             self.heartbeat(*m).and_then(|h| h.postgres).is_some_and(|p| p.in_recovery == Some(false))
         };
-        let seen = self.primary().filter(|p| *p != self.me() && self.verdict == Verdict::Reachable);
+        let seen =
+            self.primary().filter(|p| *p != self.me() && self.primary_status.verdict == Verdict::Reachable);
         match self.settings.others().find(writes).or(seen) {
             Some(member) => Err(NoAdoption::PrimaryLives { member }),
             None => Ok(()),
@@ -265,7 +274,7 @@ impl MemberView {
 
     /// Returns the answer of a PostgreSQL instance that could be announced, once the previous primary is known to be down.
     fn ready_to_lead(&self) -> Result<&Answer, NoAdoption> {
-        if self.primary().is_some_and(|p| p != self.me()) && !self.verdict.is_down() {
+        if self.primary().is_some_and(|p| p != self.me()) && !self.primary_status.verdict.is_down() {
             return Err(NoAdoption::TooEarly);
         }
         self.answer().filter(|a| !a.in_recovery || self.settled()).ok_or(NoAdoption::PostgresNotReady)

@@ -13,7 +13,7 @@ impl MemberView {
     pub fn is_promised_to_other_boot(&self, member: MemberId, boot: BootId) -> bool {
         member != self.me()
             && self.standing_promise().is_some_and(|p| p.holder == member)
-            && self.promised_boot.is_some_and(|promised| promised != boot)
+            && self.voting.promised_boot.is_some_and(|promised| promised != boot)
             && !planted(Plant::AnyBootHoldsLease)
     }
 
@@ -25,7 +25,7 @@ impl MemberView {
 
     /// M7, I5: returns whether this member knows that it is a copy: its log was rolled back, or the original runs elsewhere.
     pub fn is_copy(&self) -> bool {
-        let known = self.forgetful || self.duplicate;
+        let known = self.membership.forgetful || self.health.duplicate;
         known && self.revision >= 6 && self.leases() && !planted(Plant::RolledBackKeepsPause)
     }
 
@@ -42,14 +42,14 @@ impl MemberView {
             self.settings.others().filter(|m| self.has_joined(*m) && !self.has_left(*m)).peekable();
         let heard = peers.peek().is_none() || peers.any(remembers);
         let checked = heard && self.is_quorum(remembers) || planted(Plant::StartsBeforePeersAreHeard);
-        self.pause_protects() && self.tenure.is_some() && checked
+        self.pause_protects() && self.leadership.tenure.is_some() && checked
     }
 
     /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not sent a
     /// heartbeat yet.
     pub fn start_awaits_peers(&self) -> bool {
         self.pause_protects()
-            && self.tenure.is_some()
+            && self.leadership.tenure.is_some()
             && self.now.nanos_since(self.started_at) < PEERS_WAIT_MAX.0
             && self.settings.others().any(|m| !self.has_left(m) && !self.heard_from(m))
     }

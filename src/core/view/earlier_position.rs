@@ -20,17 +20,20 @@ pub struct PrimarySamples {
 
 impl MemberView {
     pub(super) fn sample_primary(&mut self) {
-        let Some((term, last)) = self.primary_lsn.filter(|_| self.revision >= 6) else { return };
-        let samples = self.primary_samples.filter(|s| s.term == term);
+        let Some((term, last)) = self.primary_status.primary_lsn.filter(|_| self.revision >= 6) else {
+            return;
+        };
+        let samples = self.primary_status.primary_samples.filter(|s| s.term == term);
         let interval = SAMPLE_INTERVALS * self.settings.heartbeat_interval.0;
         if samples.is_none_or(|s| self.now.nanos_since(s.taken_at) >= interval) {
             let before = samples.map(|s| s.last);
-            self.primary_samples = Some(PrimarySamples { term, taken_at: self.now, last, before });
+            self.primary_status.primary_samples =
+                Some(PrimarySamples { term, taken_at: self.now, last, before });
         }
     }
 
     /// Returns a position that the announced primary had reached at least three heartbeat intervals ago.
     pub fn earlier_primary_lsn(&self) -> Option<Lsn> {
-        self.primary_samples.filter(|s| s.term == self.announced_term())?.before
+        self.primary_status.primary_samples.filter(|s| s.term == self.announced_term())?.before
     }
 }

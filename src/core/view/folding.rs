@@ -15,11 +15,11 @@ impl MemberView {
     pub fn evolve(&mut self, record: &Record) {
         // A heartbeat is due in each interval, so a longer gap between records means that the process stalled.
         if record.boot.nanos_since(self.now) > 2 * self.settings.heartbeat_interval.0 {
-            self.awake_since = record.boot;
+            self.health.awake_since = record.boot;
         }
         self.now = record.boot;
         self.fold_losses(record);
-        self.just_frozen = matches!(record.event, Event::Observed(Observation::FreezeCompleted { .. }));
+        self.data.just_frozen = matches!(record.event, Event::Observed(Observation::FreezeCompleted { .. }));
         if let Event::Observed(Observation::ProcessStarted(_)) = &record.event {
             // Records that were read back from disk are durable.
             self.flushed = Seq(record.seq.0.saturating_sub(1));
@@ -27,15 +27,15 @@ impl MemberView {
         if let Event::Decided(Decision::LeaseGranted { first: true, .. } | Decision::VoteGranted { .. }) =
             &record.event
         {
-            self.bound_at = record.seq;
+            self.voting.bound_at = record.seq;
         }
         if let Event::Decided(Decision::AnnouncementAdopted(_) | Decision::PrimaryAnnounced(_)) =
             &record.event
         {
-            self.winner_at = record.seq;
+            self.winners.winner_at = record.seq;
         }
         if let Event::Decided(Decision::PrimaryAnnounced(_)) = &record.event {
-            self.announced_at = record.seq;
+            self.winners.announced_at = record.seq;
         }
         match &record.event {
             Event::Observed(o) => self.observe(o),
@@ -69,7 +69,7 @@ impl MemberView {
                 self.local.receiver_ran_in = None;
             }
             Observation::PostmasterGone { sealed } => {
-                self.unserved = None;
+                self.instance.unserved = None;
                 self.local.started_since_fence = false;
                 self.local.runs = Some(false);
                 self.local.sealed = *sealed;
@@ -79,30 +79,30 @@ impl MemberView {
             }
             Observation::ReceiverEnded => {
                 // If no freeze stopped this receiver, the next freeze promise clears this time.
-                if self.now.nanos_since(self.awake_since) >= self.settings.heartbeat_interval.0 {
-                    self.streamed_until_frozen = Some(self.now);
+                if self.now.nanos_since(self.health.awake_since) >= self.settings.heartbeat_interval.0 {
+                    self.data.streamed_until_frozen = Some(self.now);
                 }
                 if let Some(a) = &mut self.local.answer {
                     a.streaming = false;
                     a.receiver = false;
                 }
             }
-            Observation::Foreseen(foresight) => self.foreseen = Some(Arc::clone(foresight)),
+            Observation::Foreseen(foresight) => self.health.foreseen = Some(Arc::clone(foresight)),
             Observation::ReceiverSeen { from } => self.local.sender = *from,
-            Observation::PostmasterUnit { unit } => self.unit.clone_from(unit),
+            Observation::PostmasterUnit { unit } => self.instance.unit.clone_from(unit),
             Observation::PostgresLeft { in_order, end } => {
-                self.left_at = end.filter(|_| !in_order);
-                self.cut_off_at = self.cut_off_at.filter(|_| !in_order);
+                self.data.left_at = end.filter(|_| !in_order);
+                self.leadership.cut_off_at = self.leadership.cut_off_at.filter(|_| !in_order);
             }
             Observation::StartCompleted { outcome } => {
-                self.start_trouble = match outcome {
+                self.instance.start_trouble = match outcome {
                     StartOutcome::Runs => None,
                     StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
                 }
             }
             Observation::RestartNoticed(notice) => {
                 if let crate::events::RestartNotice::StartFailed { why } = &**notice {
-                    self.start_trouble = Some(why.clone());
+                    self.instance.start_trouble = Some(why.clone());
                 }
             }
             Observation::MessageReceived { from, message, .. } => self.hear(*from, message),
@@ -125,7 +125,7 @@ impl MemberView {
             Observation::GuardReported(report) => {
                 self.local.started_since_fence &= !matches!(report, GuardReport::FenceBegun { .. });
                 let lost = *report == GuardReport::Lost && self.revision >= 5;
-                self.unguarded_since = lost.then(|| self.unguarded_since.unwrap_or(self.now));
+                self.health.unguarded_since = lost.then(|| self.health.unguarded_since.unwrap_or(self.now));
             }
             Observation::FenceCompleted(outcome) => {
                 self.local.sealed |= outcome.sealed;
@@ -133,7 +133,7 @@ impl MemberView {
                 // once.
                 let another = self.local.started_since_fence;
                 if outcome.nothing_left && !another && self.sees_its_postgres() {
-                    self.unserved = None;
+                    self.instance.unserved = None;
                     self.local.runs = Some(false);
                     self.local.answer = None;
                     self.local.sender = None;
@@ -149,7 +149,7 @@ impl MemberView {
                 if ran || planted(Plant::UnsettledCounts) {
                     outcome.settle();
                 }
-                if let Some(f) = self.freeze.as_mut().filter(|f| f.term == *term) {
+                if let Some(f) = self.voting.freeze.as_mut().filter(|f| f.term == *term) {
                     f.outcome = Some(outcome);
                 }
             }
@@ -165,21 +165,23 @@ impl MemberView {
                         }
                     }
                     PromotionOutcome::Unknown { .. } if planted(Plant::UnknownIsFailure) => {
-                        self.promotion_failed_at = Some(self.now);
-                        self.promotion_ordered = self.promotion_ordered.filter(|t| t != term);
+                        self.leadership.promotion_failed_at = Some(self.now);
+                        self.leadership.promotion_ordered =
+                            self.leadership.promotion_ordered.filter(|t| t != term);
                     }
                     PromotionOutcome::Failed { .. } | PromotionOutcome::Vetoed { .. } => {
-                        self.promotion_failed_at = Some(self.now);
+                        self.leadership.promotion_failed_at = Some(self.now);
                         // The promotion certainly did not happen, so the data is unchanged.
-                        if self.promotion_ordered == Some(*term) {
-                            self.promotion_ordered = None;
+                        if self.leadership.promotion_ordered == Some(*term) {
+                            self.leadership.promotion_ordered = None;
                         }
                     }
-                    PromotionOutcome::Unknown { .. } => self.promotion_failed_at = Some(self.now),
+                    PromotionOutcome::Unknown { .. } => self.leadership.promotion_failed_at = Some(self.now),
                     // Nothing was done, and there is no evidence against the current postmaster, so the member may run for
                     // election again.
                     PromotionOutcome::Refused { found, .. } => {
-                        self.promotion_ordered = self.promotion_ordered.filter(|t| t != term);
+                        self.leadership.promotion_ordered =
+                            self.leadership.promotion_ordered.filter(|t| t != term);
                         self.local.answer = self.local.answer.filter(|a| a.postmaster_started == *found);
                     }
                 }
@@ -189,7 +191,7 @@ impl MemberView {
                 self.keep_members();
             }
             Observation::FollowCompleted { outcome: FollowOutcome::Diverged { .. }, .. } => {
-                self.strayed = true
+                self.data.strayed = true
             }
             // R3: the rejoin has compared the actual histories. The member now learns its timeline history as a new log does.
             Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
@@ -197,9 +199,9 @@ impl MemberView {
             }
             Observation::HistoryChecked(check) => self.see_history(check),
             Observation::MembersKept(list) => self.keep_listed(list),
-            Observation::RefusedAsDuplicate { .. } => self.duplicate = true,
-            Observation::LogStalled { .. } => self.log_stalled = true,
-            Observation::LogRecovered => self.log_stalled = false,
+            Observation::RefusedAsDuplicate { .. } => self.health.duplicate = true,
+            Observation::LogStalled { .. } => self.health.log_stalled = true,
+            Observation::LogRecovered => self.health.log_stalled = false,
             _ => {}
         }
     }
@@ -208,59 +210,60 @@ impl MemberView {
         let same_boot = self.process.boot_id == start.process.boot_id;
         self.settings = start.settings.clone();
         // Until a roster exists, each process is given the list of members again.
-        self.listed = self.listed.take().filter(|_| self.roster.number > 0);
-        self.kept_edition = None;
+        self.membership.listed = self.membership.listed.take().filter(|_| self.membership.roster.number > 0);
+        self.membership.kept_edition = None;
         self.keep_members();
         self.peers.resize(self.settings.members.len(), Peer::default());
         for p in &mut self.peers {
             *p = Peer { flushed: p.flushed, ..Peer::default() };
         }
         self.started_at = self.now;
-        self.awake_since = self.now;
-        self.answered_at = BootNanos(0);
-        self.streamed_until_frozen = None;
-        self.log_stalled = false;
-        self.quarantined = false;
-        self.duplicate = false;
-        self.role_failures = None;
-        self.unguarded_since = None;
-        self.forgetful =
+        self.health.awake_since = self.now;
+        self.instance.answered_at = BootNanos(0);
+        self.data.streamed_until_frozen = None;
+        self.health.log_stalled = false;
+        self.health.quarantined = false;
+        self.health.duplicate = false;
+        self.health.role_failures = None;
+        self.health.unguarded_since = None;
+        self.membership.forgetful =
             !matches!(start.log, crate::events::LogFound::Fresh | crate::events::LogFound::Intact)
-                || (self.forgetful && self.process.incarnation == start.process.incarnation);
+                || (self.membership.forgetful && self.process.incarnation == start.process.incarnation);
         self.process = start.process;
-        self.verdict = Verdict::Unknown;
-        self.evidence = None;
-        self.last_answer = None;
-        self.unserved = None;
-        self.foreseen = None;
-        self.cut_off_at = None;
-        self.left_at = None;
-        self.primary_samples = None;
+        self.primary_status.verdict = Verdict::Unknown;
+        self.primary_status.evidence = None;
+        self.instance.last_answer = None;
+        self.instance.unserved = None;
+        self.health.foreseen = None;
+        self.leadership.cut_off_at = None;
+        self.data.left_at = None;
+        self.primary_status.primary_samples = None;
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
         // L4: grants are not flushed, so the last one may be missing from the log.
         self.revision = start.core_revision;
-        self.silent_until = self.now.plus_nanos(self.promise_longest.max(self.silence_owed).0);
+        self.voting.silent_until =
+            self.now.plus_nanos(self.voting.promise_longest.max(self.membership.silence_owed).0);
         if planted(Plant::VotesAfterRestart) {
-            self.silent_until = self.now;
+            self.voting.silent_until = self.now;
         }
         if planted(Plant::VoteForgotten) {
-            self.voted = None;
-            self.term_frozen = Term(0);
+            self.voting.voted = None;
+            self.voting.term_frozen = Term(0);
         }
-        if let Some(p) = &mut self.promise {
-            p.until = self.silent_until;
+        if let Some(p) = &mut self.voting.promise {
+            p.until = self.voting.silent_until;
         }
         // The freeze must be observed again. The promise remains.
-        if let Some(f) = &mut self.freeze {
+        if let Some(f) = &mut self.voting.freeze {
             f.outcome = None;
         }
         if !same_boot {
-            self.lease = self.lease.map(|l| Lease { until: BootNanos(0), ..l });
-            self.promotion_failed_at = None;
-            self.stranger = None;
-            self.shown_at = BootNanos(0);
-            self.planned_at = BootNanos(0);
+            self.leadership.lease = self.leadership.lease.map(|l| Lease { until: BootNanos(0), ..l });
+            self.leadership.promotion_failed_at = None;
+            self.instance.stranger = None;
+            self.instance.shown_at = BootNanos(0);
+            self.pauses.planned_at = BootNanos(0);
         }
     }
 
@@ -271,7 +274,7 @@ impl MemberView {
         }
         if let ProbeReport::Answered(answer) = report {
             // An orphaned backend's answer that arrives after its postmaster's exit is not a sign of life.
-            let own = self.stranger.is_none();
+            let own = self.instance.stranger.is_none();
             if own && self.local.runs == Some(false) && answer.postmaster_started == self.local.last_started {
                 return;
             }
@@ -280,8 +283,8 @@ impl MemberView {
         if let ProbeReport::Answered(answer) = report {
             self.local.runs = Some(true);
             self.local.answer = Some(answer);
-            self.start_trouble = None;
-            self.answered_at = self.now;
+            self.instance.start_trouble = None;
+            self.instance.answered_at = self.now;
             self.local.last_started = answer.postmaster_started;
             if answer.receiver {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
@@ -295,15 +298,15 @@ impl MemberView {
             let same_data =
                 |had: &Answer| had.system_id == answer.system_id && had.timeline == answer.timeline;
             let had_more = |had: &Answer| climbs && same_data(had) && had.lsn() > answer.lsn();
-            if !self.last_answer.as_ref().is_some_and(had_more) {
-                self.last_answer = Some(answer).filter(|a| a.in_recovery);
+            if !self.instance.last_answer.as_ref().is_some_and(had_more) {
+                self.instance.last_answer = Some(answer).filter(|a| a.in_recovery);
             }
             if !answer.in_recovery {
                 self.local.sealed = false;
-                if let (Some(term), Some(lsn)) = (self.tenure, answer.lsn())
+                if let (Some(term), Some(lsn)) = (self.leadership.tenure, answer.lsn())
                     && self.adoption.changed.is_none()
                 {
-                    self.primary_lsn = Some((term, lsn));
+                    self.primary_status.primary_lsn = Some((term, lsn));
                 }
             }
         }
@@ -325,7 +328,7 @@ impl MemberView {
                 let writes =
                     h.postgres.filter(|p| elected && p.in_recovery == Some(false)).and_then(|p| p.received);
                 if let (Some(a), Some(lsn)) = (h.announced.filter(|a| a.primary == from), writes) {
-                    self.primary_lsn = Some((a.term, lsn));
+                    self.primary_status.primary_lsn = Some((a.term, lsn));
                 }
                 peer.heartbeat = Some(Arc::clone(h));
             }
@@ -335,7 +338,7 @@ impl MemberView {
             }
             // I5: a voter has accepted this process as the member, so an earlier refusal is out of date.
             Message::LeaseGranted(echo) | Message::VoteGranted(echo) if echo.process == self.process => {
-                self.duplicate = false;
+                self.health.duplicate = false;
             }
             Message::Foreseen(foresight) => peer.foreseen = Some(Arc::clone(foresight)),
             Message::LeaseReleased { term, last_number } => self.hear_release(from, *term, *last_number),
@@ -353,13 +356,14 @@ impl MemberView {
 
     /// L8: clears a promise only if it is for that term and has no later request number.
     fn release(&mut self, holder: MemberId, term: Term, last_number: u64) {
-        self.released = self.released.max(term);
+        self.voting.released = self.voting.released.max(term);
         let any = planted(Plant::ReleaseClearsAny);
         if self
+            .voting
             .promise
             .is_some_and(|p| p.holder == holder && (any || p.term == term && p.number <= last_number))
         {
-            self.promise = None;
+            self.voting.promise = None;
         }
     }
 
@@ -369,11 +373,11 @@ impl MemberView {
     /// identifies the candidate.
     fn close_candidacy(&mut self, candidate: MemberId, term: Term, nonce: u64) {
         let over = |voted: Term| voted <= term;
-        let Some(vote) = self.voted.filter(|v| over(v.ask.term)) else { return };
+        let Some(vote) = self.voting.voted.filter(|v| over(v.ask.term)) else { return };
         let of_vote =
             |p: &Promise| p.holder == candidate && p.term == vote.ask.term && p.number == vote.ask.number;
-        if vote.ask.process.nonce == nonce && self.promise.as_ref().is_some_and(of_vote) {
-            self.promise = None;
+        if vote.ask.process.nonce == nonce && self.voting.promise.as_ref().is_some_and(of_vote) {
+            self.voting.promise = None;
         }
     }
 
@@ -382,63 +386,64 @@ impl MemberView {
         self.conclude_switchover(decision);
         match decision {
             Decision::SuspicionRaised { evidence, .. } => {
-                self.verdict = Verdict::Suspect;
-                self.evidence = Some(*evidence);
+                self.primary_status.verdict = Verdict::Suspect;
+                self.primary_status.evidence = Some(*evidence);
             }
             Decision::VerdictChanged { to, evidence, .. } => {
-                self.verdict = *to;
-                self.evidence = *evidence;
+                self.primary_status.verdict = *to;
+                self.primary_status.evidence = *evidence;
             }
             Decision::LeaseGranted { to, ask, until, .. } => {
-                self.promise =
+                self.voting.promise =
                     Some(Promise { holder: *to, term: ask.term, number: ask.number, until: *until });
-                self.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
-                self.promise_longest = self.promise_longest.max(ask.duration);
+                self.voting.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
+                self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
             Decision::FreezePromised { term, candidate, nonce } => {
                 // A receiver that was seen long ago may have exited, and its upstream may have been rebuilt. The report of its
                 // exit may still be on its way.
-                let seen_before = self.now.nanos_since(self.answered_at);
+                let seen_before = self.now.nanos_since(self.instance.answered_at);
                 let streams =
                     self.sender().is_some() && seen_before <= 2 * self.settings.heartbeat_interval.0;
                 // A freeze for another candidate may have just stopped the receiver.
-                let under_way = self.freeze.as_ref().is_some_and(|f| f.outcome.is_none());
-                let before = self.streamed_until_frozen.filter(|_| under_way);
-                self.streamed_until_frozen = if streams { Some(self.now) } else { before };
-                self.term_frozen = self.term_frozen.max(*term);
-                let outcome = self.freeze.take().and_then(|f| f.outcome);
-                self.freeze = Some(Freeze { term: *term, candidate: *candidate, nonce: *nonce, outcome });
+                let under_way = self.voting.freeze.as_ref().is_some_and(|f| f.outcome.is_none());
+                let before = self.data.streamed_until_frozen.filter(|_| under_way);
+                self.data.streamed_until_frozen = if streams { Some(self.now) } else { before };
+                self.voting.term_frozen = self.voting.term_frozen.max(*term);
+                let outcome = self.voting.freeze.take().and_then(|f| f.outcome);
+                self.voting.freeze =
+                    Some(Freeze { term: *term, candidate: *candidate, nonce: *nonce, outcome });
                 // If the standby is already frozen for a lower term, its position is unchanged, but it is checked again.
-                if let Some(f) = &mut self.freeze {
+                if let Some(f) = &mut self.voting.freeze {
                     f.outcome = None;
                 }
             }
             // E2: the WAL receiver runs again, so the frozen position no longer counts.
             Decision::CatchUpOrdered { .. } => {
-                self.attached = None;
-                if let Some(f) = self.freeze.as_mut() {
+                self.data.attached = None;
+                if let Some(f) = self.voting.freeze.as_mut() {
                     f.outcome = None;
                 }
             }
             Decision::VoteGranted { candidate, ask, until, .. } => {
-                self.voted = Some(Vote { candidate: *candidate, ask: **ask });
-                self.promise =
+                self.voting.voted = Some(Vote { candidate: *candidate, ask: **ask });
+                self.voting.promise =
                     Some(Promise { holder: *candidate, term: ask.term, number: ask.number, until: *until });
-                self.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
-                self.promise_longest = self.promise_longest.max(ask.duration);
+                self.voting.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
+                self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
-            Decision::PauseAgreed(pause) => self.paused = Some(*pause),
-            Decision::PauseConfirmed { pause, .. } => self.pause_confirmed = Some(*pause),
+            Decision::PauseAgreed(pause) => self.pauses.paused = Some(*pause),
+            Decision::PauseConfirmed { pause, .. } => self.pauses.pause_confirmed = Some(*pause),
             Decision::PauseEnded(pause) => {
-                self.resumed = self.resumed.max(Some(*pause));
-                if self.paused.is_some_and(|p| p <= *pause) {
-                    self.paused = None;
+                self.pauses.resumed = self.pauses.resumed.max(Some(*pause));
+                if self.pauses.paused.is_some_and(|p| p <= *pause) {
+                    self.pauses.paused = None;
                 }
                 self.forget_planned(|planned| planned <= *pause);
             }
             Decision::PausePlanned(planned) => {
-                self.planned_pause = Some(Arc::clone(planned));
-                self.planned_at = self.now;
+                self.pauses.planned_pause = Some(Arc::clone(planned));
+                self.pauses.planned_at = self.now;
             }
             // By the time this member's own pause is abandoned, another member's pause may be planned.
             Decision::PauseOver(pause) | Decision::PauseNotAgreed { pause, .. } => {
@@ -447,81 +452,84 @@ impl MemberView {
             Decision::RosterAdopted(roster) => self.adopt_roster(roster, None),
             Decision::MembersAdopted(listed) => self.adopt_roster(&listed.roster, Some(listed)),
             Decision::RosterAccepted { roster, .. } => {
-                self.roster_agreed = Some(roster.clone());
-                self.listed_agreed = None;
+                self.membership.roster_agreed = Some(roster.clone());
+                self.membership.listed_agreed = None;
             }
             Decision::MembersAccepted { listed, .. } => {
-                self.roster_agreed = Some(listed.roster.clone());
-                self.listed_agreed = Some(Arc::clone(listed));
+                self.membership.roster_agreed = Some(listed.roster.clone());
+                self.membership.listed_agreed = Some(Arc::clone(listed));
             }
             Decision::CandidacyClosed { term, nonce } => {
                 self.close_candidacy(self.settings.me, *term, *nonce);
             }
             Decision::RollbackDetected { .. } => {
-                self.forgetful = true;
+                self.membership.forgetful = true;
                 // M7: its data may have been restored with the log, and written to since. Its position does not show that.
-                self.strayed |= self.revision >= 6 && self.is_writable();
+                self.data.strayed |= self.revision >= 6 && self.is_writable();
             }
             // A member that wins with its own vote alone records an extension of its previous tenure's lease after that win.
-            Decision::LeaseExtended { term, until } if self.revision < 5 || self.tenure == Some(*term) => {
-                self.lease = Some(Lease { term: *term, until: *until });
+            Decision::LeaseExtended { term, until }
+                if self.revision < 5 || self.leadership.tenure == Some(*term) =>
+            {
+                self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::FenceOrdered { why, .. } => {
                 self.local.started_since_fence = false;
                 let cut_off = matches!(why, FenceReason::LeaseExpired | FenceReason::GuardDecided);
                 if cut_off && self.revision >= 5 {
-                    self.cut_off_at = Some(self.now);
+                    self.leadership.cut_off_at = Some(self.now);
                 }
                 let another = self.announced().is_some_and(|a| a.primary != self.me());
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
-                if *why == FenceReason::NoLease && (self.lineage.is_none() || another) {
-                    self.strayed = true;
+                if *why == FenceReason::NoLease && (self.data.lineage.is_none() || another) {
+                    self.data.strayed = true;
                 }
             }
             Decision::LeaseReleased { term, last_number } => {
                 self.release(self.settings.me, *term, *last_number);
-                if self.tenure == Some(*term) && !planted(Plant::TenureOutlivesRelease) {
-                    self.tenure = None;
-                    self.lease = None;
+                if self.leadership.tenure == Some(*term) && !planted(Plant::TenureOutlivesRelease) {
+                    self.leadership.tenure = None;
+                    self.leadership.lease = None;
                 }
             }
             Decision::ElectionWon { term, until, .. } => {
-                self.tenure = Some(*term);
-                self.lease = Some(Lease { term: *term, until: *until });
+                self.leadership.tenure = Some(*term);
+                self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-                self.promotion_ordered = Some(*term)
+                self.leadership.promotion_ordered = Some(*term)
             }
             Decision::PrimaryAnnounced(a) => {
-                self.lineage = Some(a.lineage);
-                self.strayed = false;
-                self.foreign_history = None;
-                self.freeze = None;
+                self.data.lineage = Some(a.lineage);
+                self.data.strayed = false;
+                self.data.foreign_history = None;
+                self.voting.freeze = None;
                 self.learn(a);
             }
             Decision::AnnouncementAdopted(a) => self.learn(a),
             Decision::FollowOrdered { term, .. } => {
-                self.attached = Some(*term);
+                self.data.attached = Some(*term);
                 // Attaching to a winner of the promised term or a later one ends a freeze promise (E2).
-                if self.freeze.as_ref().is_some_and(|f| f.term <= *term) {
-                    self.freeze = None;
+                if self.voting.freeze.as_ref().is_some_and(|f| f.term <= *term) {
+                    self.voting.freeze = None;
                 }
             }
             Decision::LineageConfirmed(lineage) => {
-                self.lineage = Some(*lineage);
-                self.strayed = false;
-                self.promotion_ordered = None;
-                self.promotion_failed_at = None;
+                self.data.lineage = Some(*lineage);
+                self.data.strayed = false;
+                self.leadership.promotion_ordered = None;
+                self.leadership.promotion_failed_at = None;
             }
             Decision::RoleFailed { role, quarantined, .. } => {
-                self.quarantined |= *quarantined;
-                let count = self.role_failures.map_or(0, |f| f.count).saturating_add(1);
-                self.role_failures = Some(RoleFailures { role: *role, count, last_at: self.now });
+                self.health.quarantined |= *quarantined;
+                let count = self.health.role_failures.map_or(0, |f| f.count).saturating_add(1);
+                self.health.role_failures = Some(RoleFailures { role: *role, count, last_at: self.now });
                 if *role == crate::events::Actor::Voter.number() {
                     // L4: a restarted voter may have lost a grant.
-                    self.silent_until = self.silent_until.max(self.now.plus_nanos(self.promise_longest.0));
+                    self.voting.silent_until =
+                        self.voting.silent_until.max(self.now.plus_nanos(self.voting.promise_longest.0));
                 }
             }
             _ => {}
@@ -529,8 +537,8 @@ impl MemberView {
     }
 
     fn forget_planned(&mut self, over: impl Fn(PauseId) -> bool) {
-        if self.planned_pause.as_ref().is_some_and(|planned| over(planned.pause)) {
-            self.planned_pause = None;
+        if self.pauses.planned_pause.as_ref().is_some_and(|planned| over(planned.pause)) {
+            self.pauses.planned_pause = None;
         }
     }
 
@@ -539,53 +547,56 @@ impl MemberView {
         // Roster 1 comes with the first primary, and no member had voted before that.
         let newly_mine = roster.incarnations.get(me).copied().flatten() == Some(self.process.incarnation)
             && roster.number > 1
-            && self.roster.incarnations.get(me) != roster.incarnations.get(me);
-        self.roster = roster.clone();
-        self.kept_edition = None;
+            && self.membership.roster.incarnations.get(me) != roster.incarnations.get(me);
+        self.membership.roster = roster.clone();
+        self.membership.kept_edition = None;
         self.adopt_members(listed);
         if newly_mine {
-            self.forgetful = false;
+            self.membership.forgetful = false;
             // M1: the member votes only above the others' highest voted term, and only after the longest promise has expired.
             let floor = roster.vote_floor.get(me).copied().unwrap_or(Term(0));
-            self.term_frozen = self.term_frozen.max(floor);
+            self.voting.term_frozen = self.voting.term_frozen.max(floor);
             // A forgotten vote may still be counted for as long as a candidacy lasts.
-            let longest =
-                self.promise_longest.max(self.settings.lease_duration).max(self.settings.freeze_timeout);
-            self.silence_owed = self.silence_owed.max(longest);
-            self.silent_until = self.silent_until.max(self.now.plus_nanos(longest.0));
+            let longest = self
+                .voting
+                .promise_longest
+                .max(self.settings.lease_duration)
+                .max(self.settings.freeze_timeout);
+            self.membership.silence_owed = self.membership.silence_owed.max(longest);
+            self.voting.silent_until = self.voting.silent_until.max(self.now.plus_nanos(longest.0));
         }
     }
 
     fn learn(&mut self, winner: &Announcement) {
         // A log that was rolled back during its own win may report that win twice.
-        if self.history.iter().any(|a| a.term == winner.term) {
+        if self.winners.history.iter().any(|a| a.term == winner.term) {
             return;
         }
         let before = self.announced().copied();
-        self.history.push(*winner);
-        self.history.sort_by_key(|a| a.term);
+        self.winners.history.push(*winner);
+        self.winners.history.sort_by_key(|a| a.term);
         let newest = self.announced() == Some(winner);
-        if self.history.len() > HISTORY_MAX {
-            self.history.remove(self.least_worth());
+        if self.winners.history.len() > HISTORY_MAX {
+            self.winners.history.remove(self.least_worth());
         }
         if newest {
-            self.unserved = None;
-            self.verdict = Verdict::Unknown;
-            self.evidence = None;
-            self.promotion_failed_at = None;
+            self.instance.unserved = None;
+            self.primary_status.verdict = Verdict::Unknown;
+            self.primary_status.evidence = None;
+            self.leadership.promotion_failed_at = None;
             self.keep_successor(before, winner);
             // A pause applies to one primary in one term, and a quorum has since moved to a later term.
-            if self.paused.is_some_and(|p| p.term < winner.term) {
-                self.paused = None;
+            if self.pauses.paused.is_some_and(|p| p.term < winner.term) {
+                self.pauses.paused = None;
             }
             // M5: a primary that is re-elected requests the remainder of the pause.
             self.forget_planned(|planned| planned.term < winner.term && planned.primary != winner.primary);
             if winner.primary != self.me()
-                && self.tenure.is_some_and(|t| t < winner.term)
+                && self.leadership.tenure.is_some_and(|t| t < winner.term)
                 && !self.is_writable()
             {
-                self.tenure = None;
-                self.lease = None;
+                self.leadership.tenure = None;
+                self.leadership.lease = None;
             }
             // The winner's term may be above that of a promise. The promise's holder cannot renew it (L3), but it stays valid
             // until it expires.
@@ -596,9 +607,9 @@ impl MemberView {
     /// predecessor's timeline history, because the history is needed only to find the forks (E3). The newest winner is always
     /// kept.
     fn least_worth(&self) -> usize {
-        let pairs = self.history.iter().zip(self.history.iter().skip(1));
+        let pairs = self.winners.history.iter().zip(self.winners.history.iter().skip(1));
         let repeats = |(before, next): (&Announcement, &Announcement)| before.lineage == next.lineage;
-        let older = self.history.len().saturating_sub(1);
+        let older = self.winners.history.len().saturating_sub(1);
         pairs.take(older.saturating_sub(1)).position(repeats).map_or(0, |at| at + 1)
     }
 

@@ -51,16 +51,17 @@ impl MemberView {
                 self.old_primary_heartbeat().map(|h| h.electable)
             && wal_end.bytes_since(own) > tolerated
         {
-            self.primary_lsn = self.primary_lsn.max(Some((self.announced_term(), wal_end)));
+            self.primary_status.primary_lsn =
+                self.primary_status.primary_lsn.max(Some((self.announced_term(), wal_end)));
         }
-        let down = self.local.runs == Some(false) || self.tenure.is_none() && !self.settled();
+        let down = self.local.runs == Some(false) || self.leadership.tenure.is_none() && !self.settled();
         if !down || self.revision < 6 || self.primary() != Some(self.me()) {
-            self.outage = None;
+            self.instance.outage = None;
             return;
         }
         let begun = Outage { since: self.now, ..Outage::default() };
-        let outage = self.outage.get_or_insert(begun);
-        if self.paused.is_some() {
+        let outage = self.instance.outage.get_or_insert(begun);
+        if self.pauses.paused.is_some() {
             outage.since = self.now;
         }
         let observation = match event {
@@ -88,19 +89,21 @@ impl MemberView {
 
     /// Returns where the WAL of this member ends, while it is the old primary and its PostgreSQL is expected back.
     pub fn returning_wal_end(&self) -> Option<Lsn> {
-        let (outage, winner) = self.outage.zip(self.announced())?;
+        let (outage, winner) = self.instance.outage.zip(self.announced())?;
         let waited = self.now.nanos_since(outage.since);
         let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
         // Cleanly stopped data is intact until a start fails. systemd does not start a unit that the operator stopped.
-        let stopped = outage.stopped_at.is_some() && (self.unit.is_some() || !outage.start_ordered);
-        let intact = self.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unshown();
+        let stopped = outage.stopped_at.is_some() && (self.instance.unit.is_some() || !outage.start_ordered);
+        let intact = self.data.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unshown();
         let expected = waited < RESTART_WAIT.0 || recovers || stopped;
         if !expected || !intact || !self.registered() || self.is_writable() {
             return None;
         }
         match outage.wal {
             Wal::EndsAt(end) => Some(end),
-            Wal::Unread => self.primary_lsn.filter(|(term, _)| *term == winner.term).map(|(_, lsn)| lsn),
+            Wal::Unread => {
+                self.primary_status.primary_lsn.filter(|(term, _)| *term == winner.term).map(|(_, lsn)| lsn)
+            }
             Wal::Gone => None,
         }
     }
@@ -148,7 +151,7 @@ impl MemberView {
 
     /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.
     pub fn stopped_though_needed(&self) -> Option<BootNanos> {
-        let stopped_at = self.outage?.stopped_at.filter(|_| self.settings.automatic)?;
+        let stopped_at = self.instance.outage?.stopped_at.filter(|_| self.settings.automatic)?;
         let end = self.returning_wal_end()?;
         // A standby that has not streamed since the last promotion is still on an earlier timeline.
         let gap = |h: &Heartbeat| Some(is_far_ahead(end, standby_lsn(h, h.postgres?.timeline?)?));
@@ -161,9 +164,10 @@ impl MemberView {
     /// E7: returns a standby that is not elected automatically, and whose WAL would bring this member within `failover.lag_max`.
     pub fn source_within_lag_max(&self) -> Option<(MemberId, Lsn)> {
         let may_run = self.settings.automatic && self.settings.priority > 0;
-        let (limit, (_, primary)) = self.settings.lag_bytes_max.zip(self.primary_lsn).filter(|_| may_run)?;
+        let (limit, (_, primary)) =
+            self.settings.lag_bytes_max.zip(self.primary_status.primary_lsn).filter(|_| may_run)?;
         let timeline =
-            self.lineage.filter(|own| self.announced().is_some_and(|a| a.lineage == *own))?.timeline;
+            self.data.lineage.filter(|own| self.announced().is_some_and(|a| a.lineage == *own))?.timeline;
         self.settings.others().find_map(|member| {
             let passive =
                 |h: &&Heartbeat| matches!(h.electable, Err(Unelectable::PriorityZero | Unelectable::Manual));

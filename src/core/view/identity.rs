@@ -12,7 +12,7 @@ impl MemberView {
     /// Returns the identity of the locally answering PostgreSQL instance, if it was not verified to be the instance that would
     /// be fenced.
     pub fn stranger(&self) -> Option<&PostgresIdentity> {
-        self.stranger.as_ref().filter(|_| !planted(Plant::StrangerLeads))
+        self.instance.stranger.as_ref().filter(|_| !planted(Plant::StrangerLeads))
     }
 
     /// I2: returns whether the local instance is unidentified. The member then does not act as the primary, run for election,
@@ -28,7 +28,7 @@ impl MemberView {
 
     /// I2: an empty scan proves nothing about a PostgreSQL instance that no scan can find.
     pub fn sees_its_postgres(&self) -> bool {
-        let hidden = matches!(self.stranger, Some(PostgresIdentity::OutOfSight { .. }));
+        let hidden = matches!(self.instance.stranger, Some(PostgresIdentity::OutOfSight { .. }));
         !hidden || planted(Plant::EmptyScanTellsAll)
     }
 
@@ -53,22 +53,22 @@ impl MemberView {
     pub(super) fn identify(&mut self, observation: &Observation) {
         match observation {
             Observation::PostgresIdentified { identity, .. } => {
-                let before = self.stranger.take();
-                self.stranger = Some(identity.clone()).filter(|i| *i != PostgresIdentity::Own);
-                if before.is_some() && self.stranger.is_none() {
-                    self.shown_at = self.now;
+                let before = self.instance.stranger.take();
+                self.instance.stranger = Some(identity.clone()).filter(|i| *i != PostgresIdentity::Own);
+                if before.is_some() && self.instance.stranger.is_none() {
+                    self.instance.shown_at = self.now;
                 }
             }
             // The postmaster that could not be inspected has exited. That says nothing about the next postmaster.
             Observation::PostmasterGone { .. }
-                if matches!(self.stranger, Some(PostgresIdentity::Unknown { .. })) =>
+                if matches!(self.instance.stranger, Some(PostgresIdentity::Unknown { .. })) =>
             {
-                self.stranger = None;
+                self.instance.stranger = None;
             }
             // The actor stops a visible unidentified instance in the directory where it runs, and checks whether any instance
             // still answers.
             Observation::FenceCompleted(outcome) if self.is_complete(outcome) => {
-                self.stranger = None;
+                self.instance.stranger = None;
             }
             _ => {}
         }

@@ -37,7 +37,7 @@ impl MemberView {
 
     /// Returns the local standby's position when it last answered this process, even if it is no longer running.
     pub fn last_position(&self) -> Option<Position> {
-        let answer = self.last_answer.filter(|_| !self.diverged() && !self.is_unshown())?;
+        let answer = self.instance.last_answer.filter(|_| !self.diverged() && !self.is_unshown())?;
         Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: answer.lsn()? })
     }
 
@@ -46,7 +46,7 @@ impl MemberView {
     /// do not wait for one that was stopped long ago, or whose promotion has just failed.
     pub fn position_told(&self) -> Option<Position> {
         let rough = self.rough_position().max(self.written_position());
-        let lately = self.now.nanos_since(self.answered_at) <= self.settings.lease_duration.0;
+        let lately = self.now.nanos_since(self.instance.answered_at) <= self.settings.lease_duration.0;
         let starts = self.local.runs == Some(true) || lately;
         if self.settled() || !starts || self.promotion_failed_lately() {
             return rough;
@@ -58,22 +58,22 @@ impl MemberView {
     /// received is on its disk. This excludes an instance that has been down for longer than the other members wait. It also
     /// excludes a primary that died while they could reach it, because they then elect immediately.
     fn written_position(&self) -> Option<Position> {
-        let lineage = self.lineage.filter(|_| self.tenure.is_none())?;
+        let lineage = self.data.lineage.filter(|_| self.leadership.tenure.is_none())?;
         let was = self.announced().filter(|a| a.primary == self.me());
         // The last reported position is a heartbeat old.
-        let said = self.primary_lsn.filter(|(term, _)| was.is_some_and(|a| a.term == *term));
-        let lsn = said.map(|(_, lsn)| lsn).max(self.left_at)?;
+        let said = self.primary_status.primary_lsn.filter(|(term, _)| was.is_some_and(|a| a.term == *term));
+        let lsn = said.map(|(_, lsn)| lsn).max(self.data.left_at)?;
         let lately = |at: BootNanos| self.now.nanos_since(at) <= self.settings.lease_duration.0;
         let starts = self.local.runs == Some(true)
-            || self.cut_off_at.is_some_and(lately)
-            || self.left_at.is_some() && lately(self.started_at);
+            || self.leadership.cut_off_at.is_some_and(lately)
+            || self.data.left_at.is_some() && lately(self.started_at);
         let counts = starts && !self.settled() && !self.diverged() && !self.promotion_failed_lately();
         counts.then_some(Position { lineage, lsn })
     }
 
     /// Returns the frozen position for a term, if it was observed and counts (E2, E4).
     pub fn frozen_position(&self, term: Term) -> Option<Position> {
-        let freeze = self.freeze.as_ref().filter(|f| f.term >= term)?;
+        let freeze = self.voting.freeze.as_ref().filter(|f| f.term >= term)?;
         if planted(Plant::PreVotePositionCounts) {
             return self.rough_position();
         }
@@ -89,18 +89,18 @@ impl MemberView {
 
     /// Returns the observed position at which the current freeze stopped the standby (E2).
     pub fn frozen_at(&self) -> Option<Frozen> {
-        self.freeze.as_ref()?.outcome.as_ref()?.frozen()
+        self.voting.freeze.as_ref()?.outcome.as_ref()?.frozen()
     }
 
     /// E3: returns the timeline history of local data that was seen on a timeline. PostgreSQL may have switched to a winner's
     /// timeline before the daemon confirmed it. But a timeline number identifies a history only for data that came from that
     /// winner, because another member may have been promoted to the same number and never announced.
     fn lineage_on(&self, seen: Option<Timeline>) -> Option<Lineage> {
-        let mine = self.lineage?;
+        let mine = self.data.lineage?;
         let Some(timeline) = seen.filter(|t| *t > mine.timeline) else { return Some(mine) };
         let by_number = planted(Plant::TimelineNumberTrusted) || planted(Plant::DivergedFollows);
-        let anybody = by_number.then_some(&self.history).into_iter().flatten();
-        let attached = self.history.iter().find(|a| Some(a.term) == self.attached);
+        let anybody = by_number.then_some(&self.winners.history).into_iter().flatten();
+        let attached = self.winners.history.iter().find(|a| Some(a.term) == self.data.attached);
         let mut sources = attached.into_iter().chain(self.sent_by()).chain(anybody);
         sources.find_map(|w| self.line_under(w.lineage, timeline)).filter(|l| l.opened > mine.opened)
     }
@@ -108,7 +108,7 @@ impl MemberView {
     /// Returns the lineage with this timeline number among `tip` and its ancestors.
     fn line_under(&self, tip: Lineage, timeline: Timeline) -> Option<Lineage> {
         let mut line = tip;
-        for winner in self.history.iter().rev() {
+        for winner in self.winners.history.iter().rev() {
             if line.timeline <= timeline {
                 break;
             }
@@ -130,9 +130,9 @@ impl MemberView {
     /// just completed. After a freeze the receiver has exited, and later that sender may hold another member's data (E3).
     fn sent_by(&self) -> Option<&Announcement> {
         let lately = |at: BootNanos| self.now.nanos_since(at) <= 2 * self.settings.freeze_timeout.0;
-        let until_frozen = self.just_frozen && self.streamed_until_frozen.is_some_and(lately);
+        let until_frozen = self.data.just_frozen && self.data.streamed_until_frozen.is_some_and(lately);
         let sender = self.sender().or(self.local.sender.filter(|_| until_frozen))?;
-        self.history.iter().rev().find(|a| a.primary == sender)
+        self.winners.history.iter().rev().find(|a| a.primary == sender)
     }
 
     /// Returns whether the local instance streams on this winner's timeline and the streamed WAL is known to be the winner's
@@ -149,18 +149,19 @@ impl MemberView {
     /// history was known.
     fn first_winner(&self) -> Option<&Announcement> {
         let begins = |a: &&Announcement| a.forked.is_none_or(|(parent, _)| parent.opened == Term(0));
-        self.history.first().filter(begins).filter(|a| a.lineage.opened == a.term)
+        self.winners.history.first().filter(begins).filter(|a| a.lineage.opened == a.term)
     }
 
     /// Returns whether some winners are known, but not all of those that opened an ancestor of the newest timeline. A member
     /// that was away learns of the newest winner first (E3). Winners that continued an existing timeline may be missing.
     pub fn misses_winners(&self) -> bool {
-        let Some(newest) = self.history.last().filter(|_| self.history.len() < HISTORY_MAX) else {
+        let Some(newest) = self.winners.history.last().filter(|_| self.winners.history.len() < HISTORY_MAX)
+        else {
             return false;
         };
         let mut line = newest.lineage;
         while line.opened > Term(0) {
-            let opened = self.history.iter().find(|a| a.lineage == line && a.term == line.opened);
+            let opened = self.winners.history.iter().find(|a| a.lineage == line && a.term == line.opened);
             let Some(winner) = opened else { return true };
             match winner.forked {
                 // A parent that was opened in the winner's own term stands for an unknown parent.
@@ -192,7 +193,7 @@ impl MemberView {
 
     /// E3: returns whether the standby was seen on a timeline that no winner announced.
     fn on_unknown_timeline(&self) -> bool {
-        if self.lineage.is_none() {
+        if self.data.lineage.is_none() {
             return false;
         }
         let frozen = self.frozen_at().and_then(|f| f.timeline);
@@ -217,40 +218,43 @@ impl MemberView {
         };
         let left = self.left_history()
             || self.has_other_data()
-            || self.lineage.zip(self.announced()).is_some_and(beside);
+            || self.data.lineage.zip(self.announced()).is_some_and(beside);
         // Afterwards, only streaming directly from the winner identifies the timeline history.
         let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
-        left && direct && self.tenure.is_none() && !planted(Plant::RejoinForgotten)
+        left && direct && self.leadership.tenure.is_none() && !planted(Plant::RejoinForgotten)
     }
 
     pub(super) fn see_history(&mut self, check: &HistoryCheck) {
         match check {
-            HistoryCheck::Foreign { why } => self.foreign_history = Some(why.clone()),
-            HistoryCheck::Replaced if self.foreign_history.is_some() => self.forget_line(),
+            HistoryCheck::Foreign { why } => self.data.foreign_history = Some(why.clone()),
+            HistoryCheck::Replaced if self.data.foreign_history.is_some() => self.forget_line(),
             HistoryCheck::Replaced | HistoryCheck::Matches { .. } => {}
         }
     }
 
     /// R3: the data was replaced, so its timeline history is learned again, as with a new log.
     pub(super) fn forget_line(&mut self) {
-        (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
-        self.foreign_history = None;
+        (self.data.lineage, self.data.strayed, self.leadership.promotion_ordered) = (None, false, None);
+        self.data.foreign_history = None;
     }
 
     /// Returns whether the data is known to have diverged from the announced history, whatever its timeline number.
     pub fn left_history(&self) -> bool {
         // A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the
         // history since (E9).
-        let opened = |term| self.lineage.is_some_and(|line| line.opened == term);
-        let announced =
-            |term| opened(term) || self.history.iter().any(|a| a.term == term && a.primary == self.me());
-        let ordered = self.promotion_ordered.filter(|term| self.tenure != Some(*term));
-        self.strayed || self.foreign_history.is_some() || ordered.is_some_and(|term| !announced(term))
+        let opened = |term| self.data.lineage.is_some_and(|line| line.opened == term);
+        let announced = |term| {
+            opened(term) || self.winners.history.iter().any(|a| a.term == term && a.primary == self.me())
+        };
+        let ordered = self.leadership.promotion_ordered.filter(|term| self.leadership.tenure != Some(*term));
+        self.data.strayed
+            || self.data.foreign_history.is_some()
+            || ordered.is_some_and(|term| !announced(term))
     }
 
     /// Returns how many bytes this member is behind the primary's last reported position.
     pub fn behind_bytes(&self) -> Option<u64> {
-        let (term, heard) = self.primary_lsn?;
+        let (term, heard) = self.primary_status.primary_lsn?;
         if term != self.announced_term() {
             return None;
         }
@@ -275,7 +279,7 @@ impl MemberView {
             return Some(0);
         }
         let mut line = newest.lineage;
-        for winner in self.history.iter().rev() {
+        for winner in self.winners.history.iter().rev() {
             if winner.lineage != line {
                 continue;
             }

@@ -31,23 +31,23 @@ impl MemberView {
         // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
         // read its history file announced position 0.
         let begins_elsewhere = |winner: &Announcement| {
-            Some(winner.lineage) == self.lineage
+            Some(winner.lineage) == self.data.lineage
                 && winner.forked.is_some_and(|(_, at)| at != Lsn(0) && at != found.timeline_begin)
         };
-        if self.lineage.map(|line| line.timeline) != Some(found.timeline)
-            || self.history.iter().any(begins_elsewhere)
+        if self.data.lineage.map(|line| line.timeline) != Some(found.timeline)
+            || self.winners.history.iter().any(begins_elsewhere)
         {
             return Some(Protection::UnelectedTimeline(found.timeline));
         }
         // A server that is started without `standby.signal` writes on its old timeline.
         let (_, last_commit) = found.commit_times?;
-        let elected = !self.strayed && self.elected_until.is_some_and(|until| last_commit <= until);
+        let elected = !self.data.strayed && self.data.elected_until.is_some_and(|until| last_commit <= until);
         (!elected).then_some(Protection::UnelectedCommits)
     }
 
     /// R5: returns the losses that the operator has not acknowledged.
     pub fn open_losses(&self) -> impl Iterator<Item = &LostCommits> {
-        self.losses.iter().filter(|loss| loss.is_open())
+        self.winners.losses.iter().filter(|loss| loss.is_open())
     }
 
     /// Folds a record before the rest of the view does.
@@ -58,13 +58,13 @@ impl MemberView {
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
             Event::Decided(Decision::ElectionWon { .. }) => {
-                self.elected_until = Some(later(record.wall, self.settings.lease_duration));
+                self.data.elected_until = Some(later(record.wall, self.settings.lease_duration));
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
             Event::Decided(Decision::LeaseReleased { term, .. }) => {
-                let observed = self.lease.is_some_and(|lease| lease.until > self.started_at);
-                if self.tenure == Some(*term) && observed {
-                    self.elected_until = Some(record.wall);
+                let observed = self.leadership.lease.is_some_and(|lease| lease.until > self.started_at);
+                if self.leadership.tenure == Some(*term) && observed {
+                    self.data.elected_until = Some(record.wall);
                 }
             }
             Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
@@ -92,13 +92,13 @@ impl MemberView {
     fn extend_elected(&mut self, now: WallNanos) {
         let streams = || {
             self.answer().is_some_and(|answer| answer.streaming)
-                && self.lineage == self.announced().map(|winner| winner.lineage)
+                && self.data.lineage == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_stands() || self.hands_off() {
-            self.elected_until = Some(later(now, self.settings.lease_duration));
+            self.data.elected_until = Some(later(now, self.settings.lease_duration));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            self.elected_until = Some(later(now, unseen));
+            self.data.elected_until = Some(later(now, unseen));
         }
     }
 
@@ -106,7 +106,7 @@ impl MemberView {
     fn estimate_loss(&mut self, winner: &Announcement) {
         let replaced = self.announced().filter(|old| old.term < winner.term && old.primary != winner.primary);
         let (Some(old), Some((parent, fork)), Some((term, reported))) =
-            (replaced, winner.forked, self.primary_lsn)
+            (replaced, winner.forked, self.primary_status.primary_lsn)
         else {
             return;
         };
@@ -129,7 +129,7 @@ impl MemberView {
         if usize::from(new.member.0) >= self.settings.members.len() {
             return;
         }
-        match self.losses.iter_mut().find(|known| known.is_same(&new)) {
+        match self.winners.losses.iter_mut().find(|known| known.is_same(&new)) {
             Some(known) if new.count.quality() > known.count.quality() => *known = new,
             Some(known) if new.count == known.count => {
                 known.acknowledged |= new.acknowledged;
@@ -137,12 +137,12 @@ impl MemberView {
                 known.term = known.term.min(new.term);
             }
             Some(_) => {}
-            None => self.losses.push(new),
+            None => self.winners.losses.push(new),
         }
         // A full list drops its oldest closed entry.
-        self.losses.sort_by_key(|loss| (loss.is_open(), loss.term, loss.fork, loss.member));
-        if self.losses.len() > LOSSES_MAX {
-            self.losses.remove(0);
+        self.winners.losses.sort_by_key(|loss| (loss.is_open(), loss.term, loss.fork, loss.member));
+        if self.winners.losses.len() > LOSSES_MAX {
+            self.winners.losses.remove(0);
         }
     }
 }

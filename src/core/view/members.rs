@@ -15,7 +15,7 @@ impl MemberView {
 
     /// Like [`Self::voters_before`], but always as in the list in force, regardless of planted bugs.
     pub fn listed_before(&self) -> &[MemberId] {
-        self.listed.as_ref().map_or(&[], |listed| &listed.list.voters_before)
+        self.membership.listed.as_ref().map_or(&[], |listed| &listed.list.voters_before)
     }
 
     /// Returns whether a member's vote counts, in either list.
@@ -54,14 +54,14 @@ impl MemberView {
     /// Returns the edition of the list that follows the one in force, including a list that settles it. A member with another
     /// list in force computes another edition, because each list came with its own roster number.
     pub(in crate::core) fn next_edition(&self) -> u32 {
-        let now = self.listed.as_ref().map_or(0, |listed| listed.list.edition);
-        now.max(self.roster.number).saturating_add(1)
+        let now = self.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
+        now.max(self.membership.roster.number).saturating_add(1)
     }
 
     /// Returns the list to request from the primary so that `members` become the members. `configured` is the digest of the
     /// members that the configuration names.
     pub fn wish_for(&self, members: Vec<ListedMember>, configured: [u8; 32]) -> MemberList {
-        let now = self.listed.as_ref().map(|listed| &listed.list);
+        let now = self.membership.listed.as_ref().map(|listed| &listed.list);
         MemberList {
             edition: now.map_or(1, |list| list.edition.saturating_add(1)),
             origin: now.map_or(configured, |list| list.origin),
@@ -74,7 +74,8 @@ impl MemberView {
     /// Returns the list that this member has accepted as the successor of the one in force. Its proposer may or may not have
     /// committed it (M9).
     pub fn pending_list(&self) -> Option<&MemberList> {
-        self.listed_agreed
+        self.membership
+            .listed_agreed
             .as_ref()
             .map(|agreed| &agreed.list)
             .filter(|list| list.edition == self.next_edition())
@@ -88,14 +89,15 @@ impl MemberView {
 
     /// Returns whether a member was removed from the cluster.
     pub fn has_left(&self, member: MemberId) -> bool {
-        let listed = self.listed.as_ref().and_then(|listed| listed.list.members.get(usize::from(member.0)));
+        let listed =
+            self.membership.listed.as_ref().and_then(|listed| listed.list.members.get(usize::from(member.0)));
         listed.is_some_and(|m| m.removed)
     }
 
     /// Returns whether a member's current log is registered. Until then the member has no vote, whatever the list says. An
     /// unreachable member is assumed to still have its previous log.
     pub fn has_joined(&self, member: MemberId) -> bool {
-        let registered = self.roster.incarnations.get(usize::from(member.0)).copied().flatten();
+        let registered = self.membership.roster.incarnations.get(usize::from(member.0)).copied().flatten();
         let has = match member == self.me() {
             true => Some(self.process.incarnation),
             false => self.heartbeat(member).map(|heartbeat| heartbeat.incarnation),
@@ -105,12 +107,16 @@ impl MemberView {
 
     /// Returns whether a member was added, and has not joined yet.
     pub fn is_awaited(&self, member: MemberId) -> bool {
-        self.listed.is_some() && self.roster.number > 0 && !self.has_joined(member) && !self.has_left(member)
+        self.membership.listed.is_some()
+            && self.membership.roster.number > 0
+            && !self.has_joined(member)
+            && !self.has_left(member)
     }
 
     /// Returns whether the list in this member's file is newer than its log: the log was lost or rolled back (M10).
     pub fn is_older_than(&self, file: &MemberList) -> bool {
-        self.roster.number == 0 || file.voters_before.is_empty() && file.edition >= self.next_edition()
+        self.membership.roster.number == 0
+            || file.voters_before.is_empty() && file.edition >= self.next_edition()
     }
 
     /// M10: returns whether a roster from `sender` may replace the list in this member's file. An older list may come from a log that
@@ -120,26 +126,28 @@ impl MemberView {
             let protected = h.lease_left.is_some() || h.paused.is_some_and(|pause| pause.primary == sender);
             protected && h.able != Err(Refusal::NotRegistered)
         });
-        self.kept_edition.is_none_or(|kept| edition >= kept) || leads || planted(Plant::OlderListAdopted)
+        self.membership.kept_edition.is_none_or(|kept| edition >= kept)
+            || leads
+            || planted(Plant::OlderListAdopted)
     }
 
     /// A member that lost its log, alone or together with all others, still uses the members that were in force. The first
     /// roster comes with those members.
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
-        self.kept_edition =
+        self.membership.kept_edition =
             Some(list.edition).filter(|_| self.revision >= 6 && list.voters_before.is_empty());
-        if self.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
+        if self.membership.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
             self.adopt_members(Some(&Arc::new(ListedRoster {
-                roster: self.roster.clone(),
+                roster: self.membership.roster.clone(),
                 list: list.clone(),
             })));
         }
     }
 
     pub(super) fn adopt_members(&mut self, listed: Option<&Arc<ListedRoster>>) {
-        match (listed, self.listed.take()) {
+        match (listed, self.membership.listed.take()) {
             (Some(listed), _) => {
-                self.listed = Some(Arc::clone(listed));
+                self.membership.listed = Some(Arc::clone(listed));
                 self.keep_members();
             }
             // The change was lost with its proposer, and the other members continued without it.
@@ -152,7 +160,7 @@ impl MemberView {
 
     /// M6: the list in force applies, whatever the configuration says now.
     pub(super) fn keep_members(&mut self) {
-        if let Some(listed) = &self.listed {
+        if let Some(listed) = &self.membership.listed {
             listed.list.put_into(&mut self.settings);
         }
     }

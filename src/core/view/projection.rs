@@ -12,23 +12,33 @@ impl Hash for MemberView {
         self.process.hash(state);
         self.started_at.hash(state);
         self.unflushed().hash(state);
-        (self.log_stalled, self.quarantined, self.forgetful, self.revision).hash(state);
-        (&self.roster, &self.roster_agreed, self.silence_owed).hash(state);
-        self.history.hash(state);
-        self.verdict.hash(state);
-        (&self.voted, &self.freeze, self.term_frozen).hash(state);
-        (self.promised_boot, self.duplicate).hash(state);
-        (&self.promise, self.released, self.promise_longest, self.silent_until).hash(state);
-        (&self.paused, &self.pause_confirmed, &self.resumed).hash(state);
-        (&self.lineage, self.attached, self.strayed || self.foreign_history.is_some()).hash(state);
-        (&self.promotion_ordered, &self.promotion_failed_at).hash(state);
-        (&self.tenure, &self.lease).hash(state);
-        (&self.local, &self.last_answer, self.streamed_until_frozen.is_some()).hash(state);
+        (self.health.log_stalled, self.health.quarantined, self.membership.forgetful, self.revision)
+            .hash(state);
+        (&self.membership.roster, &self.membership.roster_agreed, self.membership.silence_owed).hash(state);
+        self.winners.history.hash(state);
+        self.primary_status.verdict.hash(state);
+        (&self.voting.voted, &self.voting.freeze, self.voting.term_frozen).hash(state);
+        (self.voting.promised_boot, self.health.duplicate).hash(state);
+        (&self.voting.promise, self.voting.released, self.voting.promise_longest, self.voting.silent_until)
+            .hash(state);
+        (&self.pauses.paused, &self.pauses.pause_confirmed, &self.pauses.resumed).hash(state);
+        (&self.data.lineage, self.data.attached, self.data.strayed || self.data.foreign_history.is_some())
+            .hash(state);
+        (&self.leadership.promotion_ordered, &self.leadership.promotion_failed_at).hash(state);
+        (&self.leadership.tenure, &self.leadership.lease).hash(state);
+        (&self.local, &self.instance.last_answer, self.data.streamed_until_frozen.is_some()).hash(state);
         self.own_unserved().hash(state);
-        (&self.unit, self.cut_off_at, self.left_at, self.returning_wal_end()).hash(state);
+        (&self.instance.unit, self.leadership.cut_off_at, self.data.left_at, self.returning_wal_end())
+            .hash(state);
         self.peers.hash(state);
-        (&self.stranger, &self.giving_over, &self.not_given_over, &self.planned_pause).hash(state);
-        (&self.listed, &self.listed_agreed, self.kept_edition).hash(state);
+        (
+            &self.instance.stranger,
+            &self.leadership.giving_over,
+            &self.leadership.not_given_over,
+            &self.pauses.planned_pause,
+        )
+            .hash(state);
+        (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition).hash(state);
         self.adoption.hash(state);
     }
 }
@@ -49,7 +59,7 @@ impl MemberView {
     /// Returns which of these records are not flushed yet: a binding grant, a winner, and this member's own announcement.
     pub fn unflushed(&self) -> (bool, bool, bool) {
         let not = |at| at > self.flushed;
-        (not(self.bound_at), not(self.winner_at), not(self.announced_at))
+        (not(self.voting.bound_at), not(self.winners.winner_at), not(self.winners.announced_at))
     }
 
     /// Adds the view to the shape. The view must have a history, because heartbeats carry more relevant information before the
@@ -57,55 +67,71 @@ impl MemberView {
     pub fn project(&self, s: &mut Shape<'_>) {
         s.put("process", self.process);
         s.put("unflushed", self.unflushed());
-        s.put("ability", (self.log_stalled, self.quarantined, self.forgetful));
-        s.put("roster", (&self.roster, &self.roster_agreed, self.silence_owed));
-        s.put("listed", (&self.listed, &self.listed_agreed, self.kept_edition));
-        s.put("history", &self.history);
+        s.put("ability", (self.health.log_stalled, self.health.quarantined, self.membership.forgetful));
+        s.put(
+            "roster",
+            (&self.membership.roster, &self.membership.roster_agreed, self.membership.silence_owed),
+        );
+        s.put(
+            "listed",
+            (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition),
+        );
+        s.put("history", &self.winners.history);
         s.put("adoption", self.adoption);
-        s.put("verdict", self.verdict);
-        s.put("voted", self.voted.map(|v| (v.candidate, request(&v.ask))));
-        s.put("term_frozen", self.term_frozen);
-        if let Some(f) = &self.freeze {
+        s.put("verdict", self.primary_status.verdict);
+        s.put("voted", self.voting.voted.map(|v| (v.candidate, request(&v.ask))));
+        s.put("term_frozen", self.voting.term_frozen);
+        if let Some(f) = &self.voting.freeze {
             let outcome = f.outcome.as_ref().map(|o| {
                 let seen = !matches!(o, FreezeOutcome::NotObserved { .. });
                 (seen, o.frozen().map(|f| (f.lsn, f.settled, f.timeline, f.system_id)))
             });
             s.put("freeze", (f.term, outcome));
         }
-        if let Some(p) = &self.promise {
+        if let Some(p) = &self.voting.promise {
             // The end of a candidacy clears the promise that came with its vote, but not a later promise.
-            let of_vote = self.voted.is_some_and(|v| v.ask.number == p.number);
+            let of_vote = self.voting.voted.is_some_and(|v| v.ask.number == p.number);
             s.put("promise", (p.holder, p.term, of_vote, self.may_be_clone(p.holder)));
         }
-        s.maybe("promise_until", self.promise.map(|p| p.until));
-        s.put("released", self.released);
-        s.put("promise_longest", self.promise_longest);
-        s.instant("silent_until", self.silent_until);
-        s.put("paused", (&self.paused, &self.pause_confirmed, &self.resumed));
-        s.put("planned_pause", self.planned_pause.as_ref().map(|p| (p.pause, p.until > p.since)));
-        s.put("giving_over", self.giving_over.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)));
-        s.put("lineage", (&self.lineage, self.attached, self.strayed || self.foreign_history.is_some()));
-        s.put("promotion_ordered", self.promotion_ordered);
+        s.maybe("promise_until", self.voting.promise.map(|p| p.until));
+        s.put("released", self.voting.released);
+        s.put("promise_longest", self.voting.promise_longest);
+        s.instant("silent_until", self.voting.silent_until);
+        s.put("paused", (&self.pauses.paused, &self.pauses.pause_confirmed, &self.pauses.resumed));
+        s.put("planned_pause", self.pauses.planned_pause.as_ref().map(|p| (p.pause, p.until > p.since)));
+        s.put(
+            "giving_over",
+            self.leadership.giving_over.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)),
+        );
+        s.put(
+            "lineage",
+            (
+                &self.data.lineage,
+                self.data.attached,
+                self.data.strayed || self.data.foreign_history.is_some(),
+            ),
+        );
+        s.put("promotion_ordered", self.leadership.promotion_ordered);
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
-        s.maybe("promotion_failed_at", self.promotion_failed_at.map(|at| at.plus_nanos(pause)));
-        s.put("tenure", self.tenure);
-        s.put("lease", self.lease.map(|l| l.term));
-        s.maybe("lease_until", self.lease.map(|l| l.until));
+        s.maybe("promotion_failed_at", self.leadership.promotion_failed_at.map(|at| at.plus_nanos(pause)));
+        s.put("tenure", self.leadership.tenure);
+        s.put("lease", self.leadership.lease.map(|l| l.term));
+        s.maybe("lease_until", self.leadership.lease.map(|l| l.until));
         let l = &self.local;
         let signs = matches!(l.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_)));
         s.put("local", (l.runs, l.sealed, l.report.is_some(), signs, l.started_since_fence));
         s.put("answer", (l.answer, l.receiver_ran_in, l.last_started, l.sender));
         // The age of an answer matters only after several heartbeats, and no heartbeat interval elapses in the model.
-        s.put("last_answer", self.last_answer);
+        s.put("last_answer", self.instance.last_answer);
         let evidence = 2 * self.settings.freeze_timeout.0 + 1;
-        s.maybe("last_answer", self.streamed_until_frozen.map(|at| at.plus_nanos(evidence)));
+        s.maybe("last_answer", self.data.streamed_until_frozen.map(|at| at.plus_nanos(evidence)));
         s.put("unserved", self.own_unserved().map(|u| (u.service, u.allowed)));
         s.maybe("unserved", self.own_unserved().map(|u| u.ends()));
-        s.put("stranger", &self.stranger);
+        s.put("stranger", &self.instance.stranger);
         let waited = self.settings.lease_duration.0 + 1;
-        s.maybe("cut_off", self.cut_off_at.map(|at| at.plus_nanos(waited)));
-        s.put("left", (&self.unit, self.left_at));
-        s.maybe("left", self.left_at.map(|_| self.started_at.plus_nanos(waited)));
+        s.maybe("cut_off", self.leadership.cut_off_at.map(|at| at.plus_nanos(waited)));
+        s.put("left", (&self.instance.unit, self.data.left_at));
+        s.maybe("left", self.data.left_at.map(|_| self.started_at.plus_nanos(waited)));
         for p in &self.peers {
             self.project_peer(p, s);
         }
@@ -116,7 +142,7 @@ impl MemberView {
         let verdict = p.verdict.filter(|v| v.0 >= self.announced_term());
         s.put("peer_verdict", (p.connected, verdict.map(|(term, v)| (term, v.is_down()))));
         let h = p.heartbeat.as_ref();
-        let above = h.map(|h| h.term_seen).filter(|t| *t > self.term_seen().max(self.released));
+        let above = h.map(|h| h.term_seen).filter(|t| *t > self.term_seen().max(self.voting.released));
         s.put("peer_term", above);
         s.put("peer", h.map(|h| (h.incarnation, h.postgres.is_some_and(|p| p.alive))));
         // The WAL of a model is too short for E14, so only the position of a member that has just reconnected matters.
@@ -127,7 +153,7 @@ impl MemberView {
             s.instant("peer_returned", until);
         }
         // Only a primary checks which members could take over from it, and which hold its pause.
-        let h = h.filter(|_| self.tenure.is_some());
+        let h = h.filter(|_| self.leadership.tenure.is_some());
         let streams = h.and_then(|h| h.postgres).map(|p| p.streaming);
         s.put("peer_offers", (streams, h.map(|h| (h.electable.is_ok(), h.able.is_ok(), h.paused))));
     }

@@ -35,13 +35,14 @@ impl Unserved {
 
 impl MemberView {
     pub(super) fn see_service(&mut self, service: Service, allowed: Nanos) {
-        let since = self.unserved.map_or(self.now, |u| u.since);
+        let since = self.instance.unserved.map_or(self.now, |u| u.since);
         let has_started = |u: &Unserved| u.service.starts_up() && !service.starts_up();
-        let started = self.unserved.and_then(|u| match has_started(&u) {
+        let started = self.instance.unserved.and_then(|u| match has_started(&u) {
             true => Some((self.now, u.allowed)),
             false => u.started,
         });
-        self.unserved = (service != Service::Given).then_some(Unserved { since, service, allowed, started });
+        self.instance.unserved =
+            (service != Service::Given).then_some(Unserved { since, service, allowed, started });
     }
 
     /// Records the sign of life that another member's primary gave instead of an answer. This is only for display, because only
@@ -51,14 +52,14 @@ impl MemberView {
             ProbeReport::Alive(
                 sign @ (SignOfLife::StartingUp | SignOfLife::ShuttingDown | SignOfLife::ServerError(_)),
             ) => self.see_service(Service::Refused(sign), self.settings.sign_of_life_max),
-            ProbeReport::Answered(_) | ProbeReport::Alive(_) => self.unserved = None,
+            ProbeReport::Answered(_) | ProbeReport::Alive(_) => self.instance.unserved = None,
             ProbeReport::Failed(_) => {}
         }
     }
 
     /// Returns the unserved state that decisions depend on, which is that of this member's own primary.
     pub(super) fn own_unserved(&self) -> Option<Unserved> {
-        self.unserved.filter(|_| self.tenure.is_some())
+        self.instance.unserved.filter(|_| self.leadership.tenure.is_some())
     }
 
     /// Returns whether the last record is the first to show that this member's PostgreSQL, the primary, does not serve.
@@ -79,7 +80,7 @@ impl MemberView {
     /// be replaced.
     pub fn fails_to_serve(&self) -> bool {
         self.own_unserved().is_some_and(|u| self.now >= u.ends())
-            && self.tenure.is_some_and(|term| term == self.announced_term())
+            && self.leadership.tenure.is_some_and(|term| term == self.announced_term())
             && self.can_be_replaced()
             && !planted(Plant::AliveIsServing)
     }
@@ -90,7 +91,9 @@ impl MemberView {
     pub fn can_be_replaced(&self) -> bool {
         let stands = |m| self.heard_in_term(m).is_some_and(|h| h.electable.is_ok());
         // The other members' last heartbeats may be from before the pause.
-        self.paused.is_none() && self.settings.others().any(stands) && self.is_quorum(|m| self.is_able(m))
+        self.pauses.paused.is_none()
+            && self.settings.others().any(stands)
+            && self.is_quorum(|m| self.is_able(m))
     }
 
     /// Returns how many voters could vote now, as far as this member knows.

@@ -32,7 +32,7 @@ impl MemberView {
             .filter(|m| self.votes(*m))
             .filter(|m| {
                 if *m == self.me() {
-                    return self.verdict.is_down();
+                    return self.primary_status.verdict.is_down();
                 }
                 self.peer(*m).is_some_and(|p| {
                     p.connected
@@ -52,7 +52,7 @@ impl MemberView {
     /// Returns whether no log is registered because there has never been a primary. A member that knows a winner but not its
     /// roster has missed that roster, and then treats no log as registered.
     pub fn before_rosters(&self) -> bool {
-        self.roster.number == 0 && self.history.is_empty()
+        self.membership.roster.number == 0 && self.winners.history.is_empty()
     }
 
     /// S8, E10: a log without a roster may be new or may have replaced a lost log, and the two cannot be distinguished. So the
@@ -62,7 +62,7 @@ impl MemberView {
     ///
     /// This is called only [before](Self::before_rosters) there are rosters.
     pub fn nobody_remembers(&self) -> Result<(), Refusal> {
-        if self.forgetful {
+        if self.membership.forgetful {
             return Err(Refusal::NotRegistered);
         }
         for member in self.settings.others().filter(|m| !self.has_left(*m)) {
@@ -79,7 +79,7 @@ impl MemberView {
 
     /// Returns whether this member knows of no primary, and its log is not known to have been lost or rolled back.
     pub fn knows_no_primary(&self) -> bool {
-        self.announced().is_none() && self.tenure.is_none() && !self.forgetful
+        self.announced().is_none() && self.leadership.tenure.is_none() && !self.membership.forgetful
     }
 
     /// L9: returns whether all members report that there has not been a primary in any term. An empty log may have replaced a
@@ -95,9 +95,9 @@ impl MemberView {
         if planted(Plant::ForgetfulVotes) {
             return true;
         }
-        !self.forgetful
+        !self.membership.forgetful
             && (self.before_rosters()
-                || self.roster.incarnations.get(usize::from(self.me().0)).copied().flatten()
+                || self.membership.roster.incarnations.get(usize::from(self.me().0)).copied().flatten()
                     == Some(self.process.incarnation))
     }
 
@@ -105,17 +105,17 @@ impl MemberView {
     pub fn peer_registered(&self, member: MemberId, process: &ProcessIdentity) -> bool {
         planted(Plant::ForgetfulVotes)
             || self.before_rosters()
-            || self.roster.incarnations.get(usize::from(member.0)).copied().flatten()
+            || self.membership.roster.incarnations.get(usize::from(member.0)).copied().flatten()
                 == Some(process.incarnation)
     }
 
     /// Returns the remaining time of the silence after a restart (L4).
     pub fn silence_left(&self) -> Nanos {
-        Nanos(self.silent_until.nanos_since(self.now))
+        Nanos(self.voting.silent_until.nanos_since(self.now))
     }
 
     pub fn standing_promise(&self) -> Option<&Promise> {
-        self.promise.as_ref().filter(|p| self.now < p.until)
+        self.voting.promise.as_ref().filter(|p| self.now < p.until)
     }
 
     /// Returns whether this member could vote, apart from its verdict and its promises.
@@ -130,9 +130,9 @@ impl MemberView {
         let reasons = [
             (!self.votes(self.me()), Refusal::NoVoter),
             (!self.registered(), Refusal::NotRegistered),
-            (self.log_stalled, Refusal::LogStalled),
-            (self.quarantined, Refusal::Quarantined),
-            (self.paused.is_some() && !planted(Plant::VotesWhilePaused), Refusal::Paused),
+            (self.health.log_stalled, Refusal::LogStalled),
+            (self.health.quarantined, Refusal::Quarantined),
+            (self.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused), Refusal::Paused),
             (unshown.is_some(), Refusal::PostgresNotShown { member: unshown.unwrap_or_default() }),
             (silent, Refusal::SilentAfterRestart { left: self.silence_left() }),
         ];
@@ -151,7 +151,7 @@ impl MemberView {
         if let Some(why) = self.adoption_obstacle() {
             return Err(why);
         }
-        if self.tenure.is_some() {
+        if self.leadership.tenure.is_some() {
             return Err(Unelectable::Primary);
         }
         if !self.registered() {
@@ -161,7 +161,7 @@ impl MemberView {
         if self.system_id().is_some_and(|id| id != answer.system_id) {
             return Err(Unelectable::OtherSystem);
         }
-        if self.lineage.is_none() && self.foreign_history.is_none() {
+        if self.data.lineage.is_none() && self.data.foreign_history.is_none() {
             return Err(Unelectable::LineageUnknown);
         }
         if self.diverged() {
@@ -179,13 +179,13 @@ impl MemberView {
         if self.is_unguarded() {
             return Err(Unelectable::Unguarded);
         }
-        if self.paused.is_some() && !planted(Plant::VotesWhilePaused) {
+        if self.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused) {
             return Err(Unelectable::Paused);
         }
-        if self.log_stalled {
+        if self.health.log_stalled {
             return Err(Unelectable::LogStalled);
         }
-        if self.quarantined {
+        if self.health.quarantined {
             return Err(Unelectable::Quarantined);
         }
         if let Some(behind_bytes) = self.behind_bytes()
@@ -206,11 +206,11 @@ impl MemberView {
     /// L6: no member is promoted before a guard is armed for it. A guard that is restarted is back within a heartbeat.
     pub fn is_unguarded(&self) -> bool {
         let patience = self.settings.heartbeat_interval.0;
-        self.unguarded_since.is_some_and(|since| self.now.nanos_since(since) >= patience)
+        self.health.unguarded_since.is_some_and(|since| self.now.nanos_since(since) >= patience)
     }
 
     pub(super) fn promotion_failed_lately(&self) -> bool {
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
-        self.promotion_failed_at.is_some_and(|at| self.now.nanos_since(at) < pause)
+        self.leadership.promotion_failed_at.is_some_and(|at| self.now.nanos_since(at) < pause)
     }
 }

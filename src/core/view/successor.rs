@@ -45,12 +45,12 @@ impl MemberView {
     fn give_over(&mut self, switchover: &Switchover) {
         let Switchover { term, to, length_max } = *switchover;
         let until = self.after(length_max);
-        self.giving_over =
+        self.leadership.giving_over =
             Some(GivingOver { term, to, begun: self.now, until, given_up: None, stop: Stop::NotYet });
     }
 
     fn go_on(&mut self, over: Term, why: &WentOn) {
-        if let Some(g) = self.giving_over.as_mut().filter(|g| g.term == over) {
+        if let Some(g) = self.leadership.giving_over.as_mut().filter(|g| g.term == over) {
             g.given_up = Some(why.clone());
         }
     }
@@ -59,24 +59,25 @@ impl MemberView {
     /// was already ordered to stop.
     pub(super) fn restart_switchover(&mut self, same_boot: bool) {
         let leads = self.primary() == Some(self.me());
-        self.giving_over =
-            self.giving_over.take().filter(|g| same_boot && (!leads || g.stop != Stop::NotYet));
-        if let Some(g) = &mut self.giving_over {
+        self.leadership.giving_over =
+            self.leadership.giving_over.take().filter(|g| same_boot && (!leads || g.stop != Stop::NotYet));
+        if let Some(g) = &mut self.leadership.giving_over {
             g.stop = Stop::OrderedBefore;
         }
-        self.not_given_over = None;
+        self.leadership.not_given_over = None;
     }
 
     /// The primary's last message may have been lost with the connection or the process. If the switchover continues, the
     /// primary announces it again.
     pub(super) fn meet_anew(&mut self, member: MemberId) {
-        self.giving_over = self.giving_over.take().filter(|_| self.primary() != Some(member));
+        self.leadership.giving_over =
+            self.leadership.giving_over.take().filter(|_| self.primary() != Some(member));
     }
 
     /// Returns the switchover that this member began as the primary, if it is still in progress.
     pub(in crate::core) fn gives_over(&self) -> Option<Switchover> {
         let leads = self.primary() == Some(self.me()) && self.successor().is_some();
-        let g = self.giving_over.as_ref().filter(|_| leads)?;
+        let g = self.leadership.giving_over.as_ref().filter(|_| leads)?;
         Some(Switchover { term: g.term, to: g.to, length_max: Nanos(g.until.nanos_since(self.now)) })
     }
 
@@ -84,8 +85,8 @@ impl MemberView {
     /// continues.
     pub(super) fn keep_successor(&mut self, before: Option<Announcement>, winner: &Announcement) {
         let same = before.is_some_and(|b| b.primary == winner.primary && b.lineage == winner.lineage);
-        self.giving_over = self.giving_over.take().filter(|_| same);
-        if let Some(g) = &mut self.giving_over {
+        self.leadership.giving_over = self.leadership.giving_over.take().filter(|_| same);
+        if let Some(g) = &mut self.leadership.giving_over {
             g.term = winner.term;
         }
     }
@@ -93,7 +94,7 @@ impl MemberView {
     pub(super) fn see_switchover(&mut self, observation: &Observation) {
         if let Observation::SwitchoverFailed(SwitchoverFailure::Hangs { .. }) = observation {
             // WAL that the primary could not send may exist only on its disk (E5).
-            self.cut_off_at = Some(self.now);
+            self.leadership.cut_off_at = Some(self.now);
         }
         let Observation::MessageReceived { from, message, .. } = observation else { return };
         match message {
@@ -111,7 +112,7 @@ impl MemberView {
     }
 
     fn refuse_switchover(&mut self, why: &NoSwitchover) {
-        self.not_given_over = Some(NotGivenOver { at: self.now, why: *why });
+        self.leadership.not_given_over = Some(NotGivenOver { at: self.now, why: *why });
     }
 
     pub(super) fn conclude_switchover(&mut self, decision: &Decision) {
@@ -119,7 +120,7 @@ impl MemberView {
             Decision::SwitchoverOrdered { switchover, .. } => self.give_over(switchover),
             Decision::SwitchoverConfirmed(switchover) => {
                 self.give_over(switchover);
-                if let Some(g) = &mut self.giving_over {
+                if let Some(g) = &mut self.leadership.giving_over {
                     g.stop = Stop::Ordered;
                 }
             }
@@ -131,7 +132,7 @@ impl MemberView {
 
     /// G4: returns the successor that the newest primary named, until another member is the primary.
     pub fn successor(&self) -> Option<MemberId> {
-        let g = self.giving_over.as_ref()?;
+        let g = self.leadership.giving_over.as_ref()?;
         (g.given_up.is_none() && g.term == self.announced_term() && self.now < g.until).then_some(g.to)
     }
 
@@ -141,7 +142,7 @@ impl MemberView {
     /// # Errors
     /// Returns the reason why a switchover is not possible now, as far as this member knows.
     pub fn successor_for(&self, named: Option<MemberId>) -> Result<MemberId, NoSwitchover> {
-        if self.paused.is_some() {
+        if self.pauses.paused.is_some() {
             return Err(NoSwitchover::Paused);
         }
         if let Some(to) = self.successor() {

@@ -29,7 +29,7 @@ impl Voter {
                 ask: Box::new(ask.ask),
                 position: ask.position,
                 own,
-                verdict: self.view.verdict,
+                verdict: self.view.primary_status.verdict,
                 loss_bytes,
                 until: self.promised_until(&ask.ask),
             })),
@@ -49,7 +49,7 @@ impl Voter {
     /// E6: decides on a vote request.
     fn ballot(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
-        if l.voted.is_some_and(|v| v.candidate == from && v.ask == ask.ask) {
+        if l.voting.voted.is_some_and(|v| v.candidate == from && v.ask == ask.ask) {
             return self.ballot_again(from, ask);
         }
         let adoption = ask.kind == CandidacyKind::FirstAdoption || ask.kind.is_by_name();
@@ -87,7 +87,7 @@ impl Voter {
     fn ends_pause(&self, candidate: MemberId, kind: CandidacyKind) -> bool {
         let alone = planted(Plant::NamedWhilePaused);
         let itself = matches!(kind, CandidacyKind::Incumbent | CandidacyKind::NewHistory)
-            && self.view.paused.is_some_and(|p| p.primary == candidate);
+            && self.view.pauses.paused.is_some_and(|p| p.primary == candidate);
         kind == CandidacyKind::OperatorVouched || alone && kind.is_by_name() || itself
     }
 
@@ -103,7 +103,7 @@ impl Voter {
         if let Err(why) = l.ability_but(|why| !stops(why)) {
             return Ballot::Refuse(why);
         }
-        if l.promise.is_some_and(|p| p.holder == from && p.term == ask.ask.term)
+        if l.voting.promise.is_some_and(|p| p.holder == from && p.term == ask.ask.term)
             || planted(Plant::RepeatedVoteTakesPromise)
         {
             let told_again = !planted(Plant::RepeatedVoteForgetsLoss);
@@ -119,8 +119,8 @@ impl Voter {
     fn ballot_for_named(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
         let other = l.primary().is_some_and(|p| p != from);
-        if other && !l.verdict.is_down() {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.verdict));
+        if other && !l.primary_status.verdict.is_down() {
+            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
         }
         if let Err(why) = l.no_unled_writer_but(from) {
             return Ballot::Refuse(why);
@@ -135,9 +135,9 @@ impl Voter {
     /// E9: for the holder of the promise, "verdict down" and "frozen" are waived.
     fn ballot_for_incumbent(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
         let l = &self.view;
-        let holder = l.promise.is_some_and(|p| p.holder == from) || from == l.me();
-        if l.primary() != Some(from) || !(holder || l.verdict == Verdict::Reachable) {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.verdict));
+        let holder = l.voting.promise.is_some_and(|p| p.holder == from) || from == l.me();
+        if l.primary() != Some(from) || !(holder || l.primary_status.verdict == Verdict::Reachable) {
+            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
         }
         match self.newest_lineage() {
             Some(known) if ask.position.is_none_or(|p| p.lineage < known) => {
@@ -153,8 +153,8 @@ impl Voter {
         if l.is_being_removed(from) {
             return Ballot::Refuse(Refusal::CandidateBeingRemoved);
         }
-        if !l.verdict.is_down() && !planted(Plant::VotesWhileSeeing) {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.verdict));
+        if !l.primary_status.verdict.is_down() && !planted(Plant::VotesWhileSeeing) {
+            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
         if let Some(known) = self.newest_lineage().filter(|known| position.lineage < *known)
@@ -178,7 +178,7 @@ impl Voter {
         if let Some(why) = self.goes_on_streaming(from) {
             return Ballot::Refuse(why);
         }
-        match l.freeze.as_ref().filter(|f| f.term == ask.ask.term) {
+        match l.voting.freeze.as_ref().filter(|f| f.term == ask.ask.term) {
             None => Ballot::Freeze,
             // This process has not ordered the freeze since the daemon restarted, or since it began to stream missing WAL
             // (E7). The next freeze ends that streaming.

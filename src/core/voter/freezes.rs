@@ -33,13 +33,13 @@ impl Voter {
         // A non-voter has made no promise, not even to itself, although it may have won. A freeze would end its promotion, and
         // no other member would learn of that promotion (E8).
         let leads = without_vote && l.lease_stands();
-        if let Some(lease) = l.lease.filter(|_| leads) {
+        if let Some(lease) = l.leadership.lease.filter(|_| leads) {
             return Some(Refusal::PromiseStands { holder: l.me(), left: left(lease.until, l.now) });
         }
         // A voter that sees the primary has a veto (E1).
         self.refuses_term(candidate, term, roster_number, of_votes).or_else(|| {
-            let sees = !self.view.verdict.is_down() && !planted(Plant::VotesWhileSeeing);
-            let sees = sees.then_some(Refusal::SeesPrimary(self.view.verdict));
+            let sees = !self.view.primary_status.verdict.is_down() && !planted(Plant::VotesWhileSeeing);
+            let sees = sees.then_some(Refusal::SeesPrimary(self.view.primary_status.verdict));
             sees.or_else(|| self.goes_on_streaming(candidate))
         })
     }
@@ -95,12 +95,14 @@ impl Voter {
     pub(super) fn freeze_again(&self, out: &mut Vec<Event>) {
         let l = &self.view;
         let rests = self.freezing || self.catching_up || l.has_left(l.me());
-        let Some(freeze) = l.freeze.as_ref().filter(|_| !rests) else { return };
-        let Some(answer) = l.answer().filter(|a| a.in_recovery && l.tenure.is_none()) else { return };
+        let Some(freeze) = l.voting.freeze.as_ref().filter(|_| !rests) else { return };
+        let Some(answer) = l.answer().filter(|a| a.in_recovery && l.leadership.tenure.is_none()) else {
+            return;
+        };
         // The standby may attach to a winner of that term or a later one, and it is attached to one because the operator set
         // it up again.
         let follows = |a: &&crate::events::Announcement| a.term >= freeze.term && a.primary != l.me();
-        let winner = l.announced().filter(|a| !l.verdict.is_down() && follows(a));
+        let winner = l.announced().filter(|a| !l.primary_status.verdict.is_down() && follows(a));
         if winner.is_some_and(|w| !answer.receiver || l.sender() == Some(w.primary)) {
             return;
         }
@@ -122,7 +124,7 @@ impl Voter {
 
     /// A freeze was observed. Reports it to the candidate, and answers the vote request that waited for it.
     pub(super) fn after_freeze(&self, term: Term, out: &mut Vec<Event>) {
-        let Some(freeze) = self.view.freeze.as_ref().filter(|f| f.term == term) else { return };
+        let Some(freeze) = self.view.voting.freeze.as_ref().filter(|f| f.term == term) else { return };
         if freeze.candidate != self.view.me() {
             out.push(match &freeze.outcome {
                 Some(FreezeOutcome::NotObserved { .. }) => Event::Decided(Decision::FreezeRefused {

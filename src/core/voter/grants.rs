@@ -49,11 +49,11 @@ impl Voter {
         if planted(Plant::FirstGrantUnflushed) {
             return false;
         }
-        ask.duration > self.view.promise_longest
-            || self.view.promised_boot.is_some_and(|boot| boot != ask.process.boot_id)
-            || self.view.bound_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
-            || self.view.winner_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
-            || !self.view.promise.is_some_and(|p| p.holder == from && p.term == ask.term)
+        ask.duration > self.view.voting.promise_longest
+            || self.view.voting.promised_boot.is_some_and(|boot| boot != ask.process.boot_id)
+            || self.view.voting.bound_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
+            || self.view.winners.winner_at > self.view.flushed && !planted(Plant::RenewalOvertakesFirst)
+            || !self.view.voting.promise.is_some_and(|p| p.holder == from && p.term == ask.term)
     }
 
     /// L3: the reasons against a grant, in the order in which they are reported.
@@ -68,14 +68,14 @@ impl Voter {
         if !l.heard_from(from) {
             return Some(Refusal::NotHeardYet);
         }
-        if ask.roster_number != l.roster.number {
-            return Some(Refusal::OtherConfiguration { own: l.roster.number });
+        if ask.roster_number != l.membership.roster.number {
+            return Some(Refusal::OtherConfiguration { own: l.membership.roster.number });
         }
-        if ask.term <= l.released && !planted(Plant::TenureOutlivesRelease) {
-            return Some(Refusal::Released(l.released));
+        if ask.term <= l.voting.released && !planted(Plant::TenureOutlivesRelease) {
+            return Some(Refusal::Released(l.voting.released));
         }
         // Only a vote counts, not a term that was merely seen, because a failed candidacy must not end a healthy lease.
-        if let Some(v) = l.voted.filter(|v| v.ask.term > ask.term && v.candidate != from)
+        if let Some(v) = l.voting.voted.filter(|v| v.ask.term > ask.term && v.candidate != from)
             && !planted(Plant::GrantsAfterVote)
         {
             return Some(Refusal::VotedInTerm { term: v.ask.term, candidate: v.candidate });
@@ -83,7 +83,7 @@ impl Voter {
         if let Some(term) = self.overtaken(from, ask) {
             return Some(Refusal::Overtaken { term });
         }
-        if let Some(a) = l.history.iter().find(|a| a.term >= ask.term && a.primary != from)
+        if let Some(a) = l.winners.history.iter().find(|a| a.term >= ask.term && a.primary != from)
             && !planted(Plant::GrantsAgainstWinner)
         {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
@@ -91,7 +91,7 @@ impl Voter {
         // L5: a voter that keeps a primary writing must know which history that primary writes, even after a crash, because it
         // must not vote for a candidate that lacks that history. A request in a term that another member won was refused
         // above.
-        if announced && !l.history.iter().any(|a| a.term == ask.term) {
+        if announced && !l.winners.history.iter().any(|a| a.term == ask.term) {
             return Some(Refusal::WinnerUnknown);
         }
         let other_boot = l.is_promised_to_other_boot(from, ask.process.boot_id);
@@ -100,15 +100,19 @@ impl Voter {
         {
             return Some(Refusal::PromiseStands { holder: p.holder, left: left(p.until, l.now) });
         }
-        let promised_to_it = l.promise.is_some_and(|p| p.holder == from);
+        let promised_to_it = l.voting.promise.is_some_and(|p| p.holder == from);
         if l.silence_left().0 > 0 && !promised_to_it {
             return Some(Refusal::SilentAfterRestart { left: l.silence_left() });
         }
-        if l.log_stalled && self.is_first(from, ask) {
+        if l.health.log_stalled && self.is_first(from, ask) {
             return Some(Refusal::LogStalled);
         }
         let about_it = l.announced().is_some_and(|a| a.primary == from && a.term == ask.term);
-        if about_it && l.paused.is_none() && l.verdict.is_down() && l.quorum_holds_down() {
+        if about_it
+            && l.pauses.paused.is_none()
+            && l.primary_status.verdict.is_down()
+            && l.quorum_holds_down()
+        {
             let holders = u8::try_from(l.holders_of_down().len()).unwrap_or(u8::MAX);
             return Some(Refusal::QuorumHoldsDown { holders });
         }
@@ -123,7 +127,7 @@ impl Voter {
         // A new log restarts the numbering of its requests.
         let of_its_log =
             |v: &Vote| v.candidate == from && v.ask.process.incarnation == ask.process.incarnation;
-        let voted = l.voted.filter(of_its_log).map(|v| (v.ask.term, v.ask.number));
+        let voted = l.voting.voted.filter(of_its_log).map(|v| (v.ask.term, v.ask.number));
         let promised = l.standing_promise().filter(|p| p.holder == from).map(|p| (p.term, p.number));
         let later = |(term, number): &(Term, u64)| *term > ask.term && *number > ask.number;
         let heeds = !planted(Plant::LateRequestGranted);
@@ -147,22 +151,23 @@ impl Voter {
         if !l.heard_from(candidate) {
             return Some(Refusal::NotHeardYet);
         }
-        if roster_number != l.roster.number {
-            return Some(Refusal::OtherConfiguration { own: l.roster.number });
+        if roster_number != l.membership.roster.number {
+            return Some(Refusal::OtherConfiguration { own: l.membership.roster.number });
         }
         let any_term = planted(Plant::VotesInOldTerm);
         let twice = planted(Plant::VotesTwice);
-        if let Some(v) = l.voted.filter(|v| v.ask.term >= term && !any_term && !(twice && v.ask.term == term))
+        if let Some(v) =
+            l.voting.voted.filter(|v| v.ask.term >= term && !any_term && !(twice && v.ask.term == term))
         {
             return Some(Refusal::VotedInTerm { term: v.ask.term, candidate: v.candidate });
         }
-        if l.term_frozen > term && !any_term {
-            return Some(Refusal::FrozenForTerm(l.term_frozen));
+        if l.voting.term_frozen > term && !any_term {
+            return Some(Refusal::FrozenForTerm(l.voting.term_frozen));
         }
-        if term <= l.released {
-            return Some(Refusal::Released(l.released));
+        if term <= l.voting.released {
+            return Some(Refusal::Released(l.voting.released));
         }
-        if let Some(a) = l.history.iter().find(|a| a.term >= term) {
+        if let Some(a) = l.winners.history.iter().find(|a| a.term >= term) {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
         }
         // L3: the candidate has since run in a higher term, and this member is bound to it in that term.

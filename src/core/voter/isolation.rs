@@ -27,7 +27,7 @@ impl Isolation {
     /// Returns the state after `record`, which `view` already contains.
     pub(super) fn after(before: Option<Self>, view: &MemberView, record: &Record) -> Option<Self> {
         // A role that failed may have missed a connection.
-        if view.revision < 6 || view.role_failures.is_some() {
+        if view.revision < 6 || view.health.role_failures.is_some() {
             return None;
         }
         let begun = Self {

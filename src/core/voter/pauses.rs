@@ -15,15 +15,16 @@ impl Voter {
             pause.primary == from && l.primary() == Some(from) && l.announced_term() == pause.term;
         // A primary that is not a voter does not count toward the quorum, but its own pause must outlive its daemon.
         let mine = from == l.me();
-        let able = (mine || l.votes(l.me())) && l.registered() && !l.log_stalled;
-        let voted_on = l.voted.is_some_and(|v| v.ask.term > pause.term && v.candidate != from);
+        let able = (mine || l.votes(l.me())) && l.registered() && !l.health.log_stalled;
+        let voted_on = l.voting.voted.is_some_and(|v| v.ask.term > pause.term && v.candidate != from);
         let promised_on = l.standing_promise().is_some_and(|p| p.holder != from);
         // A delayed request may arrive after the event that would have ended the pause.
-        let down = l.verdict == Verdict::ConfirmedDown && l.paused != Some(pause);
+        let down = l.primary_status.verdict == Verdict::ConfirmedDown && l.pauses.paused != Some(pause);
         // A request for an older pause than the one that this member holds is late too. The event that ends the older pause
         // would then also end the newer one.
-        let older = l.paused.is_some_and(|p| p > pause) && !planted(Plant::OlderPauseAgreed);
-        let over = down || older || pause.term <= l.released || l.resumed.is_some_and(|r| r >= pause);
+        let older = l.pauses.paused.is_some_and(|p| p > pause) && !planted(Plant::OlderPauseAgreed);
+        let over =
+            down || older || pause.term <= l.voting.released || l.pauses.resumed.is_some_and(|r| r >= pause);
         if from_primary && able && !voted_on && !promised_on && !over {
             out.push(Event::Decided(Decision::PauseAgreed(pause)));
         }
@@ -31,7 +32,7 @@ impl Voter {
 
     /// M3: a member that was not paused itself also records the end, so that it can inform members that missed it.
     pub(super) fn hear_resumed(&self, upto: PauseId, out: &mut Vec<Event>) {
-        if self.view.resumed < Some(upto) {
+        if self.view.pauses.resumed < Some(upto) {
             out.push(Event::Decided(Decision::PauseEnded(upto)));
         } else {
             self.end_pause(upto, out);
@@ -42,8 +43,9 @@ impl Voter {
     pub(super) fn note_planned(&self, from: MemberId, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
         let l = &self.view;
         let pause = planned.pause;
-        let stands = pause.primary == from && pause.term >= l.announced_term() && l.resumed < Some(pause);
-        if stands && l.planned_pause.as_ref() != Some(planned) {
+        let stands =
+            pause.primary == from && pause.term >= l.announced_term() && l.pauses.resumed < Some(pause);
+        if stands && l.pauses.planned_pause.as_ref() != Some(planned) {
             out.push(Event::Decided(Decision::PausePlanned(Arc::clone(planned))));
         }
     }
@@ -63,7 +65,7 @@ impl Voter {
     }
 
     fn end_pause(&self, upto: PauseId, out: &mut Vec<Event>) {
-        if self.view.paused.is_some_and(|p| p <= upto) {
+        if self.view.pauses.paused.is_some_and(|p| p <= upto) {
             out.push(Event::Decided(Decision::PauseEnded(upto)));
         }
     }
@@ -72,7 +74,7 @@ impl Voter {
     /// fact on, because the primary may have lost its log or its tenure since. The primary's own heartbeat does not count: it
     /// overtakes the flush, and a crash would leave the primary as the only paused member.
     pub(super) fn hear_of_pauses(&self, from: MemberId, over: Option<PauseId>, out: &mut Vec<Event>) {
-        if let (Some(over), Some(paused)) = (over, self.view.paused)
+        if let (Some(over), Some(paused)) = (over, self.view.pauses.paused)
             && over.primary == paused.primary
             && over.primary != from
         {
@@ -83,21 +85,21 @@ impl Voter {
     /// M3: ends the pause on the primary's own flushed answer, or when the primary is confirmed down. A member agrees to a
     /// pause only with the announced primary.
     pub(super) fn end_held_pause(&self, out: &mut Vec<Event>) {
-        out.extend(self.view.paused.map(|p| Event::Decided(Decision::PauseEnded(p))));
+        out.extend(self.view.pauses.paused.map(|p| Event::Decided(Decision::PauseEnded(p))));
     }
 
     /// M3: without leases, no guard is armed whose report would show that this primary's daemon is back and keeps running.
     pub(super) fn end_pause_without_leases(&self, out: &mut Vec<Event>) {
         let back = !self.view.leases() && !self.stopping && !self.view.holds_planned_pause();
-        let own = self.view.paused.is_some_and(|p| p.primary == self.view.me());
-        if back && own && self.view.tenure.is_some() {
+        let own = self.view.pauses.paused.is_some_and(|p| p.primary == self.view.me());
+        if back && own && self.view.leadership.tenure.is_some() {
             self.end_held_pause(out);
         }
     }
 
     /// M3: after a flushed release, nothing of that tenure is left that a pause could protect.
     pub(super) fn end_pause_of_released(&self, primary: MemberId, term: Term, out: &mut Vec<Event>) {
-        if self.view.paused.is_some_and(|p| p.primary == primary && p.term <= term) {
+        if self.view.pauses.paused.is_some_and(|p| p.primary == primary && p.term <= term) {
             self.end_held_pause(out);
         }
     }
@@ -107,11 +109,12 @@ impl Voter {
     /// runs unguarded.
     pub(super) fn answer_pause(&self, heard: Option<PauseId>, out: &mut Vec<Event>) {
         let l = &self.view;
-        let unknown = |p: &PauseId| p.primary == l.me() && l.paused != Some(*p) && l.resumed < Some(*p);
+        let unknown =
+            |p: &PauseId| p.primary == l.me() && l.pauses.paused != Some(*p) && l.pauses.resumed < Some(*p);
         let Some(pause) = heard.filter(|p| unknown(p) && !self.stopping) else { return };
-        let over = match l.tenure {
+        let over = match l.leadership.tenure {
             Some(term) if term == pause.term => self.guard_armed,
-            _ => pause.term <= l.released || l.answer().is_some_and(|a| a.in_recovery),
+            _ => pause.term <= l.voting.released || l.answer().is_some_and(|a| a.in_recovery),
         };
         if over {
             out.push(Event::Decided(Decision::PauseEnded(pause)));

@@ -12,7 +12,7 @@ impl Voter {
         s.put("pending", pending);
         s.put("refused_freeze", self.refused_freeze);
         // The candidate is notified once, when the freeze that this process ordered is observed.
-        let asked = self.view.freeze.as_ref().filter(|f| self.freezing && f.outcome.is_none());
+        let asked = self.view.voting.freeze.as_ref().filter(|f| self.freezing && f.outcome.is_none());
         s.put("freezing", asked.map(|f| (f.candidate, f.nonce)));
         let source = self.caught_up_from.filter(|_| self.catching_up);
         s.put("freezing", (self.freezing, self.frozen_in, self.catching_up, source));

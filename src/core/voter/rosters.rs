@@ -13,7 +13,7 @@ impl Voter {
         let l = &self.view;
         // M6: a proposer that has not learned of a changed membership proposes no list. The other members that have not
         // learned of it either are sufficient.
-        if self.may_accept(from, roster, None) && l.listed.is_none() {
+        if self.may_accept(from, roster, None) && l.membership.listed.is_none() {
             let voted = l.term_seen();
             out.push(Event::Decided(Decision::RosterAccepted { to: from, roster: roster.clone(), voted }));
         }
@@ -24,7 +24,7 @@ impl Voter {
     /// before, and would count the votes of members that are to be removed.
     pub(super) fn accept_members(&self, from: MemberId, listed: &Arc<ListedRoster>, out: &mut Vec<Event>) {
         let l = &self.view;
-        let stays = l.listed.as_ref().is_some_and(|own| own.list == listed.list);
+        let stays = l.membership.listed.as_ref().is_some_and(|own| own.list == listed.list);
         let follows = stays || listed.list.edition == l.next_edition() || planted(Plant::SettlesWhatItMissed);
         if follows && self.may_accept(from, &listed.roster, Some(listed)) {
             let (listed, voted) = (Arc::clone(listed), l.term_seen());
@@ -41,22 +41,22 @@ impl Voter {
             .ids()
             .filter(|m| {
                 let at = usize::from(m.0);
-                roster.incarnations.get(at) != l.roster.incarnations.get(at)
+                roster.incarnations.get(at) != l.membership.roster.incarnations.get(at)
             })
             .collect();
         let floor = |r: &Roster, m: MemberId| r.vote_floor.get(usize::from(m.0)).copied().unwrap_or_default();
-        let floors_hold = l.settings.ids().all(|m| floor(roster, m) >= floor(&l.roster, m));
+        let floors_hold = l.settings.ids().all(|m| floor(roster, m) >= floor(&l.membership.roster, m));
         // M1: each number has only one content. A later proposer takes a higher number.
-        let same = |r: &Roster| r == roster && l.listed_agreed.as_ref() == listed;
-        let new = l.roster_agreed.as_ref().is_none_or(|r| r.number < roster.number || same(r));
+        let same = |r: &Roster| r == roster && l.membership.listed_agreed.as_ref() == listed;
+        let new = l.membership.roster_agreed.as_ref().is_none_or(|r| r.number < roster.number || same(r));
         // L3: a candidate in a later term may still win with this member's vote, under the previous membership.
-        let bound = l.voted.is_some_and(|v| v.candidate != from && v.ask.term > l.announced_term());
+        let bound = l.voting.voted.is_some_and(|v| v.candidate != from && v.ask.term > l.announced_term());
         l.primary() == Some(from)
             && (!bound || planted(Plant::SettlesThoughVoted))
             && l.votes(l.me())
             && l.registered()
-            && !l.log_stalled
-            && roster.number > l.roster.number
+            && !l.health.log_stalled
+            && roster.number > l.membership.roster.number
             && changed.len() <= 1
             && !changed.contains(&l.me())
             && floors_hold
@@ -64,13 +64,13 @@ impl Voter {
     }
 
     pub(super) fn adopt_roster(&self, roster: &Roster, out: &mut Vec<Event>) {
-        if roster.number > self.view.roster.number {
+        if roster.number > self.view.membership.roster.number {
             out.push(Event::Decided(Decision::RosterAdopted(roster.clone())));
         }
     }
 
     pub(super) fn adopt_members(&self, listed: &Arc<ListedRoster>, out: &mut Vec<Event>) {
-        if listed.roster.number > self.view.roster.number {
+        if listed.roster.number > self.view.membership.roster.number {
             out.push(Event::Decided(Decision::MembersAdopted(Arc::clone(listed))));
         }
     }

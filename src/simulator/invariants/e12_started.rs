@@ -70,13 +70,16 @@ impl Started {
         let passed_over = world.nodes.iter().filter(|n| n.id != winner).find(|n| {
             let Some((daemon, p)) = n.daemon.as_ref().zip(n.postgres.as_ref()) else { return false };
             let l = daemon.roles.promoter_view();
-            let rests = l.paused.is_some() || l.log_stalled || l.quarantined || l.tenure.is_some();
+            let rests = l.pauses.paused.is_some()
+                || l.health.log_stalled
+                || l.health.quarantined
+                || l.leadership.tenure.is_some();
             let awake = now.since(n.thawed_at.max(daemon.thawed_at)) >= STARTED_AFTER
                 && now >= n.daemon_frozen_until()
                 && long(self.daemon_since.get(&n.id));
             let more = p.branch == won.branch && p.lsn > won.lsn;
             let may = now >= p.full_until && now >= p.orphans_until && !n.guard.fencing;
-            let left_to_unit = if l.unit.is_some() { UNIT_HAS } else { Nanos(0) };
+            let left_to_unit = if l.instance.unit.is_some() { UNIT_HAS } else { Nanos(0) };
             let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
             let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
             let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());

@@ -26,8 +26,12 @@ struct Stretch {
 /// Returns the WAL receiver that runs in violation of the member's promise, and the time until which the daemon was unable to
 /// stop it, for example because logins were refused or responses came too late.
 fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
-    node.view()
-        .filter(|l| l.freeze.is_some() && l.tenure.is_none() && !l.log_stalled && !l.has_left(node.id))?;
+    node.view().filter(|l| {
+        l.voting.freeze.is_some()
+            && l.leadership.tenure.is_none()
+            && !l.health.log_stalled
+            && !l.has_left(node.id)
+    })?;
     let p = node.postgres.as_ref().filter(|p| p.process == Process::Up && p.in_recovery)?;
     let (slower_by, slow_until) = node.slow_answers;
     let unanswered_until = if slower_by >= probe_deadline { slow_until } else { SimNanos(0) };
@@ -52,7 +56,7 @@ fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
 /// order.
 fn is_at_winner(world: &World, node: &Node) -> bool {
     let Some(l) = node.view() else { return false };
-    let winner = l.announced().filter(|w| l.freeze.as_ref().is_none_or(|f| w.term >= f.term));
+    let winner = l.announced().filter(|w| l.voting.freeze.as_ref().is_none_or(|f| w.term >= f.term));
     let upstream = node.postgres.as_ref().and_then(|p| p.upstream);
     winner.is_some_and(|w| {
         let writes = world.node(w.primary).postgres.as_ref().is_some_and(|p| p.is_writable());
@@ -91,7 +95,7 @@ pub(super) fn invariant() -> Invariant {
             }
             // A promise that was lost from the log in a crash was never sent.
             Fact::DaemonStarted { member, .. } => {
-                let kept = world.node(*member).view().map_or(Term(0), |l| l.term_frozen);
+                let kept = world.node(*member).view().map_or(Term(0), |l| l.voting.term_frozen);
                 promises.entry(*member).and_modify(|promised| *promised = (*promised).min(kept));
             }
             _ => {}

@@ -62,6 +62,8 @@ fn fails(node: &Node, now: SimNanos) -> bool {
     ];
     let acts =
         hampered.into_iter().all(|until| now >= until) && !node.is_poisoned(now) && !node.guard.fencing;
-    let leads = |l: &crate::core::MemberView| l.tenure.is_some() && l.tenure == Some(l.announced_term());
+    let leads = |l: &crate::core::MemberView| {
+        l.leadership.tenure.is_some() && l.leadership.tenure == Some(l.announced_term())
+    };
     acts && node.view().is_some_and(|l| leads(l) && l.can_be_replaced())
 }

@@ -53,9 +53,9 @@ pub(super) fn invariant() -> Invariant {
             Fact::DaemonStarted { member, .. } => {
                 if let (Some(bound), Some(view)) = (voters.get_mut(member), world.node(*member).view()) {
                     bound.waiting.clear();
-                    let kept = |v: &(Term, MemberId)| view.voted.is_some_and(|k| k.ask.term >= v.0);
+                    let kept = |v: &(Term, MemberId)| view.voting.voted.is_some_and(|k| k.ask.term >= v.0);
                     bound.voted = bound.voted.filter(kept);
-                    bound.winners.retain(|term, _| view.history.iter().any(|a| a.term == *term));
+                    bound.winners.retain(|term, _| view.winners.history.iter().any(|a| a.term == *term));
                 }
             }
             _ => {}

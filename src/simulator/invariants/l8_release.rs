@@ -36,7 +36,10 @@ pub(super) fn invariant() -> Invariant {
         };
         match fact {
             Fact::Decided { member, decision: Decision::CandidacyClosed { term, .. } }
-                if world.node(*member).view().is_some_and(|l| l.tenure.is_some() && l.lease_stands()) =>
+                if world
+                    .node(*member)
+                    .view()
+                    .is_some_and(|l| l.leadership.tenure.is_some() && l.lease_stands()) =>
             {
                 return Err(format!(
                     "m{} gave up its votes for term {term} while its lease was valid",

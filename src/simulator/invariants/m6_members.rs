@@ -46,10 +46,16 @@ pub(super) fn invariant() -> Invariant {
                     }
                 }
                 Fact::Ended => {
-                    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);
+                    let newest = world
+                        .nodes
+                        .iter()
+                        .filter_map(|n| n.view())
+                        .max_by_key(|l| l.membership.roster.number);
                     // A member that knows no roster yet uses the list in its file.
-                    let Some(newest) = newest.filter(|l| l.roster.number > 0) else { return Ok(()) };
-                    let known = newest.listed.as_ref().map_or(0, |listed| listed.list.edition);
+                    let Some(newest) = newest.filter(|l| l.membership.roster.number > 0) else {
+                        return Ok(());
+                    };
+                    let known = newest.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
                     if known < settled {
                         return Err(format!(
                             "member list {settled} was settled, but list {known} is in force"

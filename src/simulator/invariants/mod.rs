@@ -119,7 +119,7 @@ fn loses_log(world: &World) -> bool {
 
 /// Returns whether a member was removed from the cluster, according to the newest known roster.
 fn has_left(world: &World, member: MemberId) -> bool {
-    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);
+    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.membership.roster.number);
     newest.is_some_and(|l| l.has_left(member))
 }
 
@@ -127,9 +127,10 @@ fn has_left(world: &World, member: MemberId) -> bool {
 /// primary or be electable. If most logs are lost, the operator has to name the voters (M1).
 pub(super) fn is_live(world: &World) -> bool {
     let Some(first) = world.nodes.first() else { return false };
-    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.roster.number);
+    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.membership.roster.number);
     let is_registered = |m: &MemberId| {
-        let known = newest.and_then(|l| l.roster.incarnations.get(usize::from(m.0)).copied().flatten());
+        let known =
+            newest.and_then(|l| l.membership.roster.incarnations.get(usize::from(m.0)).copied().flatten());
         known == Some(world.node(*m).log.incarnation)
     };
     let settings = newest.map_or(&first.settings, |l| &l.settings);
@@ -141,14 +142,15 @@ pub(super) fn is_live(world: &World) -> bool {
     // The promoter decides whether to run for election, and a promoter that failed on a record knows less than the log.
     let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
     let lineage = views().filter_map(|l| l.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
-    let electable = views().any(|l| l.electable().is_ok() && l.lineage >= lineage);
+    let electable = views().any(|l| l.electable().is_ok() && l.data.lineage >= lineage);
     let someone = electable || !world.writers().is_empty();
     // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also
     // unknown if every log that contained it is lost.
-    let forgotten = !loses_log(world) && lineage.is_some() && newest.is_some_and(|l| l.roster.number == 0);
+    let forgotten =
+        !loses_log(world) && lineage.is_some() && newest.is_some_and(|l| l.membership.roster.number == 0);
     // After a reboot, a primary whose wall clock was set back ends the operator's pause late.
     let clock_set = world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::WallStep { .. }));
-    if clock_set && views().any(|l| l.planned_pause.is_some()) {
+    if clock_set && views().any(|l| l.pauses.planned_pause.is_some()) {
         return false;
     }
     world.scenario.live && (enough && someone || forgotten)

@@ -21,7 +21,7 @@ pub(super) fn invariant() -> Invariant {
                 // Only a manual promotion changes a simulated history without an election.
                 let by_hand =
                     || world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::ManualPromotion { .. }));
-                if changed && by_hand() && node.view().is_some_and(|view| view.paused.is_none()) {
+                if changed && by_hand() && node.view().is_some_and(|view| view.pauses.paused.is_none()) {
                     return Err(format!(
                         "m{} is the primary of term {} with a history that it did not announce",
                         from.0, ask.term

@@ -6,7 +6,8 @@ use crate::events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
 /// Returns whether the primary's log was lost, or rolled back past the confirmation of its pause. Such a primary cannot know
 /// that the other members wait for it, so it has to fence (L9).
 fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
-    loses_log(world) && world.node(primary).view().is_some_and(|view| view.pause_confirmed != Some(pause))
+    loses_log(world)
+        && world.node(primary).view().is_some_and(|view| view.pauses.pause_confirmed != Some(pause))
 }
 
 pub(super) fn invariant() -> Invariant {
@@ -58,7 +59,7 @@ pub(super) fn invariant() -> Invariant {
                 {
                     // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
                     let view = world.node(*member).view().filter(|l| !l.is_copy());
-                    let known = view.and_then(|l| l.planned_pause.as_ref()).map(|p| p.pause);
+                    let known = view.and_then(|l| l.pauses.planned_pause.as_ref()).map(|p| p.pause);
                     let holds = |p: &PauseId| known == Some(*p) && !has_forgotten(world, *member, *p);
                     if let Some(pause) = paused.filter(|p| p.primary == *member && holds(p)) {
                         return Err(format!(

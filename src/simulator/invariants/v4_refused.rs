@@ -39,9 +39,9 @@ pub(super) fn invariant() -> Invariant {
 fn knows_its_line(world: &World, l: &MemberView) -> bool {
     let whole =
         |m: MemberId| l.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners());
-    l.lineage.is_some()
-        && !l.strayed
-        && l.promotion_ordered.is_none()
+    l.data.lineage.is_some()
+        && !l.data.strayed
+        && l.leadership.promotion_ordered.is_none()
         && (!l.misses_winners() || l.settings.others().any(whole))
 }
 
@@ -56,8 +56,8 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     // created that timeline (E3).
     let timeline = world.histories.get(own.branch).timeline;
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
-    let newer = view.lineage.is_some_and(|mine| mine.timeline < timeline);
-    let told = !newer || view.history.iter().any(opened);
+    let newer = view.data.lineage.is_some_and(|mine| mine.timeline < timeline);
+    let told = !newer || view.winners.history.iter().any(opened);
     writes
         && announced
         && told

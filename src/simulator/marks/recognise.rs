@@ -80,12 +80,12 @@ impl Noted {
                 }
                 Message::LeaseReleased { term, .. } => Mark::StaleRelease.when(*term < view.announced_term()),
                 Message::CandidacyEnded { term, nonce } => {
-                    let mine = view.voted.filter(|v| v.ask.term == *term && v.ask.process.nonce == *nonce);
-                    Mark::VoteReturned.when(mine.is_some() && view.promise.is_none())
+                    let mine =
+                        view.voting.voted.filter(|v| v.ask.term == *term && v.ask.process.nonce == *nonce);
+                    Mark::VoteReturned.when(mine.is_some() && view.voting.promise.is_none())
                 }
-                Message::VoteGranted(ask) => {
-                    Mark::VoteTooLate.when(view.tenure != Some(ask.term) && activity(node) != "standing")
-                }
+                Message::VoteGranted(ask) => Mark::VoteTooLate
+                    .when(view.leadership.tenure != Some(ask.term) && activity(node) != "standing"),
                 _ => None,
             },
             Observation::PostgresIdentified { identity, .. } => match identity {
@@ -133,7 +133,7 @@ impl Noted {
                     Mark::StandbyAnswered.when(*f == crate::events::ProbeFailure::InRecovery)
                 }
                 (_, Verdict::Unreachable, Some(ProbeReport::Alive(_))) => {
-                    Mark::SignOfLifeRanOut.when(view.released < view.announced_term())
+                    Mark::SignOfLifeRanOut.when(view.voting.released < view.announced_term())
                 }
                 (Verdict::Suspect, Verdict::Reachable, Some(ProbeReport::Alive(_))) => {
                     Some(Mark::SignOfLifeCleared)
@@ -202,7 +202,7 @@ impl Noted {
                 let collides = |b: &crate::events::Announcement| {
                     b.lineage.timeline == a.lineage.timeline && b.lineage.opened != a.lineage.opened
                 };
-                Mark::TimelinesCollided.when(view.history.iter().any(collides))
+                Mark::TimelinesCollided.when(view.winners.history.iter().any(collides))
             }
             Decision::ElectionWon { term, voters, kind, .. } => {
                 self.wins.insert(node.id, (*term, node.daemon_run().unwrap_or_default()));
@@ -234,7 +234,7 @@ impl Noted {
                 Some(if settled { Mark::VotersSettled } else { Mark::VotersChanged })
             }
             Decision::RosterProposed(roster) => {
-                Mark::RosterRenumbered.when(roster.number > view.roster.number.saturating_add(1))
+                Mark::RosterRenumbered.when(roster.number > view.membership.roster.number.saturating_add(1))
             }
             Decision::PauseConfirmed { .. } => Some(Mark::PausedByQuorum),
             Decision::PauseEnded(pause) => {
@@ -297,7 +297,9 @@ fn refused_candidate(view: &MemberView, why: &Refusal) -> Option<Mark> {
 
 fn refused_anybody(view: &MemberView, why: &Refusal) -> Option<Mark> {
     match why {
-        Refusal::NotRegistered if view.roster.number == 0 && !view.forgetful => Some(Mark::AdoptionRefused),
+        Refusal::NotRegistered if view.membership.roster.number == 0 && !view.membership.forgetful => {
+            Some(Mark::AdoptionRefused)
+        }
         Refusal::NotRegistered if !view.registered() => Some(Mark::ForgetfulRefused),
         Refusal::NotRegistered => Some(Mark::StrangerRefused),
         Refusal::SilentAfterRestart { .. } => Some(Mark::SilentAfterRestart),

@@ -137,13 +137,13 @@ impl ClusterModel {
         if host.asking.is_some() {
             out.push(Action::IsAnswered(id));
         }
-        if l.tenure.is_some() && usize::from(s.spent.wishes) < b.wishes.len() {
+        if l.leadership.tenure.is_some() && usize::from(s.spent.wishes) < b.wishes.len() {
             out.push(Action::ChangesVoters(id));
         }
-        if l.tenure.is_some() && s.spent.switchovers < b.switchovers {
+        if l.leadership.tenure.is_some() && s.spent.switchovers < b.switchovers {
             out.push(Action::GivesOver(id));
         }
-        if l.tenure.is_some() && s.spent.pauses < b.pauses {
+        if l.leadership.tenure.is_some() && s.spent.pauses < b.pauses {
             out.push(Action::Pauses(id));
         }
         if l.hands_off() {
@@ -155,7 +155,7 @@ impl ClusterModel {
         }
         let target = l.primary().unwrap_or(MemberId(0));
         let blind = Bounds::within(b.blind, id) && b.outages == 0;
-        if blind && target != id && !l.verdict.is_down() {
+        if blind && target != id && !l.primary_status.verdict.is_down() {
             out.push(Action::LosesSight(id));
         }
         let there = s.hosts[usize::from(target.0)].postgres;
@@ -169,9 +169,10 @@ impl ClusterModel {
     fn beat_matters(&self, id: MemberId, host: &Host) -> bool {
         let l = host.mind.view();
         let idle = host.mind.promoter().is_idle();
-        let may_stand = Bounds::within(self.bounds.candidates, id) && idle && l.verdict.is_down();
+        let may_stand =
+            Bounds::within(self.bounds.candidates, id) && idle && l.primary_status.verdict.is_down();
         let unflushed = self.bounds.ticks > 0 && l.unflushed() != (false, false, false);
-        l.tenure.is_some() || may_stand || unflushed
+        l.leadership.tenure.is_some() || may_stand || unflushed
     }
 
     fn of_postgres(&self, s: &State, id: MemberId, host: &Host, out: &mut Vec<Action>) {

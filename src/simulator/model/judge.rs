@@ -139,7 +139,7 @@ impl ClusterModel {
                             id.0
                         ),
                     );
-                } else if host.mind.view().tenure == Some(*term) {
+                } else if host.mind.view().leadership.tenure == Some(*term) {
                     s.break_it(
                         "L8",
                         format!(
@@ -150,7 +150,7 @@ impl ClusterModel {
                 }
             }
             Decision::FollowOrdered { term, primary } => {
-                let promised = s.hosts[usize::from(id.0)].mind.view().term_frozen;
+                let promised = s.hosts[usize::from(id.0)].mind.view().voting.term_frozen;
                 if *term < promised {
                     let how = format!(
                         "member {} promised to stop replication for term {promised}, but follows member {}",
@@ -214,7 +214,7 @@ impl ClusterModel {
             );
             s.break_it("L3", how);
         }
-        let history = &s.hosts[usize::from(id.0)].mind.view().history;
+        let history = &s.hosts[usize::from(id.0)].mind.view().winners.history;
         if let Some(a) = history.iter().find(|a| a.term >= term && a.primary != to).copied() {
             let how = format!(
                 "member {} granted member {} a lease for term {term}, but knows that member {} won term {}",
@@ -336,8 +336,9 @@ impl Marks {
             s.network.iter().any(|e| matches!(e.message, Message::LeaseReleased { .. }))
         }),
         ("a change of voters was settled", |s| {
-            let settled =
-                |h: &Host| h.mind.view().listed.is_some() && h.mind.view().listed_before().is_empty();
+            let settled = |h: &Host| {
+                h.mind.view().membership.listed.is_some() && h.mind.view().listed_before().is_empty()
+            };
             s.hosts.iter().any(settled)
         }),
         ("the outcome of a promotion was unknown", |s| s.spent.promotion_faults > 0),
@@ -352,7 +353,7 @@ impl Marks {
         }),
         ("the guard stood down for a pause", |s| s.hosts[0].mind.view().hands_off()),
         ("a pause was ended under a new lease", |s| {
-            s.hosts[0].mind.view().resumed.is_some() && s.hosts[0].guard.armed().is_some()
+            s.hosts[0].mind.view().pauses.resumed.is_some() && s.hosts[0].guard.armed().is_some()
         }),
         ("the former primary was rewound", |s| s.hosts[0].postgres.is_some_and(|p| p.up && p.line.0 > 0)),
         ("the former primary was promoted after its rewind", |s| {

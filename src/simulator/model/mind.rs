@@ -68,7 +68,7 @@ impl Mind {
         (me, self.nonce, l.settings.lease_duration).hash(&mut hasher);
         // The flush state that the next heartbeat will report to the roles.
         let not = |at: Seq| at.0 > self.flushed;
-        (not(l.bound_at), not(l.winner_at), not(l.announced_at)).hash(&mut hasher);
+        (not(l.voting.bound_at), not(l.winners.winner_at), not(l.winners.announced_at)).hash(&mut hasher);
         let mut shape = Shape::new(&mut hasher, &mut instants, left_out);
         l.project(&mut shape);
         // The witness role has no state other than its view.

@@ -210,8 +210,13 @@ impl ClusterModel {
         let boot = self.boot(s, id);
         let host = &mut s.hosts[usize::from(id.0)];
         let l = host.mind.view();
-        let stands = l.tenure.zip(l.lease).is_some_and(|(t, lease)| lease.term == t && boot < lease.until);
-        let may = stands && host.guard.armed().is_some() || l.pause_protects() && l.tenure.is_some();
+        let stands = l
+            .leadership
+            .tenure
+            .zip(l.leadership.lease)
+            .is_some_and(|(t, lease)| lease.term == t && boot < lease.until);
+        let may =
+            stands && host.guard.armed().is_some() || l.pause_protects() && l.leadership.tenure.is_some();
         let Some(p) = &mut host.postgres else { return };
         p.up = true;
         p.started += 1;

@@ -31,7 +31,7 @@ pub(super) fn begin(model: &ClusterModel) -> State {
         }
         Start::CutOff => {
             let stands = |s: &State, id: MemberId| {
-                let promise = s.hosts[usize::from(id.0)].mind.view().promise;
+                let promise = s.hosts[usize::from(id.0)].mind.view().voting.promise;
                 promise.is_some_and(|p| p.until > model.boot(s, id))
             };
             while model.bounds().ids().any(|id| stands(&s, id)) {
@@ -109,9 +109,18 @@ fn adopted(model: &ClusterModel) -> State {
         host.durable = None;
         let l = host.mind.view();
         assert_eq!(l.announced_term(), Term(1), "the cluster is adopted in term 1");
-        assert!(l.verdict == crate::events::Verdict::Reachable, "all members can reach the primary");
-        assert!(host.postgres.is_none() || l.lineage.is_some(), "all members know their timeline history");
-        assert!(l.standing_promise().is_some() && l.roster.number == 1, "all members have granted the lease");
+        assert!(
+            l.primary_status.verdict == crate::events::Verdict::Reachable,
+            "all members can reach the primary"
+        );
+        assert!(
+            host.postgres.is_none() || l.data.lineage.is_some(),
+            "all members know their timeline history"
+        );
+        assert!(
+            l.standing_promise().is_some() && l.membership.roster.number == 1,
+            "all members have granted the lease"
+        );
         assert!(host.tasks.is_empty(), "no task is pending");
     }
     assert!(s.hosts[0].guard.armed().is_some(), "the guard is armed");

@@ -29,7 +29,7 @@ impl Host {
 fn counts(mind: &Mind, promised: &Promised) -> bool {
     let l = mind.view();
     let stands = |ask: &LeaseAsk| ask.term == promised.term && ask.process.nonce == promised.nonce;
-    l.tenure == Some(promised.term) || mind.promoter().standing_with().is_some_and(stands)
+    l.leadership.tenure == Some(promised.term) || mind.promoter().standing_with().is_some_and(stands)
 }
 
 impl ClusterModel {
@@ -46,8 +46,8 @@ impl ClusterModel {
             return;
         };
         let kept = on_disk.view();
-        let known = kept.promise.is_some_and(|p| p.holder == *to && p.term == ask.term)
-            || kept.voted.is_some_and(|v| v.candidate == *to && v.ask.term == ask.term);
+        let known = kept.voting.promise.is_some_and(|p| p.holder == *to && p.term == ask.term)
+            || kept.voting.voted.is_some_and(|v| v.candidate == *to && v.ask.term == ask.term);
         if matches!(message, Message::LeaseGranted(_)) && !known {
             let how = format!(
                 "member {} granted member {} a lease for term {}, but has no record of that on disk",
@@ -88,7 +88,7 @@ impl ClusterModel {
             let enough = Self::needs_grants(s, id);
             let host = &mut s.hosts[usize::from(id.0)];
             let stands = host.mind.promoter().standing_with().map(|a| a.term);
-            if ![stands, host.mind.view().tenure].contains(&Some(host.granted.0)) {
+            if ![stands, host.mind.view().leadership.tenure].contains(&Some(host.granted.0)) {
                 host.granted = (Term(0), 0);
             } else if host.granted.1.count_ones() as usize >= enough {
                 // Additional grants make no difference.

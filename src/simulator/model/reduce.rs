@@ -177,7 +177,7 @@ impl ClusterModel {
         let host = &s.hosts[usize::from(vote.candidate.0)];
         let uses = |m: &Mind| {
             let standing = m.promoter().standing_with();
-            m.view().tenure == Some(vote.term) || standing.is_some_and(|ask| ask.term == vote.term)
+            m.view().leadership.tenure == Some(vote.term) || standing.is_some_and(|ask| ask.term == vote.term)
         };
         uses(&host.mind) || host.durable.as_ref().is_some_and(|left| uses(left))
     }
@@ -196,7 +196,7 @@ impl ClusterModel {
             // Time only moves forward, so an expired grant stays expired.
             Message::LeaseGranted(ask) => {
                 let over = mind.promoter().is_over(ask);
-                mine(ask) && mind.view().tenure == Some(ask.term) && !(over && self.does_nothing(s, e))
+                mine(ask) && mind.view().leadership.tenure == Some(ask.term) && !(over && self.does_nothing(s, e))
             }
             Message::FreezeReported { term, nonce: n, position, .. } => {
                 let freezing = mind.promoter().freezing_for();
@@ -216,14 +216,14 @@ impl ClusterModel {
                 !(for_good(&|m| refuses_lease_for_good(m, e.from, ask.term)) && self.is_refused(s, e))
             }
             Message::PrimaryAnnounced(a) => {
-                !for_good(&|m| m.view().history.iter().any(|k| k.term == a.term))
+                !for_good(&|m| m.view().winners.history.iter().any(|k| k.term == a.term))
             }
             // The candidacy is already over, and the message enables no election that would be impossible without it.
             Message::CandidacyEnded { term, .. } => !for_good(&|m| {
                 refuses_for_good(m, *term, None) && !promised(m, e.from, *term) && self.stands_no_more(m)
             }),
             Message::LeaseReleased { term, .. } => !for_good(&|m| {
-                m.view().released >= *term && !promised(m, e.from, *term) && self.stands_no_more(m)
+                m.view().voting.released >= *term && !promised(m, e.from, *term) && self.stands_no_more(m)
             } && self.stands_no_more(&s.hosts[usize::from(e.from.0)].mind)),
             _ => true,
         }
@@ -249,7 +249,7 @@ impl ClusterModel {
     /// Returns whether a member knows the highest term that the bounds allow, or is not a candidate.
     fn stands_no_more(&self, mind: &Mind) -> bool {
         let l = mind.view();
-        let known = l.term_seen().max(l.released);
+        let known = l.term_seen().max(l.voting.released);
         known.0 >= self.bounds.terms || !Bounds::within(self.bounds.candidates, l.me())
     }
 
@@ -265,19 +265,22 @@ impl ClusterModel {
 /// Returns whether a request to freeze or to vote in a term is refused permanently, whatever happens to the process.
 fn refuses_for_good(mind: &Mind, term: Term, ask: Option<&LeaseAsk>) -> bool {
     let l = mind.view();
-    let voted = l.voted.is_some_and(|v| v.ask.term >= term && Some(&v.ask) != ask);
-    voted || l.term_frozen > term || l.released >= term || l.history.iter().any(|a| a.term >= term)
+    let voted = l.voting.voted.is_some_and(|v| v.ask.term >= term && Some(&v.ask) != ask);
+    voted
+        || l.voting.term_frozen > term
+        || l.voting.released >= term
+        || l.winners.history.iter().any(|a| a.term >= term)
 }
 
 /// Returns whether a lease request is refused permanently.
 fn refuses_lease_for_good(mind: &Mind, from: MemberId, term: Term) -> bool {
     let l = mind.view();
-    l.released >= term || l.history.iter().any(|a| a.term >= term && a.primary != from)
+    l.voting.released >= term || l.winners.history.iter().any(|a| a.term >= term && a.primary != from)
 }
 
 /// Returns whether a member's last promise is to `holder` in `term`.
 fn promised(mind: &Mind, holder: MemberId, term: Term) -> bool {
-    mind.view().promise.is_some_and(|p| p.holder == holder && p.term == term)
+    mind.view().voting.promise.is_some_and(|p| p.holder == holder && p.term == term)
 }
 
 fn received(e: &Envelope) -> Observation {

@@ -385,7 +385,7 @@ impl fmt::Debug for State {
             write!(
                 f,
                 "; member {i}: {:?}, {doing}, {:?}, tenure {:?}, {writes:?}",
-                l.verdict, host.tasks, l.tenure
+                l.primary_status.verdict, host.tasks, l.leadership.tenure
             )?;
         }
         write!(f, "; {:?}", self.ghosts)

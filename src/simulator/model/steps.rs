@@ -228,10 +228,10 @@ impl ClusterModel {
             let far = |at: &BootNanos| at.0 >= boot.0 + MOMENT / 2;
             let deadlines = host.mind.deadlines.iter().map(|d| d.1).filter(far);
             let ends = [
-                l.promise.map(|p| p.until),
-                l.lease.map(|l| l.until),
+                l.voting.promise.map(|p| p.until),
+                l.leadership.lease.map(|l| l.until),
                 host.guard.armed().map(|a| a.1),
-                Some(l.silent_until),
+                Some(l.voting.silent_until),
             ];
             for at in ends.into_iter().flatten().filter(|at| *at > boot).chain(deadlines) {
                 let after = self.moment(id, at).max(s.now) + MOMENT;

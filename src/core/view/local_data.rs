@@ -1,0 +1,29 @@
+//! The part of the view that holds the timeline history and the WAL of the local data directory.
+
+use crate::core::BootNanos;
+use crate::events::{Lineage, Lsn, Term};
+use crate::prelude::*;
+use pgfo_replay::WallNanos;
+
+/// The timeline history and the WAL of the local data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocalData {
+    /// The timeline history of the local data.
+    pub lineage: Option<Lineage>,
+    /// The winner to which this member last attached the local PostgreSQL instance. The instance's newer timelines come from
+    /// that winner (E3).
+    pub attached: Option<Term>,
+    /// When a WAL receiver was last known to have run until a freeze stopped it. Only in that case does the receiver's source
+    /// identify the timeline history of the frozen data (E3).
+    pub streamed_until_frozen: Option<BootNanos>,
+    /// Whether the last record reported a completed freeze.
+    pub just_frozen: bool,
+    /// The local data was seen to have diverged from the announced history, whatever its timeline number (E3).
+    pub strayed: bool,
+    /// Why the local data belongs to another history, as a comparison with the primary's WAL found (R3).
+    pub foreign_history: Option<String>,
+    /// The end of the WAL of a killed or crashed PostgreSQL instance, read when it was last found stopped.
+    pub left_at: Option<Lsn>,
+    /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
+    pub elected_until: Option<WallNanos>,
+}

@@ -1,0 +1,19 @@
+//! The part of the view that holds the pauses that this member holds, has planned or has seen end.
+
+use crate::core::BootNanos;
+use crate::events::{PauseId, PlannedPause};
+use alloc::sync::Arc;
+
+/// The pauses that this member holds, has planned or has seen end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pauses {
+    pub paused: Option<PauseId>,
+    /// This member's own pause that a quorum agreed to. Only such a pause protects the primary (M3).
+    pub pause_confirmed: Option<PauseId>,
+    /// The last pause that ended.
+    pub resumed: Option<PauseId>,
+    /// The last pause that an operator requested, until it ends.
+    pub planned_pause: Option<Arc<PlannedPause>>,
+    /// When that pause was planned or last changed. 0 means before this boot.
+    pub planned_at: BootNanos,
+}

@@ -1,0 +1,17 @@
+//! The part of the view that holds what this member knows about the reachability and the position of the primary.
+
+use super::earlier_position::PrimarySamples;
+use crate::events::{Lsn, ProbeReport, Term, Verdict};
+
+/// What this member knows about the reachability and the position of the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PrimaryStatus {
+    /// The verdict about the newest winner.
+    pub verdict: Verdict,
+    /// The probe report behind the verdict. No rule reads it, but checkpoints contain it.
+    pub evidence: Option<ProbeReport>,
+    /// The highest reported position of the primary, and its term.
+    pub primary_lsn: Option<(Term, Lsn)>,
+    /// Recent samples of the primary's position.
+    pub primary_samples: Option<PrimarySamples>,
+}
