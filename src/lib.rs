@@ -6,7 +6,7 @@
 pub use pgfo_cli::cli;
 pub use pgfo_config::{config, import, set_up};
 pub use pgfo_core::{core, events, planted};
-pub use pgfo_daemon::{actors, allocator, peer};
+pub use pgfo_daemon::{actors, allocator, daemon, exit, peer};
 pub use pgfo_lab::lab;
 pub use pgfo_log::{analysis, detection, log, retention};
 pub use pgfo_postgres::{guard, pooler, postgres, rejoin};

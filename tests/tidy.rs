@@ -1,5 +1,6 @@
 //! House rules that the compiler does not know: what decides is pure, and texts speak of the project.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Returns every file below `dir` whose name ends like that.
@@ -31,12 +32,28 @@ fn code(path: &Path) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// A file that two others lean on in a circle can't be read without them.
+/// The directories below `src/` whose modules still import each other in a cycle.
+const WITH_CYCLES: [&str; 9] = [
+    "config",
+    "core/promoter",
+    "lab/testbed",
+    "peer",
+    "postgres",
+    "rejoin",
+    "simulator",
+    "simulator/model",
+    "story",
+];
+
+/// Files that import each other cannot be read one at a time.
 #[test]
 fn files_import_each_other_in_no_circle() {
-    for room in ["src/actors", "src/analysis"] {
-        no_circle(room);
+    let mut cycles = cycles();
+    cycles.remove("");
+    for directory in WITH_CYCLES {
+        assert!(cycles.remove(directory).is_some(), "{directory} has no cycle: remove it from WITH_CYCLES");
     }
+    assert!(cycles.is_empty(), "in a cycle, or importing one: {cycles:?}");
     // What reads logs knows nothing of the incidents that are found in them.
     let reads = |path: &PathBuf| path.parent().unwrap().ends_with("analysis") && !path.ends_with("mod.rs");
     let names_one = |path: &PathBuf| code(path).iter().any(|(_, line)| line.contains("incidents::"));
@@ -45,25 +62,75 @@ fn files_import_each_other_in_no_circle() {
     assert!(found.is_empty(), "looks for incidents: {found:?}");
 }
 
-fn no_circle(room: &str) {
-    let mut imports: std::collections::BTreeMap<String, Vec<String>> = std::collections::BTreeMap::new();
-    for path in files(room, ".rs") {
-        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-        let text: String = code(&path).into_iter().map(|(_, line)| line + "\n").collect();
-        let is_name = |c: char| c.is_alphanumeric() || c == '_';
-        let named = text.split("super::").skip(1).map(|rest| rest.split(|c| !is_name(c)).next().unwrap());
-        let others = named.map(str::to_owned).filter(|other| *other != name);
-        imports.insert(name.clone(), others.collect());
+/// Cargo rejects a cycle between crates, so any cycle between top-level modules is inside one crate.
+#[test]
+fn top_level_modules_form_no_cycle() {
+    assert_eq!(cycles().get(""), None, "in a cycle, or importing one");
+}
+
+/// Expands the path or `use` tree at the start of `text` into `paths`, and returns the remaining text.
+fn expand<'a>(mut text: &'a str, mut path: Vec<&'a str>, paths: &mut Vec<Vec<&'a str>>) -> &'a str {
+    loop {
+        if text.starts_with('{') {
+            while !text.starts_with('}') {
+                text = expand(text[1..].trim_start(), path.clone(), paths);
+                text = &text[text.find([',', '}']).unwrap()..];
+            }
+            return &text[1..];
+        }
+        let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap());
+        path.push(name);
+        let Some(next) = rest.strip_prefix("::") else {
+            paths.push(path);
+            return rest;
+        };
+        text = next;
     }
-    assert!(imports.values().map(Vec::len).sum::<usize>() > 50, "hardly any import was found");
-    // Whoever imports none that is left is no part of a circle.
-    while let Some(free) =
-        imports.keys().find(|name| !imports[*name].iter().any(|other| imports.contains_key(other))).cloned()
-    {
-        imports.remove(&free);
+}
+
+/// Returns, for each directory below `src/`, the modules that are in an import cycle or import one. A module includes its
+/// submodules. Imports of a parent's items and re-exports are not followed.
+fn cycles() -> BTreeMap<String, Vec<String>> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for file in files("src", ".rs").into_iter().filter(|file| !file.ends_with("tests.rs")) {
+        let name = file.strip_prefix(&root).unwrap().with_extension("");
+        let module: Vec<&str> = name.to_str().unwrap().split('/').filter(|part| *part != "mod").collect();
+        let text: String = code(&file).into_iter().map(|(_, line)| line + "\n").collect();
+        let mut paths = Vec::new();
+        for (at, _) in text.match_indices("super::").chain(text.match_indices("crate::")) {
+            if !text[..at].ends_with("::") && !text[..at].ends_with("(in ") {
+                expand(&text[at..], Vec::new(), &mut paths);
+            }
+        }
+        for path in paths {
+            let mut target = module.clone();
+            for part in path {
+                match part {
+                    "crate" => target.clear(),
+                    "super" => _ = target.pop(),
+                    _ => target.push(part),
+                }
+            }
+            if let Some(at) = module.iter().zip(&target).position(|(a, b)| a != b) {
+                let imports = directories.entry(module[..at].join("/")).or_default();
+                imports.entry(module[at].to_owned()).or_default().insert(target[at].to_owned());
+            }
+        }
     }
-    let left: Vec<_> = imports.keys().collect();
-    assert!(left.is_empty(), "in a circle, or importing one: {left:?}");
+    assert!(directories.len() > 20, "hardly any import was found");
+    for imports in directories.values_mut() {
+        // A module that imports none of the remaining modules is in no cycle.
+        while let Some(free) = imports
+            .keys()
+            .find(|name| !imports[*name].iter().any(|other| imports.contains_key(other)))
+            .cloned()
+        {
+            imports.remove(&free);
+        }
+    }
+    directories.retain(|_, left| !left.is_empty());
+    directories.into_iter().map(|(directory, left)| (directory, left.into_keys().collect())).collect()
 }
 
 #[test]

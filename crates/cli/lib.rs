@@ -5,8 +5,8 @@ pub mod cli;
 
 use pgfo_config::{config, import, set_up};
 use pgfo_core::{core, events};
-use pgfo_daemon::{actors, allocator, peer};
+use pgfo_daemon::{daemon, exit, peer};
 use pgfo_log::{analysis, detection, log, retention};
-use pgfo_postgres::{guard, pooler, postgres, rejoin};
+use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, names, os, restore_command, runbook, text};
+use pgfo_system::{control, control_file, os, runbook, text};

@@ -4,12 +4,16 @@
 pub mod actors;
 #[path = "../../src/allocator.rs"]
 pub mod allocator;
+#[path = "../../src/daemon/mod.rs"]
+pub mod daemon;
+#[path = "../../src/exit.rs"]
+pub mod exit;
 #[path = "../../src/peer/mod.rs"]
 pub mod peer;
 
-use pgfo_config::config;
+use pgfo_config::{config, set_up};
 use pgfo_core::{core, events};
-use pgfo_log::{log, retention};
-use pgfo_postgres::{guard, pooler, postgres};
+use pgfo_log::{analysis, log, retention};
+use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control_file, names, os, restore_command, tcp, text};
+use pgfo_system::{control, control_file, names, os, restore_command, runbook, tcp, text};

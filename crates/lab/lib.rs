@@ -6,6 +6,7 @@ pub mod lab;
 use pgfo_cli::cli;
 use pgfo_config::config;
 use pgfo_core::{core, events};
+use pgfo_daemon::exit;
 use pgfo_log::{analysis, detection, log};
 use pgfo_postgres::postgres;
 use pgfo_simulator::simulator;

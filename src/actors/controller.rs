@@ -1,19 +1,35 @@
 //! The PostgresController freezes, promotes, repoints and fences the local PostgreSQL instance as the roles decided, and
 //! reports what it observed. It never makes decisions. A call that timed out has an unknown outcome.
 
+pub(super) mod archive_access;
+pub(super) mod cascade;
+mod commands;
+pub(super) mod config;
+mod fence;
+mod follow;
+mod freeze;
+mod guard_link;
+mod housekeeping;
+pub(super) mod identity;
+pub(super) mod operations;
+mod promotion;
+mod promotion_attempt;
+mod promotion_outcome;
+mod restart;
+mod saved_upstream;
+pub(super) mod shadow;
+mod slots;
+mod start;
+mod switchover;
+pub(super) mod unguarded;
+mod wal_end;
+
 use super::complaint::Complaint;
-use super::controller_config::OperatorConfig;
-use super::fencing::{Fence, judged};
-use super::guard_link::{GUARD_ANSWER_MAX, ask, stand_down};
+use super::complete_records::WholeRecords;
 use super::held::Held;
 use super::observer::Observer;
-use super::operations::{Notes, Tools};
 use super::peers::Envelope;
 use super::poolers::Poolers;
-use super::promoting::Order;
-use super::saved_upstream;
-use super::unguarded::GuardSeen;
-use super::whole_records::WholeRecords;
 use crate::core::{BootNanos, Effect, Watch};
 use crate::events::{Announcement, FenceDate, FenceReason, GuardReport, Observation, Term};
 use crate::guard::protocol::{GuardState, Reply, Request};
@@ -22,6 +38,11 @@ use crate::peer::PeerHandle;
 use crate::postgres::Session;
 use crate::story::fence_reason;
 use actix::prelude::*;
+use config::OperatorConfig;
+use fence::{Fence, judged};
+use guard_link::{GUARD_ANSWER_MAX, ask, stand_down};
+use operations::{Notes, Tools};
+use promotion::Order;
 use slog::{Logger, error, info, warn};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -29,6 +50,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use unguarded::GuardSeen;
 
 /// Perform an effect.
 #[derive(Message)]
@@ -161,7 +183,7 @@ impl PostgresController {
         self.promoting.filter(|_| waits)
     }
 
-    pub(super) fn shared_tools(&self) -> Tools {
+    fn shared_tools(&self) -> Tools {
         self.tools.clone()
     }
 
@@ -174,10 +196,7 @@ impl PostgresController {
     }
 
     /// Begins an operation that can be postponed. Does nothing while another operation on the standby is in progress.
-    pub(super) fn begin_if_free<F: Future<Output = ()> + 'static>(
-        &mut self,
-        operation: impl FnOnce(Tools) -> F,
-    ) {
+    fn begin_if_free<F: Future<Output = ()> + 'static>(&mut self, operation: impl FnOnce(Tools) -> F) {
         let busy = self.under_way.as_ref().is_some_and(|under_way| !under_way.is_finished());
         if !busy {
             self.begin(operation(self.tools.clone()));

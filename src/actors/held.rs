@@ -1,6 +1,6 @@
 //! The watched postmaster, and what is known about any other instance that answers in its place.
 
-use super::stranger::Answering;
+use super::unidentified::Answering;
 use crate::guard::procs::Watched;
 use crate::guard::protocol::ProcessId;
 use crate::os;

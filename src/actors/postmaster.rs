@@ -1,8 +1,8 @@
 //! Watches the local postmaster through a pidfd, so that its exit is detected within a millisecond.
 
 use super::complaint::Complaint;
+use super::deleted_directory::end_homeless;
 use super::held::Held;
-use super::homeless::end_homeless;
 use super::observer::Observer;
 use crate::events::Observation;
 use crate::guard::procs::Watched;

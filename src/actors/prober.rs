@@ -2,7 +2,7 @@
 //! over new connections. It reports the results without judging them.
 
 use super::complaint::Complaint;
-use super::identity::IdentityWatch;
+use super::controller::identity::IdentityWatch;
 use super::observer::Observer;
 use super::receiver::ReceiverWatch;
 use super::role_shell::Ping;

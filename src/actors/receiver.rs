@@ -2,8 +2,8 @@
 //! only if the kernel reported it, and never twice.
 
 use super::complaint::Complaint;
+use super::complete_records::WholeRecords;
 use super::observer::Observer;
-use super::whole_records::WholeRecords;
 use crate::events::{Observation, Timeline};
 use crate::postgres::{
     Answer, DeathWatch, Postmaster, PostmasterError, Receiver, WalReceiver, newer_timeline_in_wal,

@@ -4,7 +4,7 @@
 
 use super::complaint::Complaint;
 use super::observer::Observer;
-use super::stopping::{Pace, Stopping};
+use super::stop_progress::{Pace, Stopping};
 use super::storage::StorageWatch;
 use crate::core::Nanos;
 use crate::events::{Observation, Service, SignOfLife};

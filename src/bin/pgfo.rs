@@ -2,7 +2,7 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 use pgfo::cli;
-use pgfo::cli::exit::Exit;
+use pgfo::exit::Exit;
 use pgfo::lab::{commands, what_if};
 use std::process::ExitCode;
 

@@ -1,10 +1,10 @@
 //! `pgfo acknowledge`: records that the operator knows about the lost commits that `pgfo status` reports (R5).
 
-use super::exit::{Exit, Refusal};
-use super::status::report::LossSeen;
 use super::{Target, ask, load, pipe};
 use crate::control::Request;
+use crate::daemon::api::status::LossSeen;
 use crate::events::printable;
+use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use serde_json::json;
 use std::io::Write as _;

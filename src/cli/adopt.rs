@@ -1,13 +1,14 @@
 //! `pgfo adopt NAME`: makes a member the primary of the first, or next, term (E10), and waits until it is. Its options force the
 //! adoption after the loss of a majority (O1) or with restored or upgraded data (O2).
 
-use super::exit::{Exit, Refusal};
 use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
 use crate::control::{Adoption, ClientError, Request};
 use crate::core::Nanos;
+use crate::daemon::api::adoption::Plan;
+use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
@@ -58,25 +59,6 @@ pub struct AdoptArgs {
     pub json: bool,
     #[command(flatten)]
     target: Target,
-}
-
-/// The consequences of an adoption, as the daemon reports them beforehand.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Plan {
-    pub(crate) system_identifier: Option<String>,
-    /// The end of the member's WAL.
-    pub(crate) lsn: Option<String>,
-    /// The commit time of the last transaction that the member replayed.
-    pub(crate) last_commit: Option<String>,
-    /// How much WAL the member is known to lack. The primary may have written more since the last contact.
-    pub(crate) missing_bytes: Option<u64>,
-    /// The members that leave the cluster.
-    pub(crate) removed: Vec<String>,
-    /// The members that must rejoin.
-    pub(crate) outdated: Vec<String>,
-    /// The consequences, as text for the operator.
-    pub(crate) warnings: Vec<String>,
 }
 
 impl AdoptArgs {

@@ -1,12 +1,13 @@
 //! `pgfo clone`: copies the cluster's data into this member's empty data directory and prepares it as a standby, without
 //! starting it.
 
-use super::exit::{Exit, Refusal};
-use super::rejoin::told::Teller;
+use super::rejoin::output::Teller;
 use super::{Target, load, owner, pipe, rejoin};
 use crate::config::{Config, Conninfo, Postgres, read_duration};
 use crate::core::Nanos;
+use crate::daemon::local_postgres;
 use crate::events::rejoin::{Method, News, Outcome};
+use crate::exit::{Exit, Refusal};
 use crate::rejoin::{Lock, hold_wal, look, run as copy, set_settings, slot_name};
 use crate::set_up::sources::{self, Sources};
 use anyhow::Context as _;
@@ -98,7 +99,7 @@ fn clone(
     let primary = sources.primary().map_err(unreachable)?;
     let source = sources.copied(args.copy.from.as_deref()).map_err(unreachable)?;
     outcome.primary = Some(primary.name.clone());
-    let mut job = rejoin::job(config, postgres, &primary.name, true)?;
+    let mut job = local_postgres::job(config, postgres, &primary.name, true)?;
     job.source = Some(source.connector.clone());
     job.copy_command.clone_from(&args.copy.copy_command);
     let begun = rejoin::begun(&job, teller)?;

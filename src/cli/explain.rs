@@ -9,10 +9,10 @@ use crate::analysis::Moment;
 use crate::analysis::incidents::{
     Both, Choice, Gathered, Page, Stretch, both_wrote, gather, incidents, no_primary,
 };
-use crate::cli::exit::{Exit, Refusal};
 use crate::cli::pipe;
 use crate::cli::replay::worst;
 use crate::events::Settings;
+use crate::exit::{Exit, Refusal};
 use clap::Args;
 use serde::Serialize;
 use std::io::{self, Write};

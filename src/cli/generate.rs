@@ -1,7 +1,7 @@
 //! `pgfo generate`: writes man pages and shell completions from the same definitions as `--help`. The command is meant for
 //! packaging and is hidden from the help.
 
-use super::exit::Exit;
+use crate::exit::Exit;
 use anyhow::Context as _;
 use clap_complete::Shell;
 use std::fs;

@@ -1,11 +1,11 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
-use super::exit::Refusal;
-use super::status::report::Report;
 use super::{ask, load};
 use crate::config::{Config, ConfigWriter, PeerAddress};
 use crate::control::Request;
+use crate::daemon::api::status::Report;
 use crate::events::ListedMember;
+use crate::exit::Refusal;
 use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
 use crate::set_up::{role, systemd};
 use serde::Deserialize as _;
@@ -180,7 +180,7 @@ pub(super) fn await_report(
             let why = format!(
                 "timed out, but the operation may still complete: {why}; see `pgfo status` and `journalctl -u pgfo`"
             );
-            return Err(Refusal { exit: super::exit::Exit::Unknown, why });
+            return Err(Refusal { exit: crate::exit::Exit::Unknown, why });
         }
         std::thread::sleep(LOOK_INTERVAL);
     }

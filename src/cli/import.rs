@@ -1,7 +1,7 @@
 //! `pgfo import`: reads the input files, queries repmgr's database if necessary, and writes the resulting configuration.
 
-use super::exit::{Exit, Refusal};
 use super::{member, pipe};
+use crate::exit::{Exit, Refusal};
 use crate::import::{
     Another, FILE_BYTES_MAX, Format, Host, Imported, Include, Node, Note, Patroni, QUERY, REMEDY, Repmgr,
     Unfit, nodes_of_rows, nodes_of_text,

@@ -5,10 +5,10 @@ mod chosen;
 
 use crate::analysis::incidents::Choice;
 use crate::analysis::{Bound, Moment, live};
-use crate::cli::exit::Exit;
 use crate::cli::pipe;
 use crate::cli::replay::{self, ReplayArgs};
 use crate::events::{Event, Observation};
+use crate::exit::Exit;
 use crate::log::{Damage, LogReader};
 use crate::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, Span, cut, list, open_state, windows};
 use crate::text::closest;

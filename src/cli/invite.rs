@@ -1,12 +1,12 @@
 //! `pgfo invite`: adds a member without a vote, and prints the invitation file with which its host joins.
 
-use super::exit::{Exit, Refusal};
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
 use super::{Target, cert, host, load, pipe};
 use crate::config::{Config, PeerAddress, read_duration, read_members};
 use crate::core::Nanos;
 use crate::events::{ListedMember, MemberList};
+use crate::exit::{Exit, Refusal};
 use crate::set_up::files::AUTHORITY;
 use crate::set_up::invitation::Invitation;
 use crate::set_up::{instance, marked, settings};

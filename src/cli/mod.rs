@@ -5,7 +5,6 @@ pub mod adopt;
 pub mod cert;
 pub mod clone;
 pub mod daemon;
-pub mod exit;
 pub mod explain;
 pub mod first_process;
 pub mod generate;
@@ -16,7 +15,6 @@ pub mod incident;
 pub mod init;
 pub mod invite;
 pub mod join;
-pub mod logging;
 pub mod member;
 pub(crate) mod owner;
 pub mod pause;
@@ -27,14 +25,10 @@ pub mod replay;
 pub mod restart;
 pub mod status;
 pub mod switchover;
-mod unit;
 pub mod width;
 
-/// The control socket's name in the run directory.
-pub const CONTROL_SOCKET: &str = "control.sock";
-
 use crate::config::Config;
-use crate::control::{Client, ClientError, Request};
+use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
 use std::path::{Path, PathBuf};
 
 /// Selects the member whose daemon a command contacts.
@@ -58,4 +52,15 @@ pub fn connect(config: &Config) -> Result<Client, ClientError> {
 /// Sends one request to the configured daemon. It uses a new connection each time, because the daemon closes idle connections.
 pub(crate) fn ask(config: &Config, request: &Request) -> Result<serde_json::Value, ClientError> {
     connect(config)?.call(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::exit::Exit;
+
+    #[test]
+    fn wrong_usage_is_what_clap_says() {
+        let error = clap::Command::new("pgfo").try_get_matches_from(["pgfo", "--no-such"]).unwrap_err();
+        assert_eq!(error.exit_code(), i32::from(Exit::Usage.code()));
+    }
 }

@@ -1,11 +1,11 @@
 //! `pgfo pause` and `pgfo resume`: suspend fencing and automatic failover during planned maintenance.
 
-use super::exit::{Exit, Refusal};
-use super::status::report::PauseSeen;
 use super::{Target, ask, load, pipe};
 use crate::config::read_duration;
 use crate::control::Request;
 use crate::core::Nanos;
+use crate::daemon::api::status::PauseSeen;
+use crate::exit::{Exit, Refusal};
 use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, Instant};

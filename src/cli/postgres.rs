@@ -1,10 +1,11 @@
 //! `pgfo postgres start|stop|reload`: operates this member's PostgreSQL with the configured commands. A start first runs the
 //! check of `pgfo guard` (L9), for hosts where no service manager does.
 
-use super::exit::Exit;
 use super::{Target, guard, load, pipe};
 use crate::config::Postgres;
-use crate::postgres::{CommandEnd, CommandReport, PgCtl, PgCtlCommands, START_LOG, StartOptions, StopMode};
+use crate::daemon::local_postgres::control;
+use crate::exit::Exit;
+use crate::postgres::{CommandEnd, CommandReport, START_LOG, StartOptions, StopMode};
 use anyhow::Context as _;
 use std::io::Write as _;
 use std::path::Path;
@@ -87,21 +88,6 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
              \"sudo systemctl start {unit}\" in [postgres]"
         );
     }
-}
-
-/// Returns the configured commands to start, stop and reload PostgreSQL.
-pub(super) fn control(postgres: &crate::config::Postgres) -> anyhow::Result<PgCtl> {
-    let defaults = PgCtlCommands::default();
-    let or = |own: &Option<crate::config::CommandLine>, default: String| {
-        own.as_ref().map_or(default, |line| line.expose().to_owned())
-    };
-    let commands = PgCtlCommands {
-        start: or(&postgres.start_command, defaults.start),
-        stop: or(&postgres.stop_command, defaults.stop),
-        reload: or(&postgres.reload_command, defaults.reload),
-    };
-    PgCtl::new(&postgres.bin_directory, &postgres.data_directory, commands)
-        .context("invalid start, stop or reload command")
 }
 
 fn tell(report: &CommandReport) -> anyhow::Result<Exit> {

@@ -2,33 +2,30 @@
 //! rewinds or rebuilds the data, starts PostgreSQL and waits for replication. For another member, that member's daemon runs the
 //! command.
 
+pub(super) mod output;
 mod reporter;
-pub(super) mod told;
 mod turn;
 
-pub(super) use reporter::SILENCE_MAX;
-
-use super::exit::{Exit, Refusal};
-use super::postgres::control;
-use super::status::report::Report;
-use super::{Target, connect, guard, load, owner};
-use crate::config::{Config, Keep, Postgres, RejoinMode, read_duration};
+use super::{Target, connect, load, owner};
+use crate::config::{Config, Postgres, read_duration};
 use crate::control::{Request, StreamPart};
 use crate::core::Nanos;
+use crate::daemon::api::status::Report;
+use crate::daemon::local_postgres::{control, job};
+use crate::daemon::start_guard;
 use crate::events::loss::Limit;
 use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
+use crate::exit::{Exit, Refusal};
 use crate::os::names_postgres;
-use crate::postgres::{
-    CommandEnd, ConnInfo, Connector, Environment, Postmaster, PostmasterError, StopMode, scan, unit_of,
-};
-use crate::rejoin::{self, Allowed, Done, Job, Lock, RejoinError, Standing};
+use crate::postgres::{CommandEnd, Postmaster, PostmasterError, StopMode, scan, unit_of};
+use crate::rejoin::{self, Done, Job, Lock, RejoinError, Standing};
 use anyhow::Context as _;
+use output::Teller;
 use reporter::Reporter;
 use serde::Deserialize as _;
 use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
-use told::Teller;
 
 /// Timeout for a clean shutdown.
 const STOP_MAX: Duration = Duration::from_secs(600);
@@ -76,17 +73,6 @@ pub struct RejoinArgs {
     /// Only reports to the daemon how many local commits the primary lacks.
     #[arg(long, hide = true)]
     count_loss: bool,
-}
-
-impl From<RejoinError> for Refusal {
-    fn from(error: RejoinError) -> Self {
-        let exit = match error {
-            RejoinError::Refused(_) => Exit::Refused,
-            RejoinError::Unreachable(_) => Exit::Unreachable,
-            RejoinError::Failed(_) => Exit::Internal,
-        };
-        Self { exit, why: error.to_string() }
-    }
 }
 
 fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
@@ -146,7 +132,7 @@ fn count_loss(config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
 }
 
 fn control_socket(config: &Config) -> std::path::PathBuf {
-    config.node.run_directory.join(super::CONTROL_SOCKET)
+    config.node.run_directory.join(crate::control::CONTROL_SOCKET)
 }
 
 /// Asks the local daemon to forward the request to another member, and prints the reports of that member's rejoin.
@@ -331,40 +317,6 @@ fn primary(config: &Config) -> Result<String, Refusal> {
     }
 }
 
-/// Returns the job that makes this member follow `primary`.
-pub(super) fn job(
-    config: &Config,
-    postgres: &Postgres,
-    primary: &str,
-    rebuild: bool,
-) -> Result<Job, Refusal> {
-    let member = config.membership.members().iter().find(|member| member.name == primary);
-    let Some(conninfo) = member.and_then(|member| member.conninfo.as_ref()) else {
-        return refused(format!("{primary}, the primary, has no conninfo in the configuration"));
-    };
-    let connector = |text: &str, whose: &str| {
-        let conninfo = ConnInfo::parse(text, &Environment::of_process());
-        conninfo.and_then(Connector::new).with_context(|| format!("conninfo of {whose}"))
-    };
-    Ok(Job {
-        member: config.node.name.clone(),
-        data_dir: postgres.data_directory.clone(),
-        bin_dir: postgres.bin_directory.clone(),
-        state_dir: config.log.directory.clone(),
-        local: connector(postgres.conninfo.expose(), "[postgres]")?,
-        primary: primary.to_owned(),
-        primary_connector: connector(conninfo.expose(), primary)?,
-        source: None,
-        copy_command: None,
-        daemon: None,
-        allowed: Allowed {
-            rebuild: rebuild || config.rejoin.mode == RejoinMode::Rebuild,
-            keep_copy: config.rejoin.keep == Keep::Copy,
-            ..Allowed::default()
-        },
-    })
-}
-
 /// Refuses if another process, such as a shell or a backup, uses the data directory. The rejoin would move the data away under
 /// that process.
 fn nobody_else_works_there(job: &Job) -> Result<(), Refusal> {
@@ -433,7 +385,7 @@ fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) ->
         }
         return Ok(());
     }
-    guard::decided(config, false)?;
+    start_guard::decided(config, false)?;
     let control = control(postgres)?;
     let started = runtime()?.block_on(async { control.start(tokio::time::Instant::now() + START_MAX).await });
     let report = started.context("could not start PostgreSQL")?;

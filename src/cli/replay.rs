@@ -9,8 +9,8 @@ pub mod text;
 pub use args::{ReplayArgs, WhatIfArgs};
 
 use crate::analysis::{Audit, AuditOptions, Log, Seen, audit_path, in_order, merge, parted, same_past, sets};
-use crate::cli::exit::Exit;
 use crate::cli::pipe;
+use crate::exit::Exit;
 use std::io::{self, Write};
 
 /// Runs `pgfo replay`, writing to standard output. The laboratory handles `--what-if`.

@@ -1,15 +1,15 @@
 //! `pgfo restart`: restarts PostgreSQL to apply settings that require a restart. Standbys are restarted one at a time. The
 //! primary is restarted by a switchover, or in place during a pause.
 
-use super::exit::{Exit, Refusal};
 use super::pause::{PauseArgs, ResumeArgs, pause, resume};
-use super::status::report::{Report, Role};
 use super::switchover::{self, SwitchoverArgs};
 use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
 use crate::control::{ClientError, Request};
 use crate::core::Nanos;
+use crate::daemon::api::status::{Report, Role};
 use crate::events::PlannedPause;
+use crate::exit::{Exit, Refusal};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::Write as _;

@@ -1,14 +1,13 @@
 //! `pgfo status`: queries one daemon for the state of the cluster and prints it.
 
 mod page;
-pub(crate) mod report;
 
-use super::exit::Exit;
 use super::width::width;
 use super::{Target, connect, load, pipe};
 use crate::config::Config;
 use crate::control::Request;
-use report::{Health, Report};
+use crate::daemon::api::status::{Health, Report};
+use crate::exit::Exit;
 use serde::Deserialize as _;
 use std::io::Write;
 use std::time::Duration;

@@ -35,12 +35,13 @@ pub use listed::{copy_members, keep_members, members_file, read_members};
 pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
 pub use pooler::Pooler;
 pub use schema::{
-    ATTEMPTS_MAX, Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, INCIDENTS_MAX,
-    LOG_AGE_MIN, LOG_SIZE_MIN, Lease, Log, Node, PRIORITY_MAX, Postgres, Rejoin, Replication, Tls,
+    Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, LOG_AGE_MIN, LOG_SIZE_MIN, Lease,
+    Log, Node, Postgres, Rejoin, Replication, Tls,
 };
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;
+pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX};
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
 };

@@ -113,7 +113,7 @@ pub struct Failover {
     /// `mode`: `automatic` or `manual`. In manual mode, this member never runs for election on its own. Default: `automatic`.
     pub mode: FailoverMode,
     /// `priority`: breaks ties between standbys with the same WAL position; the higher value wins. A member with priority 0 is
-    /// never promoted. Default: 100. Maximum: [`PRIORITY_MAX`].
+    /// never promoted. Default: 100. Maximum: [`PRIORITY_MAX`](super::PRIORITY_MAX).
     pub priority: u32,
     /// `locations`: the preferred locations for the next primary, best first. Default: the location of the last primary.
     pub locations: Vec<String>,
@@ -166,7 +166,7 @@ pub struct Heartbeat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Escalation {
     /// `attempts`: the number of heart massages before the primary is considered unreachable. Default: 3. Maximum:
-    /// [`ATTEMPTS_MAX`].
+    /// [`ATTEMPTS_MAX`](super::ATTEMPTS_MAX).
     pub attempts: u32,
     /// `interval`: the time between the starts of two attempts. Default: 300 ms.
     pub interval: Nanos,
@@ -256,12 +256,3 @@ pub const LOG_AGE_MIN: Nanos = Nanos(3600 * 1_000_000_000);
 
 /// Minimum `log.size_max`. Below this size, the storage overhead leaves no room for records.
 pub const LOG_SIZE_MIN: ByteCount = ByteCount(64 << 20);
-
-/// Maximum number of incident files. The limit exists because the whole directory is read at once.
-pub const INCIDENTS_MAX: u32 = 100_000;
-
-/// Maximum priority. It allows far more distinct values than there can be members.
-pub const PRIORITY_MAX: u32 = 1_000_000;
-
-/// Maximum number of heart massages. A higher value is probably a typo.
-pub const ATTEMPTS_MAX: u32 = 100;

@@ -16,6 +16,15 @@ use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 use toml::de::{DeInteger, DeValue};
 
+/// Maximum number of heart massages. A higher value is probably a typo.
+pub const ATTEMPTS_MAX: u32 = 100;
+
+/// Maximum number of incident files. The limit exists because the whole directory is read at once.
+pub const INCIDENTS_MAX: u32 = 100_000;
+
+/// Maximum priority. It allows far more distinct values than there can be members.
+pub const PRIORITY_MAX: u32 = 1_000_000;
+
 /// Maximum length of a member name. PostgreSQL identifiers and DNS labels have the same limit.
 const NAME_LENGTH_MAX: usize = 63;
 
@@ -71,15 +80,15 @@ pub(super) fn boolean(value: &DeValue<'_>) -> Result<bool, Fault> {
 }
 
 pub(super) fn priority(value: &DeValue<'_>) -> Result<u32, Fault> {
-    whole(value, 0, super::schema::PRIORITY_MAX)
+    whole(value, 0, PRIORITY_MAX)
 }
 
 pub(super) fn incidents(value: &DeValue<'_>) -> Result<u32, Fault> {
-    whole(value, 1, super::schema::INCIDENTS_MAX)
+    whole(value, 1, INCIDENTS_MAX)
 }
 
 pub(super) fn attempts(value: &DeValue<'_>) -> Result<u32, Fault> {
-    whole(value, 1, super::schema::ATTEMPTS_MAX)
+    whole(value, 1, ATTEMPTS_MAX)
 }
 
 fn whole(value: &DeValue<'_>, min: u32, max: u32) -> Result<u32, Fault> {

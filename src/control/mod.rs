@@ -13,5 +13,8 @@ pub use replier::{ClientGone, Replier};
 pub use server::{CLIENTS_MAX, ControlServer, ControlTiming, Incoming};
 pub use socket::SocketError;
 
+/// The control socket's name in the run directory.
+pub const CONTROL_SOCKET: &str = "control.sock";
+
 /// A link in the log's directory to the control socket of the daemon that holds the log.
 pub const LIVE_LOG_LINK: &str = "control";

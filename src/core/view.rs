@@ -16,7 +16,6 @@ mod lines;
 mod local_data;
 mod local_instance;
 mod losses;
-mod members;
 mod membership;
 mod pauses;
 mod primary_status;
@@ -24,7 +23,7 @@ mod projection;
 mod serving;
 mod standing;
 mod stored;
-mod successor;
+mod switchover;
 mod voting;
 mod winners;
 
@@ -47,7 +46,7 @@ use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
-pub(crate) use successor::{GivingOver, NotGivenOver, Stop};
+pub(crate) use switchover::{GivingOver, NotGivenOver, Stop};
 pub use voting::{Freeze, Promise, Vote, Voting};
 pub use winners::Winners;
 

@@ -2,10 +2,10 @@
 //! rosters (M1, M2). It never runs for election and never promotes.
 
 mod ballots;
-mod freezes;
+mod freeze;
 mod grants;
 mod isolation;
-mod pauses;
+mod pause;
 mod projection;
 mod rosters;
 

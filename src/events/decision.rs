@@ -5,9 +5,9 @@ use super::facts::{
     PauseId, PauseWish, PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable,
     Verdict, WentOn,
 };
-use super::foresight::Foresight;
 use super::loss::{DiscardVerdict, LostCommits};
 use super::message::{CandidacyKind, Heartbeat, Testimony, VoteAsk};
+use super::readiness::Foresight;
 use super::rejoin;
 use crate::events::{BootId, Lsn, MemberId, Term};
 use crate::prelude::*;

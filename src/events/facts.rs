@@ -2,32 +2,32 @@
 //!
 //! Every enum and struct here is part of the log's format, so new variants must be added at the end.
 
-mod adoptions;
-mod fences;
+mod adoption;
+mod fence;
 mod history;
-mod members;
+mod instances;
+mod membership;
 mod outcomes;
-mod pauses;
+mod pause;
 mod poolers;
 mod processes;
-mod restarts;
-mod sights;
+mod restart;
 mod standing;
-mod switchovers;
+mod switchover;
 
-pub use adoptions::{DataChange, NoAdoption};
-pub use fences::{FenceDate, FenceOutcome, FenceReason};
+pub use adoption::{DataChange, NoAdoption};
+pub use fence::{FenceDate, FenceOutcome, FenceReason};
 pub use history::{Announcement, HistoryCheck, Lineage, Position};
-pub use members::{ListedMember, ListedRoster, MemberList};
+pub use instances::{
+    Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,
+};
+pub use membership::{ListedMember, ListedRoster, MemberList};
 pub use outcomes::{
     CommandRun, FollowOutcome, FreezeOutcome, Frozen, PromotionOutcome, RejoinEnd, StartOutcome,
 };
-pub use pauses::{PauseId, PauseWish, PlannedPause};
+pub use pause::{PauseId, PauseWish, PlannedPause};
 pub use poolers::{PoolerDeed, PoolerReport};
 pub use processes::{FlushedMark, LeaseAsk, ProcessIdentity, Roster};
-pub use restarts::{RestartNotice, StartCheck};
-pub use sights::{
-    Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,
-};
+pub use restart::{RestartNotice, StartCheck};
 pub use standing::{Ability, Refusal, Unelectable};
-pub use switchovers::{NoSwitchover, Switchover, SwitchoverFailure, WentOn};
+pub use switchover::{NoSwitchover, Switchover, SwitchoverFailure, WentOn};

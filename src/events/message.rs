@@ -4,8 +4,8 @@ use super::facts::{
     Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId, PauseWish,
     PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
-use super::foresight::Foresight;
 use super::loss::LostCommits;
+use super::readiness::Foresight;
 use super::rejoin;
 use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
 use crate::prelude::*;

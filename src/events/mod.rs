@@ -2,24 +2,24 @@
 
 mod decision;
 mod facts;
-mod foresight;
 mod ids;
 pub mod loss;
 mod message;
 mod observation;
 mod older;
 mod preference;
+mod readiness;
 pub mod rejoin;
 mod settings;
 
 pub use decision::{Decision, NoElection, Placement};
 pub use facts::*;
-pub use foresight::{Foreseen, Foresight, printable};
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
 pub use message::{CandidacyKind, Heartbeat, Message, PostgresState, Testimony, VoteAsk};
 pub use observation::{Deadline, GuardReport, LogFound, Observation, OperatorRequest, ProcessStart};
 pub use older::{Release, for_release};
 pub use preference::{preference_words, preferred, priority_of};
+pub use readiness::{Foreseen, Foresight, printable};
 pub use settings::{Fencing, MemberSettings, SHADOW, Settings};
 
 use serde::{Deserialize, Serialize};

@@ -6,9 +6,9 @@ use super::facts::{
     PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome, RejoinEnd,
     Service, StartOutcome, SwitchoverFailure,
 };
-use super::foresight::Foresight;
 use super::loss::{Divergence, Limit, LostCommits};
 use super::message::Message;
+use super::readiness::Foresight;
 use super::rejoin;
 use super::settings::Settings;
 use crate::events::{Lsn, MemberId, Term};

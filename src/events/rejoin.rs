@@ -3,8 +3,8 @@
 //!
 //! These types are part of the log's format, like those in `facts.rs`.
 
-use super::foresight::bounded_to;
 use super::ids::Term;
+use super::readiness::bounded_to;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use super::error::GuardError;
 use super::frame::{self, LENGTH_BYTES};
+use super::place::SOCKET_FILE;
 use super::protocol::{ClientFrame, GuardFrame, Notice, Reply, Request, RequestNumber};
-use super::serve::SOCKET_FILE;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

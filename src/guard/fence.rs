@@ -3,6 +3,7 @@
 //! The caller repeats it while [`FenceOutcome::is_complete`] is false.
 
 use super::disk::SealResult;
+use super::procs::EMPTY_SCANS_MIN;
 use super::procs::{self, DataDir, Scan, Watched};
 use super::protocol::{FenceOutcome, Postmaster, ProcessId, StartTicks};
 use super::seal::{self, Sealed};
@@ -19,9 +20,6 @@ use std::time::Duration;
 /// The time between SIGQUIT and SIGKILL, in which PostgreSQL can exit by itself and send its clients the reason. An immediate
 /// shutdown takes a few ms; 100 ms is enough for a busy host.
 pub const QUIT_GRACE: Nanos = Nanos::from_millis(100);
-/// The number of consecutive empty scans that proves no process is left. A fork between two reads of `/proc` can hide one
-/// process from one scan (D3).
-pub const EMPTY_SCANS_MIN: u32 = 3;
 /// The delay between the first scans. A killed process exits within a millisecond, and after a postmaster has died, every
 /// millisecond adds to the write outage.
 pub const SCAN_PAUSE: Duration = Duration::from_millis(1);

@@ -28,6 +28,7 @@ mod targets;
 pub use crate::core::guard::{facts, protocol, state};
 pub use client::{GuardClient, GuardEvent, GuardEvents};
 pub use error::GuardError;
-pub use serve::{LOCK_FILE, SOCKET_FILE, ServeOptions, serve};
+pub use place::{LOCK_FILE, SOCKET_FILE};
+pub use serve::{ServeOptions, serve};
 pub use spawn::spawn;
 pub(crate) use targets::{setting, shut_archive, unquoted};

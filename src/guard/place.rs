@@ -7,7 +7,6 @@ use super::kept;
 use super::log::Log;
 use super::procs::DataDir;
 use super::protocol::{ClientFrame, GuardFrame, Reply, Request, RequestNumber};
-use super::serve::{LOCK_FILE, SOCKET_FILE};
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 use std::io::{self, Read, Write};
@@ -15,6 +14,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
+
+/// Name of the file whose lock shows that a run directory has a guard.
+pub const LOCK_FILE: &str = "guard.lock";
+
+/// Name of the guard's socket within the run directory.
+pub const SOCKET_FILE: &str = "guard.sock";
 
 /// How long a guard may take to reply, and to exit once it has agreed to.
 const ROOM_MAX: Duration = Duration::from_secs(2);

@@ -12,6 +12,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+/// The number of consecutive empty scans that proves no process is left. A fork between two reads of `/proc` can hide one
+/// process from one scan (D3).
+pub const EMPTY_SCANS_MIN: u32 = 3;
+
 /// Device and inode, which identify a directory regardless of its name.
 pub(crate) type Inode = (u64, u64);
 
@@ -84,7 +88,7 @@ impl DataDir {
         }
         let mut used = Vec::new();
         // Scan as often as a fence does, because a fork between two reads of `/proc` hides a process from one scan.
-        for _ in 0..super::fence::EMPTY_SCANS_MIN {
+        for _ in 0..EMPTY_SCANS_MIN {
             for pid in pids() {
                 match pid.and_then(cwd_of) {
                     Ok(inode) => used.extend(inode),

@@ -483,8 +483,10 @@ impl Loop {
     /// arrive while PostgreSQL is the primary of a later term.
     fn check_release(&mut self, asker: Asker, term: Term) -> Input {
         let sealed = self.disk.is_sealed(self.seal_wait()) && self.seal().is_ok();
-        let left =
-            (0..fence::EMPTY_SCANS_MIN).map(|_| procs::scan(&self.dir).left()).max().unwrap_or(u32::MAX);
+        let left = (0..super::procs::EMPTY_SCANS_MIN)
+            .map(|_| procs::scan(&self.dir).left())
+            .max()
+            .unwrap_or(u32::MAX);
         Input::ReleaseChecked { asker, term, sealed, left }
     }
 

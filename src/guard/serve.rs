@@ -5,7 +5,7 @@ use super::error::GuardError;
 use super::fence;
 use super::kept::Kept;
 use super::log::Log;
-use super::place;
+use super::place::{self, SOCKET_FILE};
 use super::procs::DataDir;
 use super::run::{Loop, Sources};
 use super::signals::{ASIDE, Signals};
@@ -21,10 +21,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-/// Name of the guard's socket within the run directory.
-pub const SOCKET_FILE: &str = "guard.sock";
-/// Name of the file whose lock shows that a run directory has a guard.
-pub const LOCK_FILE: &str = "guard.lock";
 /// Printed on standard output, if requested, as soon as the socket accepts connections.
 pub(super) const READY_LINE: &str = "ready";
 /// Printed on standard output, if requested, before the reason why the guard cannot run.

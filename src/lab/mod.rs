@@ -1,7 +1,7 @@
 //! The laboratory: simulates and measures failovers. Code that runs on a member must not depend on this module.
 
 pub mod commands;
-mod in_order;
+mod ordered_parallel;
 pub mod scenario_check;
 pub mod testbed;
 pub mod what_if;

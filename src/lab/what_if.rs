@@ -17,12 +17,12 @@ pub(crate) use sound::refused;
 
 use crate::analysis::incidents::{Choice, Gathered, Page, gather, incidents, no_incident, usual_delay};
 use crate::analysis::sets;
-use crate::cli::exit::{Exit, Refusal};
 use crate::cli::explain::{lacking, reservations, settings_of, worst_of};
 use crate::cli::pipe;
 use crate::cli::replay::{ReplayArgs, json};
 use crate::config::Config;
 use crate::events::Settings;
+use crate::exit::{Exit, Refusal};
 use serde::Serialize;
 use serde_json::Value as Json;
 use std::io::{self, Write};

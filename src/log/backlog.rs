@@ -1,9 +1,9 @@
 //! Holds batches from their acceptance until they are on disk. Their order, bytes and hashes are determined here, once. The
 //! backlog must never drop a batch before it is flushed.
 
-use super::chain::Hash;
 use super::codec::{CodecError, encode_frame};
 use super::entry::{BATCH_BYTES_MAX, INLINE_BYTES_MAX, hot, pack};
+use super::hash::Hash;
 use pgfo_replay::{Record, Seq};
 use serde::Serialize;
 use std::collections::VecDeque;

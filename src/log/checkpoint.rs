@@ -3,8 +3,8 @@
 //!
 //! Layout: magic, format version `u16`, bincode of the remaining fields with the state compressed, digest (16 B).
 
-use super::chain::{Hash, digest};
 use super::codec::{decode_bounded, encode_bounded};
+use super::hash::{Hash, digest};
 use crate::events::Incarnation;
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@
 //! everything before it and the previous record's hash; see [`super::chain`]. Wire types must not contain sequences of
 //! zero-sized elements, because a byte limit does not limit their number.
 
-use super::chain::{Hash, link};
+use super::hash::{Hash, link};
 use bincode::Options;
 use pgfo_replay::{Record, Seq};
 use serde::Serialize;

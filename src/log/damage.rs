@@ -1,6 +1,6 @@
 //! The kinds of damage to a log, each reported with the first affected record number.
 
-use super::chain::Hash;
+use super::hash::Hash;
 use pgfo_replay::Seq;
 use thiserror::Error;
 

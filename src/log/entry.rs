@@ -5,9 +5,9 @@
 //! the preceding hash, the hash of the last record, and the frames. Kind 2 compresses the frames with zstd, and kind 3 stores
 //! them as [`super::columns`]. The frames, and therefore the chain, are the same bytes in all kinds.
 
-use super::chain::Hash;
 use super::codec::{FRAME_EXTRA_BYTES, RECORD_BYTES_MAX, split_frame};
 use super::columns;
+use super::hash::Hash;
 use crate::events::Incarnation;
 use pgfo_replay::Seq;
 use std::io;

@@ -2,11 +2,11 @@
 //! [`EventLog::append`].
 
 use super::backlog::{AppendError, Backlog};
-use super::chain::Hash;
 use super::checkpoint::Checkpoint;
 use super::damage::{Damage, DamageKind};
 use super::entry::Entry;
 use super::flat::{ExportError, Exported, Extent, export};
+use super::hash::Hash;
 use super::notices::{LogCondition, Notices};
 use super::open::{Condition, LogOptions, OpenError, STORE_NAME, start};
 use super::packer::Packer;

@@ -5,11 +5,12 @@
 //! follows as a length `u32` and the sealed bytes. Each chunk is a length `u32`, a checksum (8 B) and a packed block. The
 //! trailer is a length of 0, the record count `u64`, the last hash and a checksum.
 
-use super::chain::{Hash, Verifier, digest};
+use super::chain::Verifier;
 use super::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint};
 use super::codec::split_frame;
 use super::damage::{Damage, DamageKind};
 use super::entry::{BLOCK_RAW_BYTES_MAX, Entry, Header, pack};
+use super::hash::{Hash, digest};
 use super::source::{EntrySource, FrameStream, Stored};
 use crate::events::Incarnation;
 use pgfo_replay::Seq;

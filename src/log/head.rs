@@ -4,7 +4,7 @@
 //! Two slots in different pages are written alternately, each with a checksum. A write that is torn by a power failure destroys
 //! only the older slot, and the other slot remains valid.
 
-use super::chain::{Hash, digest};
+use super::hash::{Hash, digest};
 use crate::events::Incarnation;
 use pgfo_replay::Seq;
 use std::fs::{File, OpenOptions};

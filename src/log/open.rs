@@ -2,8 +2,8 @@
 //! log as intact if it may have lost a record.
 
 use super::ballast::Ballast;
-use super::chain::Hash;
 use super::entry::Header;
+use super::hash::Hash;
 use super::head::{Head, HeadFile, HeadFound, read_head};
 use super::packer::PackOptions;
 use super::store::{CACHE_BYTES_DEFAULT, Store, StoreError};

@@ -1,10 +1,10 @@
 //! Packs old hot batches into compressed blocks, in small steps. Packing must never change a byte of a record. It must not run
 //! while a batch is waiting, unless `force_records` is exceeded.
 
-use super::chain::Hash;
 use super::entry::{
     BLOCK_RAW_BYTES_MAX, COLUMNS_RAW_BYTES_MAX, Entry, INLINE_BYTES_MAX, count_frames, pack, pack_columns,
 };
+use super::hash::Hash;
 use super::store::{Store, StoreError};
 use pgfo_replay::Seq;
 

@@ -1,12 +1,13 @@
 //! Reads a log as evidence: a log's directory, its store alone, or a flat file. The reader must never write to the log, panic
 //! on its contents, or skip damage silently.
 
-use super::chain::{Hash, Verifier};
+use super::chain::Verifier;
 use super::checkpoint::Checkpoint;
 use super::damage::{Damage, DamageKind};
 use super::entry::{Entry, Header};
 use super::evidence::Evidence;
 use super::flat::{ExportError, Exported, Extent, FLAT_MAGIC, FlatFile, FlatHeader, export};
+use super::hash::Hash;
 use super::head::{Head, HeadFound, read_head};
 use super::open::{HEAD_INSIDE_NAME, HEAD_NAME, STORE_NAME};
 use super::segments::goes_on;

@@ -1,10 +1,11 @@
 //! The sources of entries, and the stream of verified frames over any such source. The stream must never yield a frame that
 //! does not follow from the previous one.
 
-use super::chain::{Hash, Verifier};
+use super::chain::Verifier;
 use super::codec::Frame;
 use super::damage::{Damage, DamageKind};
 use super::entry::Entry;
+use super::hash::Hash;
 use super::shared::{Pin, Shared};
 use super::store::{Entries, Store, StoreError};
 use super::walk::Walk;

@@ -5,9 +5,9 @@
 //! followed by an `fdatasync` on a separate descriptor.
 
 use super::catch_panics::catch_panics;
-use super::chain::Hash;
 use super::checkpoint::Checkpoint;
 use super::entry::{Entry, Header};
+use super::hash::Hash;
 use pgfo_replay::Seq;
 use sled::{Batch, Db, IVec, Tree};
 use std::fs::File;

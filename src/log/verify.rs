@@ -1,8 +1,9 @@
 //! Checks a store when it is opened: finds its end and verifies the chain. The check must never change the store.
 
-use super::chain::{Hash, Verifier};
+use super::chain::Verifier;
 use super::damage::{Damage, DamageKind};
 use super::entry::{Entry, Header};
+use super::hash::Hash;
 use super::store::{Store, StoreError};
 use super::walk::Walk;
 use pgfo_replay::Seq;

@@ -265,7 +265,7 @@ impl<E: Serialize> Writer<E> {
         self.write(true)
     }
 
-    fn end(&self, store: &Store) -> Result<(Seq, super::chain::Hash), StoreError> {
+    fn end(&self, store: &Store) -> Result<(Seq, super::hash::Hash), StoreError> {
         let Some((first, value)) = store.last_entry()? else {
             let header = self.shared.header();
             return Ok((Seq(header.first.0 - 1), header.before));

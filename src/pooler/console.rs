@@ -1,7 +1,7 @@
 //! The command language of PgBouncer's admin console. Commands are sent one at a time, and every external value is quoted. Each
 //! command has a deadline, and no command is sent after the lease has expired.
 
-use super::trouble::Trouble;
+use super::error::Trouble;
 use crate::os;
 use crate::postgres::{Connector, Link};
 use pgfo_replay::BootNanos;

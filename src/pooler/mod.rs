@@ -4,15 +4,15 @@
 //! The console cannot change a database's host, but it can load any configuration file. The pooler's host therefore has one
 //! file for each member. The spelling of the file's path records, for the next primary, which action pgfo has not finished.
 
+mod actions;
 mod console;
-mod deeds;
-mod sight;
-mod trouble;
+mod error;
+mod state;
 
+pub use actions::{Paused, left_behind, pause, point_here, settle};
 pub use console::{Console, Mandate};
-pub use deeds::{Paused, left_behind, pause, point_here, settle};
-pub use sight::{Database, Mark, Sight};
-pub use trouble::Trouble;
+pub use error::Trouble;
+pub use state::{Database, Mark, Sight};
 
 use crate::postgres::{ConnInfo, Connector};
 

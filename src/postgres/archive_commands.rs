@@ -3,7 +3,7 @@
 
 use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::shell_quote;
-use super::promote::parse_history;
+use super::promotion::parse_history;
 use super::timelines::history_name;
 use crate::events::{Lsn, Timeline};
 use crate::os::if_there;

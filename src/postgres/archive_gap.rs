@@ -6,7 +6,7 @@
 //! permanently if the command refuses a segment that the archive already has.
 
 use super::archive_commands::{archive_file, archive_has};
-use super::promote::{parse_history, read_history};
+use super::promotion::{parse_history, read_history};
 use super::timelines::{is_segment_name, segment_name, segment_start};
 use crate::events::{Foreseen, Lsn, Timeline};
 use crate::os::{if_there, write_whole};
@@ -169,7 +169,7 @@ impl ArchiveGap {
         for name in self.archived.iter().filter(|name| is_segment_name(name)) {
             if_there(fs::rename(status_file(data_dir, name, "ready"), status_file(data_dir, name, "done")))?;
         }
-        Ok(super::foresight::unarchived(data_dir).is_some())
+        Ok(super::readiness::unarchived(data_dir).is_some())
     }
 
     /// Returns the finding for `pgfo status`, if segments are still missing after an attempt.

@@ -5,7 +5,7 @@ use super::answer::WalReceiver;
 use super::archive;
 use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
-use super::promote::lines_to;
+use super::promotion::lines_to;
 use super::session::{Look, Session, alter_set, pause, since};
 use super::settings::{UpstreamSettings, restoring};
 use crate::core::Nanos;

@@ -14,9 +14,7 @@ mod death_watch;
 mod expand;
 mod first_segment;
 mod follow;
-mod foresight;
 mod freeze;
-mod giving_over;
 mod leftovers;
 mod link;
 mod obstacle;
@@ -26,11 +24,12 @@ mod pause;
 mod pg_ctl;
 mod probe;
 mod process;
-mod promote;
+mod promotion;
+mod readiness;
 mod receivers;
 mod remains;
 mod replay_delay;
-mod restarts;
+mod restart;
 mod service;
 mod session;
 mod settings;
@@ -40,7 +39,8 @@ mod start_check;
 mod start_errors;
 mod start_options;
 mod storage;
-mod taking_over;
+mod switchover;
+mod switchover_standby;
 mod targets;
 mod timelines;
 mod tls;
@@ -61,12 +61,7 @@ pub use death_watch::{DeathWatch, Receiver};
 pub use expand::{ExpandError, expand, shell_quote};
 pub use first_segment::FirstSegment;
 pub use follow::{DivergenceHint, FollowTarget, Followed};
-pub use foresight::{
-    Look, Looker, Needs, Quorum, Refused, Stream, Streamed, clients_certificate, fixed_settings, no_room,
-    quorum, refused, servers_certificate, too_low, unarchived,
-};
 pub use freeze::{FreezeProof, Frozen, NO_SLOT};
-pub use giving_over::{Primary, Successor, before_switchover};
 pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
 pub use link::{Connector, Link, LinkError};
 pub use obstacle::{Obstacle, obstacle_of};
@@ -74,11 +69,15 @@ pub use outcome::{OperationError, Outcome};
 pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
 pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
-pub use promote::{Promoted, Promotion, parse_history};
+pub use promotion::{Promoted, Promotion, parse_history};
+pub use readiness::{
+    Look, Looker, Needs, Quorum, Refused, Stream, Streamed, clients_certificate, fixed_settings, no_room,
+    quorum, refused, servers_certificate, too_low, unarchived,
+};
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
 pub use replay_delay::replay_delay;
-pub use restarts::{Run, current_run};
+pub use restart::{Run, current_run};
 pub use service::{Proven, is_shutdown_busy, recovery_work, sending_work, signal_children};
 pub use session::Session;
 pub use settings::{Setting, UpstreamSettings};
@@ -86,7 +85,8 @@ pub use start_check::{START_CHECK_MAX, check_start};
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use storage::probe_storage;
-pub use taking_over::{Limits, Prospects, prospects};
+pub use switchover::{Primary, Successor, before_switchover};
+pub use switchover_standby::{Limits, Prospects, prospects};
 pub use timelines::{
     history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
 };

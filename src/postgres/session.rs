@@ -4,7 +4,7 @@
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
-use super::{pause, promote, settings, sql, targets};
+use super::{pause, promotion, settings, sql, targets};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
 use std::collections::HashMap;
@@ -129,7 +129,7 @@ impl Session {
     /// Prepares the statements that a failover will need, and runs the read-only ones. A backend's first run of a query fills
     /// its caches, which costs milliseconds that a failover should not have to spend.
     async fn warm_up(&mut self, deadline: Instant) -> Result<(), LinkError> {
-        for query in promote::STATEMENTS {
+        for query in promotion::STATEMENTS {
             self.statement(query, deadline).await?;
         }
         for query in [LOOK, sql::PROBE, settings::READ, targets::IN_EFFECT, pause::WHILE_PAUSED] {

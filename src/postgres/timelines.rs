@@ -1,7 +1,7 @@
 //! Reads the timeline of a standby's data from `pg_wal` (E13). SQL reports the timeline of a WAL receiver, and the control file
 //! lags behind replay, so neither shows a timeline that the standby took from the WAL archive.
 
-use super::promote::{parse_history, read_history};
+use super::promotion::{parse_history, read_history};
 use crate::events::{Lsn, Timeline};
 use crate::os::if_there;
 use std::fs::{self, File};

@@ -2,8 +2,8 @@
 //! core's verdict, and obeys it.
 
 use super::Job;
+use super::comparison::{Own, Stands, compare};
 use super::error::{RejoinError, at};
-use super::gone_past::{Own, Stands, compare};
 use super::histories::Stretch;
 use super::loss::Reading;
 use super::primary::Primary;

@@ -3,9 +3,9 @@
 //! contain it.
 
 use super::Job;
+use super::comparison::{Own, Stands, by_timelines};
 use super::copy;
 use super::error::{RejoinError, at};
-use super::gone_past::{Own, Stands, by_timelines};
 use super::histories::{self, History, file_name};
 use super::primary::Primary;
 use super::tools::Tools;

@@ -8,12 +8,12 @@
 
 mod archive;
 mod backup;
+mod comparison;
 mod controldata;
 mod copy;
 mod discard;
 mod divergence;
 mod error;
-mod gone_past;
 mod histories;
 mod kept;
 mod logs;
@@ -33,9 +33,9 @@ mod settings;
 mod settle;
 mod state;
 mod streaming;
+mod timeline_identity;
 mod timelines;
 mod tools;
-mod twin;
 
 pub use copy::free_bytes;
 pub use discard::count_loss;

@@ -2,9 +2,9 @@
 //! changes nothing.
 
 use super::archive::Archive;
+use super::comparison::{Own, Stands, compare};
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
-use super::gone_past::{Own, Stands, compare};
 use super::histories::{History, parse_name};
 use super::names::{self, Names};
 use super::prerequisites::{self, Work};

@@ -2,10 +2,10 @@
 //! before it runs, so that the next run can resume from there.
 
 use super::archive::{Archive, setting};
+use super::comparison::{Own, Stands, history_in};
 use super::controldata::ControlData;
 use super::discard::{self, Diverged};
 use super::error::{RejoinError, at};
-use super::gone_past::{Own, Stands, history_in};
 use super::histories::{self, History};
 use super::names::{Names, learn};
 use super::plan::{self, Found, Looked, allowed, begins_at};

@@ -12,9 +12,9 @@ use super::operation_slot::Turns;
 use super::queue::{Event, Happening, Run};
 use super::role_faults::coarse;
 use super::shared_view::Team;
-use super::sight::Sight;
 use super::time::SimNanos;
 use super::transcript::TranscriptEvent;
+use super::visibility::Sight;
 use super::world::World;
 use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
 use crate::events::{

@@ -9,9 +9,9 @@ use super::operation_slot::Turn;
 use super::postgres::Process;
 use super::queue::{Event, Happening, Probe};
 use super::role_faults::coarse;
-use super::sight::Sight;
 use super::slab::Parcel;
 use super::time::SimNanos;
+use super::visibility::Sight;
 use super::world::World;
 use crate::core::{DEADLINE_AGAIN, Nanos};
 use crate::events::{

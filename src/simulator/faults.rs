@@ -6,12 +6,12 @@ use super::fact::Fact;
 use super::fault::{Fault, Unserving};
 use super::frozen::Frozen;
 use super::guard::STALL_MAX;
+use super::membership::{wish_for_member, wish_for_voters};
 use super::node::Node;
 use super::postgres::{Fit, Postgres, Process};
 use super::queue::{Event, Happening};
-use super::sight::Sight;
 use super::time::{HostClock, SimNanos};
-use super::wishes::{wish_for_member, wish_for_voters};
+use super::visibility::Sight;
 use super::world::World;
 use crate::core::{Nanos, Quorum};
 use crate::events::{

@@ -1,7 +1,7 @@
 //! Simulates a cluster: PostgreSQL, disks, network, clocks, clients, faults and invariants. The members run the same roles as
 //! in production, stepped by the same loop. No code here makes failover decisions.
 
-mod catching_up;
+mod catch_up;
 mod clones;
 mod course;
 mod daemon;
@@ -14,12 +14,12 @@ mod fact;
 mod fault;
 mod faults;
 mod frozen;
-mod giving_over;
 mod guard;
 mod guard_dies;
 mod invariants;
 mod liveness_bound;
 mod marks;
+mod membership;
 pub mod model;
 mod narration;
 mod network;
@@ -32,24 +32,24 @@ mod postgres_events;
 mod profile;
 mod queue;
 mod rare_faults;
-mod rejoining;
+mod rejoin;
 mod role_faults;
 mod run;
 mod scenario;
 mod serving;
 mod shared_view;
 mod shrink;
-mod sight;
 mod slab;
 mod snapshots;
-mod starting_again;
+mod start;
 mod stray_timeline;
 mod swarm;
 mod swarm_copies;
 mod swarm_rare;
+mod switchover;
 mod time;
 mod transcript;
-mod wishes;
+mod visibility;
 mod world;
 
 pub use course::Course;

@@ -9,8 +9,8 @@ use super::postgres::Postgres;
 use super::queue::Run;
 use super::role_faults::Poison;
 use super::shared_view::Team;
-use super::sight::Sight;
 use super::time::{HostClock, SimNanos};
+use super::visibility::Sight;
 use crate::core::{Effect, MemberView, Nanos, RestartBudget, Watch};
 use crate::events::{
     BootId, Deadline, Incarnation, LogFound, MemberId, MemberList, ProcessIdentity, Record, Settings, Term,

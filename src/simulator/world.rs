@@ -178,7 +178,7 @@ impl World {
             losing: Vec::new(),
             rejects: None,
             grain: (Nanos(0), SimNanos(0)),
-            sight: super::sight::Sight::Whole,
+            sight: super::visibility::Sight::Whole,
             settings,
         }
     }

@@ -2,7 +2,7 @@
 
 use super::messages::{candidacy, testimony};
 use super::wording::{fence_reason, grouped, in_term, left, lineage, position, report, verdict};
-use super::{Level, Scene, Told, elections, members, pauses, rejoins, switchovers, told};
+use super::{Level, Scene, Told, elections, membership, pause, rejoin, switchover, told};
 use crate::events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
 
 pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
@@ -332,12 +332,12 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 roster.number
             ),
         ),
-        Decision::MembersForwarded { primary, .. } => members::forwarded(scene, *primary),
-        Decision::MembersProposed(listed) => members::proposed(me, listed),
-        Decision::MembersAccepted { to, listed, .. } => members::accepted(me, w.name(*to), listed),
-        Decision::MembersCommitted(listed) => members::committed(me, listed),
-        Decision::MembersAdopted(listed) => members::adopted(scene, listed),
-        Decision::MembersShared { to, .. } => members::shared(scene, *to),
+        Decision::MembersForwarded { primary, .. } => membership::forwarded(scene, *primary),
+        Decision::MembersProposed(listed) => membership::proposed(me, listed),
+        Decision::MembersAccepted { to, listed, .. } => membership::accepted(me, w.name(*to), listed),
+        Decision::MembersCommitted(listed) => membership::committed(me, listed),
+        Decision::MembersAdopted(listed) => membership::adopted(scene, listed),
+        Decision::MembersShared { to, .. } => membership::shared(scene, *to),
         Decision::HistoryShared { to, history } => {
             let text = format!(
                 "{me} sends {} the list of the {} primaries so far, which that member missed",
@@ -352,41 +352,41 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             format!("{me} refused the operator's adoption request: {}", w.refusal(me, why)),
         ),
         Decision::PauseForwarded { primary, .. } | Decision::ResumeForwarded { primary, .. } => {
-            pauses::forwarded(scene, *primary)
+            pause::forwarded(scene, *primary)
         }
         Decision::RestartForwarded { to, .. } => told(
             Level::Info,
             "restart request forwarded",
             format!("{me} forwards the restart request to {}", w.name(*to)),
         ),
-        Decision::RestartNoticeSent(_) => super::restarts::sent(scene),
+        Decision::RestartNoticeSent(_) => super::restart::sent(scene),
         Decision::RestartOrdered { .. } => told(
             Level::Warning,
             "restart ordered",
             format!("{me} shuts down its PostgreSQL cleanly and restarts it at the operator's request"),
         ),
         Decision::OthersDeclaredGone { removed, above, missing_bytes } => {
-            super::adoptions::others_gone(scene, removed, *above, *missing_bytes)
+            super::adoption::others_gone(scene, removed, *above, *missing_bytes)
         }
-        Decision::ForcedAdoptionRefused { why } => super::adoptions::refused(scene, *why),
-        Decision::RejoinForwarded { to, .. } => rejoins::forwarded(scene, *to),
-        Decision::RejoinOrdered(wish) => rejoins::ordered(scene, wish),
-        Decision::RejoinTold(_) => rejoins::passed_on(scene),
+        Decision::ForcedAdoptionRefused { why } => super::adoption::refused(scene, *why),
+        Decision::RejoinForwarded { to, .. } => rejoin::forwarded(scene, *to),
+        Decision::RejoinOrdered(wish) => rejoin::ordered(scene, wish),
+        Decision::RejoinTold(_) => rejoin::passed_on(scene),
         Decision::DiscardJudged { verdict, .. } => super::losses::judged(scene, *verdict),
         Decision::LossesShared { losses, .. } => super::losses::shared(scene.me(), losses),
-        Decision::PausePlanned(planned) => pauses::announced(scene, planned),
-        Decision::PauseBegun(_) => pauses::begun(scene),
-        Decision::StandDownRepeated(_) => pauses::stand_down_repeated(scene),
-        Decision::PauseNotAgreed { agreed, needed, .. } => pauses::not_agreed(scene, agreed, *needed),
-        Decision::PauseTold { to, .. } => pauses::told_anew(scene, *to),
-        Decision::PauseOver(_) => pauses::over(scene),
-        Decision::PauseVouchedOver(pause) => pauses::vouched_over(scene, me, pause.primary),
-        Decision::SwitchoverForwarded { primary, to, .. } => switchovers::forwarded(scene, *primary, *to),
-        Decision::SwitchoverRefused { why, .. } => switchovers::refused(scene, me, why),
-        Decision::SwitchoverOrdered { switchover, drain } => switchovers::ordered(scene, switchover, *drain),
-        Decision::SwitchoverConfirmed(switchover) => switchovers::confirmed(scene, switchover),
-        Decision::SwitchoverTold { to, switchover } => switchovers::told_anew(scene, *to, switchover),
-        Decision::SwitchoverGivenUp { term, why } => switchovers::given_up(scene, me, *term, why),
+        Decision::PausePlanned(planned) => pause::announced(scene, planned),
+        Decision::PauseBegun(_) => pause::begun(scene),
+        Decision::StandDownRepeated(_) => pause::stand_down_repeated(scene),
+        Decision::PauseNotAgreed { agreed, needed, .. } => pause::not_agreed(scene, agreed, *needed),
+        Decision::PauseTold { to, .. } => pause::told_anew(scene, *to),
+        Decision::PauseOver(_) => pause::over(scene),
+        Decision::PauseVouchedOver(pause) => pause::vouched_over(scene, me, pause.primary),
+        Decision::SwitchoverForwarded { primary, to, .. } => switchover::forwarded(scene, *primary, *to),
+        Decision::SwitchoverRefused { why, .. } => switchover::refused(scene, me, why),
+        Decision::SwitchoverOrdered { switchover, drain } => switchover::ordered(scene, switchover, *drain),
+        Decision::SwitchoverConfirmed(switchover) => switchover::confirmed(scene, switchover),
+        Decision::SwitchoverTold { to, switchover } => switchover::told_anew(scene, *to, switchover),
+        Decision::SwitchoverGivenUp { term, why } => switchover::given_up(scene, me, *term, why),
         // Decided on behalf of any role
         Decision::RoleFailed { role, why, quarantined } => {
             let role = Actor::from_number(*role).map_or("unknown role", Actor::name);

@@ -1,7 +1,7 @@
 //! Describes the messages from other members. This member's responses are decisions, which `decisions.rs` describes.
 
 use super::wording::{electable, position};
-use super::{Level, Scene, Told, members, pauses, rejoins, switchovers, told};
+use super::{Level, Scene, Told, membership, pause, rejoin, switchover, told};
 use crate::events::{
     CandidacyKind, Foresight, Heartbeat, MemberId, Message, PostgresState, Roster, Testimony, Unelectable,
     preference_words,
@@ -118,10 +118,10 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             );
             told(Level::Debug, "roster acceptance heard", text)
         }
-        Message::MembersWished(list) => members::wished(scene, list, Some(from)),
-        Message::MembersProposed(listed) => members::proposed(peer, listed),
-        Message::MembersAgreed { listed, .. } => members::accepted(peer, me, listed),
-        Message::MembersCommitted(listed) => members::committed(peer, listed),
+        Message::MembersWished(list) => membership::wished(scene, list, Some(from)),
+        Message::MembersProposed(listed) => membership::proposed(peer, listed),
+        Message::MembersAgreed { listed, .. } => membership::accepted(peer, me, listed),
+        Message::MembersCommitted(listed) => membership::committed(peer, listed),
         Message::CandidacyEnded { term, .. } => {
             let text = format!(
                 "{peer} withdrew from the election in term {term}: the votes for it no longer bind the voters"
@@ -144,23 +144,23 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             format!("{peer} forwarded the operator's request to make {me} the primary"),
         ),
         Message::Foreseen(foresight) => foreseen(peer, foresight),
-        Message::PauseWished { wish, .. } => pauses::wished(scene, wish, Some(from)),
-        Message::RestartNotice(notice) => super::restarts::noticed(scene, peer, notice),
+        Message::PauseWished { wish, .. } => pause::wished(scene, wish, Some(from)),
+        Message::RestartNotice(notice) => super::restart::noticed(scene, peer, notice),
         Message::RestartWished { .. } => told(
             Level::Info,
             "restart requested",
             format!("{peer} forwarded the operator's request to restart PostgreSQL on {me}"),
         ),
-        Message::RejoinWished(wish) => rejoins::wished(scene, peer, wish),
-        Message::RejoinReported(report) => rejoins::reported(peer, &report.news),
+        Message::RejoinWished(wish) => rejoin::wished(scene, peer, wish),
+        Message::RejoinReported(report) => rejoin::reported(peer, &report.news),
         Message::Losses(losses) => super::losses::shared(peer, losses),
-        Message::PausePlanned(planned) => pauses::announced(scene, planned),
-        Message::ResumeWished(_) => pauses::resumed(scene, false, Some(from)),
-        Message::PauseVouchedOver(pause) => pauses::vouched_over(scene, peer, pause.primary),
-        Message::SwitchoverRequested { to, .. } => switchovers::asked(scene, *to, Some(from)),
-        Message::SwitchoverRefused(why) => switchovers::refused(scene, peer, why),
-        Message::SwitchoverBegun(switchover) => switchovers::begun(scene, from, switchover),
-        Message::SwitchoverGivenUp { term, why } => switchovers::given_up(scene, peer, *term, why),
+        Message::PausePlanned(planned) => pause::announced(scene, planned),
+        Message::ResumeWished(_) => pause::resumed(scene, false, Some(from)),
+        Message::PauseVouchedOver(pause) => pause::vouched_over(scene, peer, pause.primary),
+        Message::SwitchoverRequested { to, .. } => switchover::asked(scene, *to, Some(from)),
+        Message::SwitchoverRefused(why) => switchover::refused(scene, peer, why),
+        Message::SwitchoverBegun(switchover) => switchover::begun(scene, from, switchover),
+        Message::SwitchoverGivenUp { term, why } => switchover::given_up(scene, peer, *term, why),
         Message::HistoryRequested => told(
             Level::Info,
             "history asked for",

@@ -1,30 +1,30 @@
 //! Converts events to text for the operator. This is the only module that does so, which keeps the text log and `pgfo replay`
 //! identical. It must never decide or change anything.
 
-mod adoptions;
+mod adoption;
 mod decisions;
 mod dedup;
 mod elections;
 mod losses;
-pub mod members;
+pub mod membership;
 mod memory;
 mod messages;
 mod observations;
-mod pauses;
+mod pause;
 mod poolers;
-mod rejoins;
-mod restarts;
+mod rejoin;
+mod restart;
 mod settings;
-mod switchovers;
+mod switchover;
 mod wording;
 
-pub use adoptions::no_adoption;
+pub use adoption::no_adoption;
 pub use losses::{lost_commits, lost_transactions, protection};
 pub use memory::{Folded, StoryMemory};
-pub use pauses::{moment, planned};
-pub use rejoins::{rejoin_plan, rejoin_progress, rejoin_step};
+pub use pause::{moment, planned};
+pub use rejoin::{rejoin_plan, rejoin_progress, rejoin_step};
 pub use settings::describe_settings_changes;
-pub use switchovers::{no_switchover, went_on};
+pub use switchover::{no_switchover, went_on};
 pub use wording::{
     ability, electable, fence_reason, grouped, identity, lineage, listed, position, refusal, service,
     unelectable,

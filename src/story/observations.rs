@@ -2,7 +2,7 @@
 
 use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
-use super::{Level, Scene, Told, members, messages, pauses, poolers, rejoins, switchovers, told};
+use super::{Level, Scene, Told, membership, messages, pause, poolers, rejoin, switchover, told};
 use crate::events::{
     Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
     OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, Service,
@@ -173,10 +173,10 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(Level::Info, "operator request", text)
         }
         Observation::OperatorRequested(OperatorRequest::OthersAreGone { replace_history, .. }) => {
-            super::adoptions::requested(scene, true, *replace_history)
+            super::adoption::requested(scene, true, *replace_history)
         }
         Observation::OperatorRequested(OperatorRequest::ReplaceHistory) => {
-            super::adoptions::requested(scene, false, true)
+            super::adoption::requested(scene, false, true)
         }
         Observation::OperatorRequested(OperatorRequest::AdoptVouched { member }) => {
             let text = format!(
@@ -186,40 +186,40 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             told(Level::Info, "operator request", text)
         }
         Observation::OperatorRequested(OperatorRequest::SwitchOver { to, .. }) => {
-            switchovers::asked(scene, *to, None)
+            switchover::asked(scene, *to, None)
         }
         Observation::OperatorRequested(OperatorRequest::ChangeMembers(list)) => {
-            members::wished(scene, list, None)
+            membership::wished(scene, list, None)
         }
-        Observation::OperatorRequested(OperatorRequest::Pause(wish)) => pauses::wished(scene, wish, None),
+        Observation::OperatorRequested(OperatorRequest::Pause(wish)) => pause::wished(scene, wish, None),
         Observation::OperatorRequested(OperatorRequest::Resume { vouched }) => {
-            pauses::resumed(scene, *vouched, None)
+            pause::resumed(scene, *vouched, None)
         }
         Observation::OperatorRequested(OperatorRequest::Restart { member, .. }) => {
             let text = format!("the operator asked {me} to restart PostgreSQL on {}", w.name(*member));
             told(Level::Info, "restart requested", text)
         }
-        Observation::RestartNoticed(notice) => super::restarts::noticed(scene, me, notice),
-        Observation::SwitchoverPrepared => switchovers::prepared(scene),
+        Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
+        Observation::SwitchoverPrepared => switchover::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }) => {
-            rejoins::asked(scene, *member, wish)
+            rejoin::asked(scene, *member, wish)
         }
-        Observation::RejoinBegun => rejoins::begun(scene),
+        Observation::RejoinBegun => rejoin::begun(scene),
         Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
         Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses)) => {
             super::losses::acknowledged(scene, losses)
         }
-        Observation::RejoinEnded(end) => rejoins::ended(me, end),
-        Observation::RejoinReported(report) => rejoins::reported(me, &report.news),
+        Observation::RejoinEnded(end) => rejoin::ended(me, end),
+        Observation::RejoinReported(report) => rejoin::reported(me, &report.news),
         Observation::PoolerReported(report) => poolers::seen(scene, report),
-        Observation::MembersKept(list) => members::kept(scene, list),
+        Observation::MembersKept(list) => membership::kept(scene, list),
         Observation::RefusedAsDuplicate { original } => {
             let text = format!(
                 "this daemon is a clone of {me}, which runs at {original}: the other members reject its connections"
             );
             told(Level::Critical, "duplicate member", text)
         }
-        Observation::SwitchoverFailed(failure) => switchovers::failed(scene, failure),
+        Observation::SwitchoverFailed(failure) => switchover::failed(scene, failure),
         Observation::OperatorRequested(OperatorRequest::Stop) => {
             told(Level::Info, "operator request", format!("the daemon of {me} was asked to stop"))
         }

@@ -4,7 +4,7 @@ use crate::support;
 
 use pgfo::lab::testbed::{Builder, Cluster};
 use std::process::Command;
-use support::said::{Reason, wait_said};
+use support::log_messages::{Reason, wait_said};
 use support::{
     await_said, finish, healthy, leave_target, member_status, receive_lsn, wait_followed, wait_member,
     wait_received, within,

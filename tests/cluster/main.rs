@@ -2,6 +2,7 @@
 
 mod cascade;
 mod commands;
+mod components;
 mod copies;
 #[cfg(feature = "fault-injection")]
 mod daemon_killed;
@@ -14,21 +15,20 @@ mod failover;
 mod failover_choice;
 mod failover_frozen;
 mod forced_adoption;
-mod foresight;
 mod histories;
 mod identity;
 mod log_lost;
-mod members;
+mod membership;
 mod no_failover;
 mod no_promotion;
 mod not_serving;
 mod old_primary;
 mod operator_cli;
-mod own_parts;
 mod partition;
 mod pause;
 mod pgbouncer;
 mod postgres_versions;
+mod readiness;
 mod receiver_end;
 mod rejoin;
 mod rejoin_layouts;

@@ -3,7 +3,7 @@
 use crate::support;
 
 use pgfo::lab::testbed::{Builder, Cluster, Deadline};
-use support::said::{Reason, wait_said};
+use support::log_messages::{Reason, wait_said};
 use support::{LONG_ENOUGH, finish, healthy, within};
 
 fn with_failover(builder: Builder, node: &str, failover: &str) -> Builder {

@@ -5,7 +5,7 @@ use crate::support;
 use pgfo::lab::testbed::{Client, Cluster, Deadline, Node, StopMode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::said::{Reason, has_said, wait_said};
+use support::log_messages::{Reason, has_said, wait_said};
 use support::watch::never_two_primaries;
 use support::{
     await_end, await_said, finish, healthy, leave_target, member_status, postmaster_pid, wait_followed,

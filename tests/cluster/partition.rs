@@ -5,7 +5,7 @@ use crate::support;
 
 use pgfo::lab::testbed::{Cluster, Deadline, Node};
 use std::time::{Duration, Instant};
-use support::said::{Reason, wait_said};
+use support::log_messages::{Reason, wait_said};
 use support::watch::never_two_primaries;
 use support::{
     LONG_ENOUGH, await_primary_above, finish, healthy, member_status, postmaster_pid, wait_followed,

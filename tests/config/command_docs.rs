@@ -1,6 +1,6 @@
 //! `docs/commands.md` against the program: every command, no option that it doesn't have, every exit code.
 
-use pgfo::cli::exit::Exit;
+use pgfo::exit::Exit;
 use std::collections::BTreeSet;
 use std::process::Command;
 

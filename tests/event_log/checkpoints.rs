@@ -219,7 +219,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
     log.close().unwrap();
 
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
-    assert_eq!(exit, pgfo::cli::exit::Exit::Ok, "{out}");
+    assert_eq!(exit, pgfo::exit::Exit::Ok, "{out}");
     assert!(out.contains(&format!("begins    after record {}", base.seq)), "{out}");
     let (opened, recovered) = open_log(dir.path(), options, &settings).unwrap();
     assert!(opened.condition == Condition::Intact && recovered.states == whole);
@@ -233,7 +233,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
     assert!(matches!(recover(&log, &settings), Err(Unrecoverable::Beginning { .. })));
     log.close().unwrap();
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
-    assert_eq!(exit, pgfo::cli::exit::Exit::Unreadable, "{out}");
+    assert_eq!(exit, pgfo::exit::Exit::Unreadable, "{out}");
     let (opened, recovered) = open_log(dir.path(), options, &settings).unwrap();
     let Condition::PutAside { path, why } = &opened.condition else { panic!("{:?}", opened.condition) };
     assert!(path.join("events.db").exists() && why.contains("layout"), "{why}");

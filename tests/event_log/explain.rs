@@ -4,11 +4,11 @@
 use crate::replay_support;
 
 use pgfo::analysis::Moment;
-use pgfo::cli::exit::Exit;
 use pgfo::cli::explain::ExplainArgs;
 use pgfo::cli::replay::ReplayArgs;
 use pgfo::core::{BootNanos, CORE_REVISION};
 use pgfo::events::{Actor, Decision, Event, Observation, ProbeKind, Record};
+use pgfo::exit::Exit;
 use replay_support::*;
 use std::path::{Path, PathBuf};
 

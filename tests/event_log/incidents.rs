@@ -4,11 +4,11 @@
 use crate::replay_support;
 
 use pgfo::analysis::incidents::{gather, incidents};
-use pgfo::cli::exit::Exit;
 use pgfo::cli::explain::{ExplainArgs, run_to};
 use pgfo::core::Nanos;
 use pgfo::detection::Outcome;
 use pgfo::events::{Actor, Event, FenceOutcome, FollowOutcome, Lsn, Observation, Record, Term, Timeline};
+use pgfo::exit::Exit;
 use pgfo::log::{Durability, EventLog, LogOptions};
 use pgfo::retention::{
     INCIDENTS_DIR, IncidentLimits, IncidentName, IncidentWatcher, Keeper, KeeperConfig, Limits, Span, Window,

@@ -3,11 +3,11 @@
 use crate::replay_support;
 
 use pgfo::analysis::{AuditOptions, Bound, Verdict, audit_reader, audit_with};
-use pgfo::cli::exit::Exit;
 use pgfo::cli::replay::ReplayArgs;
 use pgfo::cli::replay::WhatIfArgs;
 use pgfo::core::{BootNanos, CORE_REVISION, Role, States};
 use pgfo::events::{Actor, Deadline, Decision, Event, Lsn, Observation, Record};
+use pgfo::exit::Exit;
 use pgfo::log::{Damage, DamageKind, EventLog, LogOptions, LogReader};
 use pgfo_replay::{Ensemble, Machine, Seat, Seq};
 use replay_support::*;

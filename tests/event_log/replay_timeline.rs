@@ -2,9 +2,9 @@
 
 use crate::replay_support;
 
-use pgfo::cli::exit::Exit;
 use pgfo::cli::replay::ReplayArgs;
 use pgfo::events::{Event, Observation};
+use pgfo::exit::Exit;
 use replay_support::*;
 
 #[test]

@@ -6,9 +6,9 @@
 
 use crate::replay_support;
 
-use pgfo::cli::exit::Exit;
 use pgfo::core::{BootNanos, Nanos, Role, roles};
 use pgfo::events::{Actor, Event, Observation, Record};
+use pgfo::exit::Exit;
 use pgfo::log::{AppendRefused, Condition, Durability, EventLog, LogOptions, PackOptions};
 use pgfo::retention::{IncidentLimits, Limits, STORE_SHARE, open_log, recover, retain, seal_state};
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};

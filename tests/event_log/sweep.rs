@@ -3,7 +3,7 @@
 
 use crate::replay_support;
 
-use pgfo::cli::exit::Exit;
+use pgfo::exit::Exit;
 use pgfo::lab::commands::sweep::{SweepArgs, run_to};
 use replay_support::simulated;
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 
 use crate::replay_support;
 
-use pgfo::cli::exit::Exit;
 use pgfo::cli::replay::ReplayArgs;
 use pgfo::cli::replay::WhatIfArgs;
+use pgfo::exit::Exit;
 use replay_support::*;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

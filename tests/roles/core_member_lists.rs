@@ -2,7 +2,7 @@
 
 use crate::member_support;
 
-use crate::core_members::{D, newcomer, swapped, wished};
+use crate::core_membership::{D, newcomer, swapped, wished};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, roster};
 use pgfo_core::core::{Effect, effects};
 use pgfo_core::events::{

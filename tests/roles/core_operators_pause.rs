@@ -3,7 +3,7 @@
 use crate::member_support;
 
 use crate::core_departures::{agreed, asked_for, guard_says, heartbeats, is_granted, operator, plans, stops};
-use crate::core_members::{proposed, wished};
+use crate::core_membership::{proposed, wished};
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, vote_asked, wish,
 };

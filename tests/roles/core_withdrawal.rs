@@ -1,6 +1,6 @@
 //! Membership changes that are accepted and not committed (M9), and lists that are newer than the log (M10).
 
-use crate::core_members::{proposed, wished};
+use crate::core_membership::{proposed, wished};
 use crate::member_support::{A, B, C, Member, announcement, leads, lineage, roster, vote_ask};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{

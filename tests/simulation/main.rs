@@ -1,6 +1,6 @@
 //! Simulated clusters, and the model checker.
 
-mod changing_members;
+mod membership;
 mod model;
 mod model_support;
 mod planted_bugs;
@@ -15,9 +15,9 @@ mod simulate_guard;
 mod simulate_lasting;
 mod simulate_lines;
 mod simulate_marks;
-mod simulate_pauses;
+mod simulate_pause;
 mod simulate_peers;
 mod simulate_scenarios;
 mod simulate_serving;
-mod simulate_sight;
 mod simulate_support;
+mod simulate_visibility;

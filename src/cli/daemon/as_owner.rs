@@ -2,9 +2,9 @@
 //! that user.
 
 use super::DaemonArgs;
-use crate::cli::exit::Exit;
 use crate::cli::owner;
 use crate::config::Config;
+use crate::exit::Exit;
 use std::io::Write as _;
 
 /// The exit codes of `setpriv` when it cannot run the program as that user.

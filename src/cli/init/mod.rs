@@ -3,14 +3,14 @@
 
 mod undo;
 
-use super::exit::{Exit, Refusal};
 use super::host::{self, Beside, config_text, own_address};
 use super::member::with_port;
 use super::pipe::say;
-use super::unit::Units;
 use super::{cert, load, pipe};
 use crate::config::{copy_members, is_name};
+use crate::daemon::unit::Units;
 use crate::events::ListedMember;
+use crate::exit::{Exit, Refusal};
 use crate::postgres::MAJOR_MIN;
 use crate::rejoin::free_bytes;
 use crate::set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};

@@ -1,10 +1,11 @@
 //! `pgfo init --undo`: restores this host to its state before pgfo. Event logs are kept as evidence.
 
 use super::{InitArgs, Plan, agreed};
-use crate::cli::exit::{Exit, Refusal};
 use crate::cli::pipe::say;
-use crate::cli::{host, member, unit};
+use crate::cli::{host, member};
 use crate::config::{Config, copy_members, keep_members, read_members};
+use crate::daemon::unit;
+use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
 use crate::set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use crate::set_up::instance::{self, Instance};

@@ -4,17 +4,17 @@
 mod place;
 
 use super::clone::CopyArgs;
-use super::exit::{Exit, Refusal};
 use super::host::{self, Beside, config_text, own_address};
 use super::init::renew;
-use super::member::report::Members;
 use super::pipe::say;
-use super::status::report::{Report, State};
-use super::unit::Units;
 use super::{load, member};
 use crate::config::{Config, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
+use crate::daemon::api::membership::Members;
+use crate::daemon::api::status::{Report, State};
+use crate::daemon::unit::Units;
 use crate::events::ListedMember;
+use crate::exit::{Exit, Refusal};
 use crate::rejoin::free_bytes;
 use crate::set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
 use crate::set_up::instance::{self, Instance};

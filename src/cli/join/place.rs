@@ -1,9 +1,9 @@
 //! Finds the existing or future data directory of a new standby. It never takes over a directory whose PostgreSQL instance
 //! contains user data.
 
-use crate::cli::exit::Refusal;
-use crate::cli::unit::Units;
 use crate::control_file::ControlFile;
+use crate::daemon::unit::Units;
+use crate::exit::Refusal;
 use crate::postgres::program_major;
 use crate::set_up::files::{Owner, USER};
 use crate::set_up::instance::{self, Instance};

@@ -1,9 +1,8 @@
 //! Reports a rejoin's progress to the local daemon, for the event log, for `pgfo status`, and for an operator on another
 //! member. It must never delay the rejoin: a daemon that is down misses some reports and receives the later ones.
 
-use crate::cli::CONTROL_SOCKET;
 use crate::config::Config;
-use crate::control::{Client, Request};
+use crate::control::{CONTROL_SOCKET, Client, Request};
 use crate::events::rejoin::{News, Report, RunId};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -11,8 +10,6 @@ use std::time::{Duration, Instant};
 
 /// A running rejoin sends a report at least this often.
 const BUSY_INTERVAL: Duration = Duration::from_secs(4);
-/// A rejoin that sends no report for this long has exited or is unreachable.
-pub(in crate::cli) const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Limits the rate of progress reports, because every member records each one.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for delivering one report, and for delivering all remaining reports at the end.

@@ -1,10 +1,10 @@
 //! R2: a rejoin waits for another member's rejoin, because a stopped PostgreSQL has no WAL position. It must never wait for a
 //! rejoin that is stuck.
 
-use super::told::Teller;
-use crate::cli::exit::Refusal;
+use super::output::Teller;
 use crate::config::Config;
 use crate::events::rejoin::{Method, News, Step};
+use crate::exit::Refusal;
 use crate::rejoin::{self, Job, Looked};
 use std::time::Duration;
 

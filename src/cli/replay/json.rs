@@ -2,8 +2,8 @@
 
 use super::ReplayArgs;
 use crate::analysis::{Deviation, Log, StoryLine, Timeline};
-use crate::cli::exit::Exit;
 use crate::core::CORE_REVISION;
+use crate::exit::Exit;
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 use std::borrow::Cow;

@@ -1,9 +1,9 @@
 //! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
 //! columns are omitted.
 
-use super::report::{Health, Member, Report, Role, SeesPrimary, bytes};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
+use crate::daemon::api::status::{Health, Member, Report, Role, SeesPrimary, bytes};
 use crate::events::Lsn;
 use crate::runbook::PAGE;
 use anstyle::Style;
@@ -186,8 +186,8 @@ fn seconds(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::report::{Fault, State};
     use super::*;
+    use crate::daemon::api::status::{Fault, State};
     use crate::runbook::Heading;
 
     fn member(name: &str, role: Role, state: State) -> Member {

@@ -7,20 +7,20 @@
 mod candidacy;
 mod candidate;
 mod election;
-mod fencing;
+mod fence;
 mod follow;
 mod forced_adoption;
 mod lease;
-mod leaving;
-mod planned_pause;
+mod pause;
 mod prevote;
 mod projection;
 mod promotion;
-mod rejoining;
-mod restarting;
+mod rejoin;
+mod restart;
 mod reunion;
 mod roster;
-mod starting;
+mod shutdown;
+mod start;
 mod stored;
 mod switchover;
 
@@ -32,15 +32,15 @@ use crate::events::{
 use crate::prelude::*;
 pub(super) use candidacy::precedes;
 use candidate::{Candidate, Phase};
-use fencing::Orders;
+use fence::Orders;
 use follow::Follower;
 use lease::LeaseHolder;
-use leaving::Departure;
 use pgfo_replay::{Machine, Seq};
 use reunion::Reunion;
 use roster::Registrar;
 use serde::{Deserialize, Serialize};
-use starting::Starting;
+use shutdown::Departure;
+use start::Starting;
 
 /// More requests than a process can have made since the log was last flushed. A restart skips this many request numbers.
 const NUMBERS_SKIPPED: u64 = 1 << 20;

@@ -3,13 +3,13 @@
 
 use super::Promoter;
 use super::candidate::{Candidate, Phase, Tries};
-use super::fencing::Orders;
+use super::fence::Orders;
 use super::follow::{Follower, Following};
 use super::lease::LeaseHolder;
-use super::leaving::{Departure, Pausing};
 use super::reunion::Reunion;
 use super::roster::{Proposal, Registrar};
-use super::starting::Starting;
+use super::shutdown::{Departure, Pausing};
+use super::start::Starting;
 use crate::core::{BootNanos, MemberView};
 use crate::events::{Incarnation, MemberId, Roster, Term, Unelectable};
 use crate::prelude::*;

@@ -1,6 +1,6 @@
 //! The state changes of a connection pooler. No decision depends on them.
 
-use crate::events::foresight::bounded;
+use crate::events::readiness::bounded;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Why a member cannot be promoted, and why it refuses requests.
 
 use super::history::{Lineage, Position};
-use super::sights::Verdict;
+use super::instances::Verdict;
 use crate::events::{Lsn, MemberId, Term};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! `pgfo demo`: starts temporary clusters, injects failures and shows what happens.
 
-use crate::cli::exit::Exit;
 use crate::cli::pipe;
+use crate::exit::Exit;
 use crate::lab::testbed::acts::{self, DemoOptions};
 use crate::lab::testbed::{Audience, Screen};
 use std::io::Write as _;

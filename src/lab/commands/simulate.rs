@@ -6,13 +6,14 @@ mod export;
 mod marks;
 mod plant;
 mod progress;
+mod report;
 mod scenario_file;
-mod tell;
+mod seeds;
 
-use crate::cli::exit::Exit;
 use crate::cli::pipe::{self, Pipe};
 use crate::core::PLANTS_BUILT_IN;
 use crate::events::MemberId;
+use crate::exit::Exit;
 use crate::postgres::shell_quote;
 use crate::simulator::{Outcome, Scenario, named, run_told, shrink_while, swarm, swarm_lasting};
 use anyhow::{Context, bail};
@@ -20,7 +21,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub(crate) use campaign::{Campaign, Plan, Seeds, Twice, campaign};
+pub(crate) use campaign::{Campaign, Plan, Twice, campaign};
+pub(crate) use seeds::Seeds;
 
 /// Shrinking stops after this time and returns the smallest scenario found so far.
 const SHRINK_MAX: Duration = Duration::from_secs(30);
@@ -177,12 +179,12 @@ fn rehearse(
     if args.json {
         let mut line = json(scenario, outcome, reproduce);
         if args.story {
-            line["story"] = outcome.told.iter().map(|told| tell::json(scenario, told)).collect();
+            line["story"] = outcome.told.iter().map(|told| report::json(scenario, told)).collect();
             line["records"] = outcome.story.clone().into();
         }
         writeln!(out, "{line}")?;
     } else {
-        tell::run(scenario, &played, wall, args.story, out)?;
+        report::run(scenario, &played, wall, args.story, out)?;
         if let Some(other) = other {
             writeln!(out, "two runs differ: trace {:016x}, then {other:016x}", outcome.trace)?;
         }
@@ -228,7 +230,7 @@ fn shrunk(
         if args.json {
             writeln!(out, "{}", json(scenario, &run_told(scenario).0, reproduce))?;
         } else {
-            writeln!(out, "{}: all invariants held; nothing to shrink", tell::title(scenario))?;
+            writeln!(out, "{}: all invariants held; nothing to shrink", report::title(scenario))?;
         }
         return Ok(Exit::Ok);
     };
@@ -236,7 +238,7 @@ fn shrunk(
     let (of, left, took_s) = (scenario.faults.len(), small.faults.len(), started.elapsed().as_secs_f64());
     let tell = |reproduce: &str, mut out: &mut dyn Write| {
         let started = Instant::now();
-        tell::run(&small, &run_told(&small), started.elapsed(), false, &mut out)?;
+        report::run(&small, &run_told(&small), started.elapsed(), false, &mut out)?;
         writeln!(out, "{left} of {of} faults remain after {took_s:.1} s\n{reproduce}")
     };
     let Some(dir) = &args.out else {

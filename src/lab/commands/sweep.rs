@@ -7,9 +7,9 @@ mod measured;
 mod trials;
 
 use crate::analysis::incidents::gather;
-use crate::cli::exit::{Exit, Refusal};
 use crate::cli::explain::{lacking, reservations, settings_of, worst_of};
 use crate::cli::pipe;
+use crate::exit::{Exit, Refusal};
 use crate::lab::commands::bar;
 use crate::simulator::{Profile, Scenario};
 use crate::text::closest;

@@ -7,7 +7,7 @@ use crate::analysis::incidents::{Gathered, Incident, Pause, kept};
 use crate::core::Nanos;
 use crate::detection::What;
 use crate::events::{Decision, Event, MemberId, Settings};
-use crate::lab::in_order::all_in_order;
+use crate::lab::ordered_parallel::all_in_order;
 use crate::simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
 use serde::Serialize;
 

@@ -18,8 +18,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use super::chain::{Hash, link};
 use super::codec::{FRAME_EXTRA_BYTES, RECORD_BYTES_MAX, split_frame};
+use super::hash::{Hash, link};
 use pgfo_replay::Seq;
 use plan::COMMON_COLUMNS;
 use preface::{Preface, read_preface};

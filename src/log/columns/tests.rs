@@ -1,11 +1,11 @@
 //! Checks that every recordable event round-trips byte for byte, and that any damage to a block's body is detected.
 
 use super::super::LogReader;
-use super::super::chain::Hash;
 use super::super::codec::encode_frame;
 use super::super::entry::{Entry, pack, pack_columns};
 use super::{compress, expand};
 use crate::events::{Actor, Event};
+use crate::log::hash::Hash;
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};

@@ -11,7 +11,7 @@ use crate::events::{
     BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseWish,
     ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
-use crate::simulator::wishes::wish_for_voters;
+use crate::simulator::membership::wish_for_voters;
 use pgfo_replay::Seq;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 #![allow(dead_code, reason = "every test file compiles this and uses a part of it")]
 
 pub(crate) mod history;
+pub(crate) mod log_messages;
 pub(crate) mod pooled;
 pub(crate) mod repmgr;
-pub(crate) mod said;
 pub(crate) mod watch;
 pub(crate) mod watch_demo;
 

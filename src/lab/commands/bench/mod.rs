@@ -13,10 +13,10 @@ mod rejoin;
 mod simulate;
 mod spread;
 
-use crate::cli::exit::Exit;
 use crate::cli::pipe;
 use crate::config::read_duration;
 use crate::core::Nanos;
+use crate::exit::Exit;
 use crate::lab::testbed::{Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor};
 use serde_json::{Value, json};
 use spread::Spread;

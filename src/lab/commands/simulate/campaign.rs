@@ -3,12 +3,13 @@
 
 use super::coverage::Coverage;
 use super::marks::{Asked, complaints};
-use super::{SimulateArgs, again, json, scenario_of, tell};
-use crate::cli::exit::Exit;
+use super::seeds::Seeds;
+use super::{SimulateArgs, again, json, report, scenario_of};
 use crate::cli::pipe::Pipe;
 use crate::events::MemberId;
+use crate::exit::Exit;
 use crate::lab::commands::simulate::progress::Progress;
-use crate::lab::in_order::in_order;
+use crate::lab::ordered_parallel::in_order;
 use crate::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_told};
 use crate::story::grouped;
 use anyhow::{Context, bail};
@@ -17,22 +18,13 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The maximum number of failing seeds that are listed individually.
 const TOLD_MAX: usize = 20;
 
 /// In a time-limited campaign, one in this many seeds is run twice.
 const TWICE_ONE_IN: u64 = 20;
-
-/// The seeds to run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Seeds {
-    /// From the first seed up to, but excluding, the second.
-    Range(u64, u64),
-    /// From the given seed until the time is up.
-    For(u64, Duration),
-}
 
 /// The seeds that are run twice, to check that runs are deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,7 +231,7 @@ fn tell_again(scenario: &Scenario, wrong: &Wrong, reproduce: &str, out: &mut imp
     match wrong {
         Wrong::Broken(_) => {
             let started = Instant::now();
-            super::tell::run(scenario, &run_told(scenario), started.elapsed(), false, out)?;
+            super::report::run(scenario, &run_told(scenario), started.elapsed(), false, out)?;
             writeln!(out, "{reproduce}")
         }
         Wrong::Differs(..) => writeln!(out, "{reproduce} --twice"),
@@ -275,7 +267,7 @@ fn tell(made: &Campaign, plan: Plan, out: &mut impl Write) -> io::Result<()> {
         made.seeds,
         plan.twice.words(),
         grouped(made.coverage.simulated_s() as u64),
-        tell::promotions(made.coverage.promotions),
+        report::promotions(made.coverage.promotions),
         if plan.twice == Twice::All { ", twice," } else { "" },
         made.wall_s,
         plan.threads,

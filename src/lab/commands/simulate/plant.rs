@@ -3,10 +3,10 @@
 
 use super::campaign::range;
 use super::{SimulateArgs, scenario_of};
-use crate::cli::exit::Exit;
 use crate::cli::pipe::Pipe;
 use crate::core::{PLANTS_BUILT_IN, Plant};
-use crate::lab::in_order::all_in_order;
+use crate::exit::Exit;
+use crate::lab::ordered_parallel::all_in_order;
 use crate::simulator::{Broken, Scenario, run as play};
 use anyhow::bail;
 use comfy_table::{Table, presets};

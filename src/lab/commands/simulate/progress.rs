@@ -1,6 +1,6 @@
 //! Shows the progress of a campaign, on a terminal only.
 
-use super::campaign::Seeds;
+use super::seeds::Seeds;
 use crate::lab::commands::bar;
 use indicatif::ProgressBar;
 use std::time::Instant;

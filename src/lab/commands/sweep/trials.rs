@@ -1,7 +1,7 @@
 //! Runs the trials of a sweep and counts their results. This module must never recommend a row: it only marks the rows that no
 //! other row beats on every measure.
 
-use crate::lab::in_order::all_in_order;
+use crate::lab::ordered_parallel::all_in_order;
 use crate::simulator::{Profile, Scenario, SimNanos, Timings, trial};
 use serde::Serialize;
 

@@ -1,0 +1,131 @@
+//! Decides what a standby that follows the primary may restore from the WAL archive (E13). With the operator's own
+//! `restore_command`, PostgreSQL switches to the newest timeline in the archive whenever its stream breaks. So that command is in
+//! effect only while the archive has no timeline after the primary's; otherwise the standby restores only the cluster's timelines.
+
+use super::PostgresController;
+use super::operations::{LOOK_INTERVAL, LOOK_TIMEOUT, Tools};
+use crate::events::{Lsn, Timeline};
+use crate::postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
+use actix::prelude::*;
+use slog::warn;
+use tokio::time::Instant;
+
+/// Requests an adjustment of the standby's `restore_command`. The result is false if another operation is in progress.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub struct AdjustArchiveAccess {
+    /// The primary's timeline.
+    pub timeline: Timeline,
+    /// Whether the standby streams that timeline.
+    pub streams: bool,
+}
+
+impl Handler<AdjustArchiveAccess> for PostgresController {
+    type Result = bool;
+
+    fn handle(&mut self, request: AdjustArchiveAccess, _: &mut Context<Self>) -> bool {
+        let mut begun = false;
+        self.begin_if_free(|tools| {
+            begun = true;
+            async move {
+                match tools.adjust_archive_access(&request).await {
+                    Ok(()) => tools.archive_access.clear(),
+                    Err(why) => tools.archive_access.say("could not check or adjust restore_command", &why),
+                }
+            }
+        });
+        begun
+    }
+}
+
+impl Tools {
+    async fn adjust_archive_access(&self, request: &AdjustArchiveAccess) -> Result<(), String> {
+        let current = self.upstream_settings().await?;
+        if current.are_untied() {
+            return Ok(());
+        }
+        let mut own = current.clone();
+        if current.has_retry_interval_of_a_freeze() {
+            // An order to follow was interrupted before it restored the settings.
+            own.keep_where_untied(&self.upstream.borrow().clone().unwrap_or_default());
+        }
+        let command = self.session.lock().await.own_restore_command(&own, self.until(LOOK_TIMEOUT)).await;
+        let command = command.map_err(|why| why.to_string())?;
+        // The WAL receiver fetches the history file when it connects.
+        let (dir, timeline) = (self.config.data_dir.clone(), request.timeline);
+        let read = tokio::task::spawn_blocking(move || local_history(&dir, timeline)).await;
+        let Some(history) = read.map_err(|why| why.to_string())? else { return Ok(()) };
+        let found = match &command {
+            Some(command) => self.stray_timeline(&command.value, request.timeline, &history).await,
+            None => Ok(None),
+        };
+        let stray = found.clone().unwrap_or_default();
+        let limited = stray.is_some() || current.archive_is_shut() && (found.is_err() || !request.streams);
+        let lines = history.iter().map(|(timeline, _)| *timeline).chain([request.timeline]);
+        let lines: Vec<Timeline> = lines.filter(|timeline| Some(*timeline) != stray).collect();
+        let (mut session, deadline) = (self.session.lock().await, self.until(LOOK_TIMEOUT));
+        // The operator may have changed a setting while the archive was being queried.
+        let now = session.read_upstream_settings(deadline).await.map_err(|why| why.to_string())?;
+        if now.restore_command != current.restore_command {
+            return Ok(());
+        }
+        let changed = match command.filter(|_| limited) {
+            Some(command) => session.limit_archive(&own, &command, &lines, deadline).await,
+            None if current.archive_is_shut() => {
+                session.restore_recovery_settings(&own, deadline).await.map(|()| true)
+            }
+            None => Ok(false),
+        };
+        drop(session);
+        if changed.map_err(|why| why.to_string())? {
+            if let Some(stray) = stray {
+                warn!(self.logger, "the WAL archive has a timeline that the cluster never had; this standby restores only \
+                    the cluster's timelines"; "timeline" => stray.0);
+            }
+            self.save_changed_settings(&current).await?;
+        }
+        if found?.is_some() {
+            let (dir, keep) = (self.config.data_dir.clone(), request.timeline);
+            let removed = tokio::task::spawn_blocking(move || remove_unused_histories(&dir, keep)).await;
+            removed.map_err(|why| why.to_string())?.map_err(|why| why.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Returns a timeline in the archive that PostgreSQL would mistake for the cluster's: the timeline after the primary's, or
+    /// a different timeline with the primary's number. A primary without `restore_command` does not avoid the numbers that are
+    /// in the archive.
+    async fn stray_timeline(
+        &self,
+        command: &str,
+        timeline: Timeline,
+        history: &[(Timeline, Lsn)],
+    ) -> Result<Option<Timeline>, String> {
+        let (dir, next) = (&self.config.data_dir, Timeline(timeline.0.saturating_add(1)));
+        if timeline.0 > 1
+            && archived_history(dir, command, timeline).await?.is_some_and(|other| other != history)
+        {
+            return Ok(Some(timeline));
+        }
+        Ok(archived_history(dir, command, next).await?.map(|_| next))
+    }
+
+    async fn upstream_settings(&self) -> Result<UpstreamSettings, String> {
+        let settings = self.session.lock().await.read_upstream_settings(self.until(LOOK_TIMEOUT)).await;
+        settings.map_err(|why| why.to_string())
+    }
+
+    /// Saves the settings once the reload has taken effect, so that a freeze need not write them.
+    async fn save_changed_settings(&self, before: &UpstreamSettings) -> Result<(), String> {
+        self.forget_upstream();
+        let deadline = self.until(LOOK_TIMEOUT);
+        while Instant::now() < deadline {
+            let settings = self.upstream_settings().await?;
+            if settings.restore_command != before.restore_command {
+                return self.save_upstream(&settings).await;
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        Ok(())
+    }
+}

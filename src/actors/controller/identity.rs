@@ -1,0 +1,141 @@
+//! Identifies the PostgreSQL instance that answers this member (I1). Each postmaster is identified before its first response is
+//! reported. This module decides nothing. An instance that cannot be checked is unknown, and is checked again at the next
+//! heartbeat.
+
+use super::fence::Fenced;
+use super::operations::{LOOK_TIMEOUT, Tools};
+use crate::actors::held::Held;
+use crate::actors::observer::Observer;
+use crate::events::{MemberId, Observation, PostgresIdentity};
+use crate::guard::identity::{Found, identify};
+use crate::guard::protocol::ProcessId;
+use crate::postgres::{Answer, Postmaster, ProbeOutcome, Prober};
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The timeout for one identification, and for checking that the same session is still open.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Identifies each PostgreSQL instance that answers on this member's connection string.
+pub struct IdentityWatch {
+    data_dir: PathBuf,
+    observer: Observer,
+    held: Held,
+    /// The start time of the postmaster that was checked last, and the backend PID of the session used.
+    seen: Cell<Option<(i64, i32)>>,
+    /// The last result that was reported.
+    told: RefCell<Option<(i64, PostgresIdentity)>>,
+}
+
+impl IdentityWatch {
+    /// Creates a watch that reports to `observer`, and passes a postmaster that runs in another directory to `held`.
+    pub fn new(data_dir: PathBuf, observer: Observer, held: Held) -> Self {
+        Self { data_dir, observer, held, seen: Cell::new(None), told: RefCell::default() }
+    }
+
+    /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports the result when
+    /// it changes.
+    pub(crate) async fn look(&self, prober: &mut Prober, answer: &Answer) {
+        let (started, backend) = (answer.postmaster_start.0, answer.backend_pid);
+        let known = self
+            .seen
+            .get()
+            .is_some_and(|(s, b)| s == started && (b == backend || self.held.answering.is_shown()));
+        if known {
+            return;
+        }
+        let identity = self.identify(prober, answer).await;
+        let settled = !matches!(identity, PostgresIdentity::Unknown { .. });
+        self.seen.set(settled.then_some((started, backend)));
+        let new = (started, identity);
+        // There is nothing new to report if both this postmaster and the previous one are the member's own.
+        let own = |told: &(i64, PostgresIdentity)| {
+            told.1 == PostgresIdentity::Own && new.1 == PostgresIdentity::Own
+        };
+        if self.told.borrow().as_ref().is_some_and(|told| *told == new || own(told)) {
+            return;
+        }
+        *self.told.borrow_mut() = Some(new.clone());
+        let (postmaster_started, identity) = new;
+        self.observer.tell(Observation::PostgresIdentified { postmaster_started, identity }).await;
+    }
+
+    /// Records that a first probe was made, whatever its result.
+    pub(crate) fn asked(&self) {
+        self.held.answering.asked();
+    }
+
+    /// Records the announced primary's response, which shows whether the instance that answers here is the primary's.
+    pub(crate) fn heard(&self, primary: MemberId, answer: &Answer) {
+        self.held.answering.primary_answers(primary, answer.postmaster_start.0);
+    }
+
+    async fn identify(&self, prober: &mut Prober, answer: &Answer) -> PostgresIdentity {
+        let (dir, backend, system_id) = (self.data_dir.clone(), answer.backend_pid, answer.system_id);
+        // The data directory's disk may hang.
+        let looking = tokio::task::spawn_blocking(move || identify(&dir, ProcessId(backend), system_id));
+        let found = match timeout(IDENTIFY_TIMEOUT, looking).await {
+            Ok(Ok(found)) => found,
+            Ok(Err(e)) => Found::Unknown { why: e.to_string() },
+            Err(_) => Found::Unknown { why: "the disk of the data directory is not responding".to_owned() },
+        };
+        let started = answer.postmaster_start.0;
+        match found {
+            Found::Own(_) => {
+                self.held.answering.own();
+                PostgresIdentity::Own
+            }
+            Found::Elsewhere { postmaster, directory } => {
+                // If a postmaster also runs in the data directory, the one that answers is an unrelated instance on the same
+                // host.
+                let alone = self.held.living().is_none();
+                self.held.answering.another(Some(postmaster).filter(|_| alone), started, system_id);
+                PostgresIdentity::Elsewhere { directory: directory.display().to_string() }
+            }
+            // A session that has just ended also leaves no process.
+            Found::OutOfSight { why } => {
+                self.held.answering.another(None, started, system_id);
+                let again = prober.probe(false, Instant::now() + IDENTIFY_TIMEOUT).await;
+                match again.outcome {
+                    ProbeOutcome::Answered(a) if a.backend_pid == backend => {
+                        PostgresIdentity::OutOfSight { why }
+                    }
+                    _ => PostgresIdentity::Unknown { why: "the session ended during the check".to_owned() },
+                }
+            }
+            Found::Unknown { why } => {
+                self.held.answering.another(None, started, system_id);
+                PostgresIdentity::Unknown { why }
+            }
+        }
+    }
+}
+
+impl Tools {
+    /// I2: a scan cannot find a PostgreSQL instance that is invisible to it. Unless this process has verified which instance it
+    /// fences, the fence counts as complete only if nothing listens at the address where PostgreSQL answered.
+    pub(crate) async fn believed(&self, mut fence: Fenced) -> Fenced {
+        let outcome = &mut fence.outcome;
+        if !outcome.nothing_left || self.held.answering.is_shown() {
+            return fence;
+        }
+        let seen = match self.config.local.open(None, Instant::now() + LOOK_TIMEOUT).await {
+            Err(e) if e.outcome == ProbeOutcome::Refused => return fence,
+            Err(e) => e.outcome.to_string(),
+            Ok(_) => "it still accepts connections".to_owned(),
+        };
+        // A postmaster that was started after the fence, with the seal in place, is not this fence's concern.
+        if Postmaster::open(&self.config.data_dir).is_ok() {
+            return fence;
+        }
+        outcome.nothing_left = false;
+        outcome.trouble = Some(format!(
+            "no process is left in {}, but pgfo could not verify that the server on the configured connection has \
+             stopped: {seen}",
+            self.config.data_dir.display()
+        ));
+        fence
+    }
+}

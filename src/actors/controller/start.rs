@@ -1,0 +1,80 @@
+//! Restarts the local PostgreSQL instance when ordered to, either with the configured command or in the same way as `pgfo
+//! postgres start`. PostgreSQL is never started unsealed without a valid lease (L9). It is not started if its data has been
+//! changed since it stopped.
+
+use super::config::Starter;
+use super::operations::Tools;
+use crate::actors::held::Held;
+use crate::events::{Observation, StartOutcome};
+use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
+use std::time::Duration;
+
+/// Crash recovery takes minutes.
+const START_MAX: Duration = Duration::from_secs(600);
+/// The maximum number of characters of PostgreSQL's error message that are reported.
+const WORDS_MAX: usize = 700;
+
+impl Tools {
+    pub(super) async fn start(&self, unit: Option<String>, held: Held) {
+        let outcome = self.start_now(unit, &held).await.unwrap_or_else(|why| StartOutcome::Failed { why });
+        let failure = match &outcome {
+            StartOutcome::Runs => None,
+            StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
+        };
+        self.observer.tell(Observation::StartCompleted { outcome }).await;
+        if let Some(why) = failure {
+            self.report_failed_start(why).await;
+        }
+    }
+
+    fn runs(&self) -> bool {
+        Postmaster::open(&self.config.data_dir).is_ok()
+    }
+
+    async fn start_now(&self, unit: Option<String>, held: &Held) -> Result<StartOutcome, String> {
+        if self.runs() {
+            return Ok(StartOutcome::Runs);
+        }
+        let dir = self.config.data_dir.clone();
+        let looked = tokio::task::spawn_blocking(move || Remains::look(&dir)).await;
+        let now = looked
+            .map_err(|e| e.to_string())?
+            .map_err(|e| format!("could not read the data directory: {e}"))?;
+        if now.is_none() || now != held.left() {
+            let why =
+                "its data has been changed since it stopped; start it manually when that work is finished"
+                    .to_owned();
+            return Ok(StartOutcome::Touched { why });
+        }
+        let Starter { control, configured, decide } = self.config.starter.clone();
+        if let Some(unit) = unit.filter(|_| !configured) {
+            return Err(match self.start_error().await {
+                Some(why) => format!("{unit} cannot start it: {why}"),
+                None => format!(
+                    "it is managed by {unit}, which did not start it; start that unit, and set Restart=always in it"
+                ),
+            });
+        }
+        let decided = tokio::task::spawn_blocking(move || decide()).await;
+        let how = decided.map_err(|e| e.to_string())??;
+        slog::info!(self.logger, "starting PostgreSQL: {}", how);
+        let log = self.config.data_dir.join(START_LOG);
+        let log =
+            tokio::task::spawn_blocking(|| ServerLog::from_now(log)).await.map_err(|e| e.to_string())?;
+        let report = control.start(self.until(START_MAX)).await.map_err(|e| e.to_string())?;
+        // Another process may have started PostgreSQL first, or recovery takes longer than the command waits.
+        if report.end == CommandEnd::Exited(0) || self.runs() {
+            return Ok(StartOutcome::Runs);
+        }
+        let logged =
+            tokio::task::spawn_blocking(move || log.start_error()).await.map_err(|e| e.to_string())?;
+        let reason = match logged.or_else(|| start_error(&report.output_tail)) {
+            Some(reason) => Some(reason),
+            None => self.start_error().await,
+        };
+        let last_line =
+            || report.output_tail.lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned);
+        let reason = reason.or_else(last_line).unwrap_or_else(|| format!("{:?}", report.end));
+        Err(reason.chars().take(WORDS_MAX).collect())
+    }
+}

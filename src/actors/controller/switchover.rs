@@ -1,0 +1,183 @@
+//! Stops the local primary cleanly so that another member can take over (G2). Open transactions finish, a checkpoint reduces
+//! what the shutdown has to write, clients behind a pooler are paused, the data is sealed, and PostgreSQL gets a fast shutdown
+//! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
+
+use super::operations::{LOOK_INTERVAL, Tools};
+use crate::actors::stop_progress::{Pace, Stopping};
+use crate::core::BootNanos;
+use crate::events::{Observation, SwitchoverFailure};
+use crate::guard::seal;
+use crate::os;
+use crate::postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster};
+use rustix::process::Signal;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The preliminary checkpoint does not block clients, so it may take a long time.
+const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
+/// If a checkpoint took longer than this, many new changes have accumulated in the meantime. A second checkpoint is then
+/// quicker.
+const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
+/// No client can write once the shutdown has been requested, so a shutdown that makes no progress for this long is forced.
+const HANGS_AFTER: Duration = Duration::from_secs(3);
+/// When everything is written and sent, only the archiver can be left. It archives the remaining segments after the next start.
+const ARCHIVER_MAX: Duration = Duration::from_millis(500);
+/// The delay before the first progress check. Most shutdowns finish earlier.
+const FIRST_LOOK: Duration = Duration::from_millis(300);
+const LOOKS_INTERVAL: Duration = Duration::from_millis(100);
+/// The shutdown is forced after this long without a successful progress check.
+const UNSEEN_MAX: Duration = Duration::from_secs(10);
+/// Keepalive messages do not count as progress.
+const WORK_LEAST: u64 = 64 * 1024;
+/// How long a lagging standby may take to catch up. Clients are not blocked, because the primary is still serving.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// The timeout for the last query to PostgreSQL before it is stopped.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+impl Tools {
+    /// Performs all steps that are possible while PostgreSQL is still serving.
+    pub(super) async fn prepare_switchover(&self, drain: Duration) {
+        self.drain(drain).await;
+        let until = self.until(CHECKPOINT_MAX);
+        let mut seen = Observation::SwitchoverPrepared;
+        for _ in 0..2 {
+            match self.session.lock().await.checkpoint(until).await {
+                Ok(took) if took.0 > CHECKPOINT_QUICK.as_nanos() as u64 => {}
+                Ok(_) => break,
+                // The checkpoint only saves time. Without the privilege for it, the shutdown writes the remaining changes.
+                Err(OperationError::Failed(why)) => {
+                    slog::warn!(self.logger, "could not run a checkpoint before the switchover: {}", why);
+                    break;
+                }
+                Err(OperationError::Unknown(why)) => {
+                    let why = format!("the checkpoint did not finish in time: {why}");
+                    seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
+                    break;
+                }
+            }
+        }
+        if seen == Observation::SwitchoverPrepared
+            && let Err(why) = self.await_receivers().await
+        {
+            seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
+        }
+        self.observer.tell(seen).await;
+    }
+
+    /// Waits for lagging WAL receivers. The shutdown would wait until every receiver has all WAL, and no client can write
+    /// during that time.
+    async fn await_receivers(&self) -> Result<(), String> {
+        let until = self.until(CATCH_UP_MAX);
+        loop {
+            let why = match self.session.lock().await.most_behind(until).await {
+                Ok(Some(last)) if last.behind_bytes > BEHIND_BYTES_MAX => {
+                    format!(
+                        "{} is {} bytes behind, and the shutdown would wait for it",
+                        last.name, last.behind_bytes
+                    )
+                }
+                Ok(_) => return Ok(()),
+                Err(why) => format!("could not read the replication lag from PostgreSQL: {why}"),
+            };
+            if Instant::now() + LOOK_INTERVAL >= until {
+                return Err(why);
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn switch_over(&self, until: BootNanos) {
+        self.poolers.pause().await;
+        let failure = match self.seal_primary(until).await {
+            Err(why) => Some(SwitchoverFailure::GoesOn { why }),
+            Ok(postmaster) => self.stop_in_order(&postmaster).await.err(),
+        };
+        if let Some(failure) = failure {
+            if matches!(failure, SwitchoverFailure::GoesOn { .. }) {
+                self.poolers.look();
+            }
+            self.observer.tell(Observation::SwitchoverFailed(failure)).await;
+        }
+    }
+
+    /// Seals the data before PostgreSQL stops, because its service manager may restart it immediately, while the lease is still
+    /// valid.
+    async fn seal_primary(&self, until: BootNanos) -> Result<Postmaster, String> {
+        let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
+        // An instance that is in crash recovery has not sent all of its WAL yet.
+        let answer = self
+            .look(self.until(ANSWER_MAX))
+            .await
+            .map_err(|e| format!("PostgreSQL is not responding: {e}"))?;
+        if answer.in_recovery {
+            return Err("PostgreSQL is no longer a primary".to_owned());
+        }
+        let in_time = move || {
+            let late = "the order to stop PostgreSQL was delayed too long: a disk or PostgreSQL is slow";
+            if os::boot_now() < until { Ok(()) } else { Err(late.to_owned()) }
+        };
+        in_time()?;
+        let dir = self.config.data_dir.clone();
+        let sealed = tokio::task::spawn_blocking(move || {
+            // A primary that keeps running with a complete or partial seal would be read-only after its next start.
+            seal::seal(&dir).map_err(|e| e.to_string()).and_then(|_| in_time()).map_err(|why| {
+                match seal::unseal(&dir) {
+                    Ok(_) => why,
+                    Err(e) => format!("{why}; {e}"),
+                }
+            })
+        });
+        sealed
+            .await
+            .map_err(|e| e.to_string())?
+            .map_err(|e| format!("could not seal the data directory: {e}"))?;
+        Ok(postmaster)
+    }
+
+    /// Waits for the transactions that are open now, but not for those that begin in the meantime.
+    async fn drain(&self, drain: Duration) {
+        let until = self.until(drain);
+        let mut left = None;
+        while Instant::now() < until {
+            // A failed query says nothing about the transactions.
+            if let Ok(open) = self.session.lock().await.open_transactions(until).await {
+                let first = left.get_or_insert_with(|| open.clone());
+                first.retain(|transaction| open.contains(transaction));
+                if first.is_empty() {
+                    return;
+                }
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn stop_in_order(&self, postmaster: &Postmaster) -> Result<(), SwitchoverFailure> {
+        let hangs = |why: String| SwitchoverFailure::Hangs { why };
+        postmaster.signal(Signal::INT).map_err(|e| hangs(e.to_string()))?;
+        let begun = Instant::now();
+        let (mut pace, mut next, mut seen_at) = (Pace::begin(begun, WORK_LEAST), begun + FIRST_LOOK, begun);
+        while !postmaster.has_died().map_err(|e| hangs(e.to_string()))? {
+            if Instant::now() >= next {
+                match Stopping::look(&self.config.data_dir).await {
+                    Ok(seen) => {
+                        seen_at = Instant::now();
+                        let allowed = if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER };
+                        if pace.idle(seen, seen_at) >= allowed {
+                            return Err(hangs(format!("the shutdown made no progress for {allowed:?}")));
+                        }
+                    }
+                    // A failed check is not evidence, but no client can write in the meantime.
+                    Err(why) if seen_at.elapsed() >= UNSEEN_MAX => {
+                        return Err(hangs(format!(
+                            "could not determine the progress of the shutdown: {why}"
+                        )));
+                    }
+                    Err(_) => {}
+                }
+                next = Instant::now() + LOOKS_INTERVAL;
+            }
+            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,294 @@
+//! The actor that runs the readiness checks. Once a minute it tests what a failover would need, on this member and from this
+//! member to every other, and reports what would fail. It decides nothing, changes nothing, and is inactive during a failover.
+
+mod others;
+mod passing;
+
+pub use others::LOWER_SETTING;
+
+use super::controller::config::OperatorConfig;
+use super::observer::Observer;
+use super::prober::ProbeTargets;
+use super::sequencer::{GetLedger, Sequencer};
+use crate::core::MemberView;
+use crate::events::{Foreseen, Foresight, MemberId, Observation, PostgresState, ProbeReport, Verdict};
+use crate::postgres::{self, Connector, Look, Looker, Needs, Quorum, Refused};
+use actix::Addr;
+use others::Others;
+use passing::Passing;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+/// The interval between full rounds of checks.
+const ROUND: Duration = Duration::from_secs(60);
+/// The interval for checking whether PostgreSQL has reloaded its configuration, and for repeating the checks while there are
+/// findings.
+const SOON: Duration = Duration::from_secs(10);
+/// The interval until every member has been checked once. It is short because the operator who sets up a cluster waits for the
+/// result.
+const FIRST: Duration = Duration::from_secs(1);
+/// The minimum interval between rounds that clients request.
+const ASKED: Duration = Duration::from_secs(2);
+/// The timeout for checking the local PostgreSQL instance.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Which instances to check, and how.
+#[derive(Clone)]
+pub struct ForesightConfig {
+    pub names: Vec<String>,
+    /// How to connect to each member's PostgreSQL instance.
+    pub targets: ProbeTargets,
+    /// How the local PostgreSQL is operated; `None` on a witness.
+    pub operator: Option<OperatorConfig>,
+}
+
+/// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
+/// changes. The findings about the daemon's `own` components are reported together with the results, also during a failover.
+pub async fn look_ahead(
+    mut config: watch::Receiver<ForesightConfig>,
+    mut own: watch::Receiver<Vec<Foreseen>>,
+    asked: Arc<Notify>,
+    sequencer: Addr<Sequencer>,
+    observer: Observer,
+) {
+    let mut told: Option<Foresight> = None;
+    let mut seen = Foresight::default();
+    let mut everything = true;
+    loop {
+        let mut ahead = Ahead::new(config.borrow_and_update().clone());
+        loop {
+            // The sequencer has stopped, so the watchdog exits the process.
+            let Ok(view) = sequencer.send(GetLedger).await else { return };
+            if is_calm(&view) {
+                seen = ahead.round(&view, everything).await;
+            }
+            let found = own.borrow_and_update().iter().chain(&seen.found).cloned().collect();
+            let foresight = Foresight::new(seen.loaded, &seen.streams_as, found);
+            if told.as_ref() != Some(&foresight) {
+                told = Some(foresight.clone());
+                observer.tell(Observation::Foreseen(Arc::new(foresight))).await;
+            }
+            everything = false;
+            let pause = ahead.pause();
+            tokio::select! {
+                changed = config.changed() => match changed {
+                    Ok(()) => break,
+                    Err(_) => return,
+                },
+                changed = own.changed() => if changed.is_err() { return },
+                () = asked.notified() => {
+                    everything = true;
+                    sleep(ASKED.min(pause)).await;
+                }
+                () = sleep(pause) => {}
+            }
+        }
+    }
+}
+
+/// Whether no failover is in progress as far as this member knows: the primary responds, or there has never been a primary.
+fn is_calm(view: &MemberView) -> bool {
+    let frozen = view.voting.freeze.as_ref().is_some_and(|f| f.term > view.announced_term());
+    let primary = view.primary();
+    let leads = |p: MemberId| postgres_of(view, p).is_some_and(|p| p.in_recovery == Some(false));
+    !frozen && primary.is_none_or(|p| view.primary_status.verdict == Verdict::Reachable || leads(p))
+}
+
+/// Returns the state of a member's PostgreSQL instance as reported by that member's daemon, or `None` if it is unknown.
+pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState> {
+    if member == view.me() { view.postgres_state() } else { view.heartbeat(member)?.postgres }
+}
+
+/// Creates a finding of the given check.
+fn foreseen(check: &str, hint: bool, what: String, remedy: impl Into<String>) -> Foreseen {
+    Foreseen { hint, check: check.to_owned(), what, remedy: remedy.into() }
+}
+
+/// The state of the readiness checks under one configuration.
+struct Ahead {
+    config: ForesightConfig,
+    local: Option<Looker>,
+    /// The last result from the local PostgreSQL instance, and the time of that full check.
+    own: Option<(Look, Instant)>,
+    /// When the local PostgreSQL instance refused pgfo's login, and whether it was still answering the prober over an older
+    /// session at that time.
+    refused: Option<(Instant, bool)>,
+    found: Vec<Foreseen>,
+    passing: Passing,
+    others: Others,
+}
+
+impl Ahead {
+    fn new(config: ForesightConfig) -> Self {
+        let local = config.operator.as_ref().map(|o| Looker::new(o.local.clone()));
+        let others = Others::new(&config);
+        Self {
+            config,
+            local,
+            own: None,
+            refused: None,
+            found: Vec::new(),
+            passing: Passing::default(),
+            others,
+        }
+    }
+
+    /// Returns the time until the next round.
+    fn pause(&self) -> Duration {
+        if self.local.is_some() && self.own.is_none() && self.found.is_empty() || self.others.any_untried() {
+            FIRST
+        } else {
+            SOON
+        }
+    }
+
+    async fn round(&mut self, view: &MemberView, everything: bool) -> Foresight {
+        self.look_here(view, everything).await;
+        // An instance that belongs to another cluster is no basis for checking the other members.
+        let own = self.own.as_ref().map(|(look, _)| look).filter(|_| view.instance.stranger.is_none());
+        let elsewhere = self.others.round(view, own).await;
+        let commits = own.and_then(|look| self.commits(view, look));
+        let found = self.found.iter().cloned().chain(elsewhere).chain(commits).collect();
+        let name =
+            own.map_or("", |look| if look.streams_as.is_empty() { self.me() } else { &look.streams_as });
+        Foresight::new(own.map_or(0, |look| look.loaded), name, found)
+    }
+
+    fn me(&self) -> &str {
+        let me = usize::from(self.config.targets.me.0);
+        self.config.names.get(me).map_or("", String::as_str)
+    }
+
+    /// Checks whether commits would complete if this member were the primary. The check runs only when all other members have
+    /// reported the names under which they stream.
+    fn commits(&self, view: &MemberView, own: &Look) -> Option<Foreseen> {
+        let others = view.settings.others().filter(|m| !view.settings.is_witness(*m));
+        let name = |m| view.foreseen_by(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
+        let names: Vec<&str> = others.map(name).collect::<Option<_>>()?;
+        let Quorum { needed, listed } = postgres::quorum(&own.synchronous_standby_names, &names)?;
+        let setting = &own.synchronous_standby_names;
+        let names = names.join(", ");
+        // The former primary that this member replaces may be down for a long time.
+        let leads = view.leadership.tenure.is_some();
+        let (hint, when) = match listed {
+            _ if listed < needed && leads => (false, "every commit waits"),
+            _ if listed < needed => (false, "if this member became the primary, every commit would wait"),
+            _ if listed == needed && leads => {
+                (true, "if one of the other members were down, every commit would wait")
+            }
+            _ if listed == needed => (
+                true,
+                "if this member became the primary and another member were down, every commit would wait",
+            ),
+            _ => return None,
+        };
+        let what = format!(
+            "{when} indefinitely: synchronous_standby_names is \"{setting}\", and the other members stream as {names}"
+        );
+        let remedy = "list these names in synchronous_standby_names and require fewer standbys than there are; or give the \
+             standbys the listed names, with application_name in primary_conninfo or with cluster_name";
+        Some(foreseen("synchronous", hint, what, remedy))
+    }
+
+    async fn look_here(&mut self, view: &MemberView, everything: bool) {
+        let (Some(local), Some(operator)) = (&mut self.local, &self.config.operator) else { return };
+        if view.local.runs == Some(false) {
+            local.close();
+            (self.own, self.found) = (None, no_room(&operator.data_dir).await.into_iter().collect());
+            return;
+        }
+        let until = || Instant::now() + LOOK_TIMEOUT;
+        // The heartbeat prober shows when logins succeed again. More refused logins would only fill PostgreSQL's log.
+        let answers = matches!(view.local.report, Some(ProbeReport::Answered(_)));
+        if let Some((at, answered)) = self.refused
+            && at.elapsed() < if everything { SOON } else { ROUND }
+            && (answered || !answers)
+        {
+            return;
+        }
+        self.refused = None;
+        // An existing session does not show whether a new login would succeed.
+        if everything || self.own.as_ref().is_none_or(|(_, at)| at.elapsed() >= ROUND) {
+            local.close();
+        }
+        // While there are no findings, PostgreSQL is only asked whether anything may have changed.
+        if let Some((before, at)) = &self.own
+            && !everything
+            && self.found.is_empty()
+            && self.passing.is_empty()
+            && at.elapsed() < ROUND
+            && let Ok(now) = local.identify(until()).await
+            && (now.loaded, now.in_recovery) == (before.loaded, before.in_recovery)
+        {
+            return;
+        }
+        match local.look(needs(view), until()).await {
+            Ok(look) => {
+                let mut found = look.found.clone();
+                found.extend(self.passing.lasting(look.passing.clone(), Instant::now()));
+                let unarchived = || postgres::unarchived(&operator.data_dir);
+                // A timeline history that was never announced is never used for recovery.
+                found.extend((look.archives_no_more && !view.diverged()).then(unarchived).flatten());
+                found.extend(postgres::ArchiveGap::finding(&operator.data_dir));
+                found.extend(no_room(&operator.data_dir).await);
+                found.extend(postgres::fixed_settings(&operator.data_dir));
+                found.extend(certificates(&self.config.targets, &operator.data_dir, &look.certificate));
+                self.found = found;
+                self.own = Some((look, Instant::now()));
+            }
+            Err(error) => {
+                self.own = None;
+                let conninfo = local.connector().conninfo();
+                self.found = match postgres::refused(&error, conninfo) {
+                    Refused::ForGood { words, remedy } => {
+                        self.refused = Some((Instant::now(), answers));
+                        let what = format!("pgfo cannot log in to PostgreSQL: {words}");
+                        vec![foreseen("login", false, what, remedy)]
+                    }
+                    Refused::NotReached(words) if view.local.runs == Some(true) => {
+                        let what = format!(
+                            "PostgreSQL is running, but cannot be reached with \"{conninfo}\": {words}"
+                        );
+                        let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
+                        self.passing.lasting(vec![foreseen("login", false, what, remedy)], Instant::now())
+                    }
+                    Refused::NotReached(_) => Vec::new(),
+                    Refused::NotReady(words) => {
+                        let what = format!("could not run the readiness checks on PostgreSQL: {words}");
+                        let remedy =
+                            "failover readiness is unknown until PostgreSQL accepts connections from pgfo";
+                        self.passing.lasting(vec![foreseen("unseen", true, what, remedy)], Instant::now())
+                    }
+                };
+            }
+        }
+    }
+}
+
+/// Checks the certificates of the local PostgreSQL instance and of this member's connections.
+fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Foreseen> {
+    let conninfos = || targets.connectors.values().map(Connector::conninfo);
+    let verified = conninfos().any(|c| c.get("sslmode").is_some_and(|mode| mode.starts_with("verify-")));
+    let server = Some(server).filter(|file| !file.is_empty()).map(|file| data_dir.join(file));
+    let mut files: Vec<&str> = conninfos().filter_map(|c| c.get("sslcert")).collect();
+    files.sort_unstable();
+    files.dedup();
+    let own = files.into_iter().filter_map(|file| postgres::clients_certificate(Path::new(file)));
+    server.and_then(|file| postgres::servers_certificate(&file, verified)).into_iter().chain(own).collect()
+}
+
+/// Checks the free disk space. A hung disk yields no finding, and must not block the other checks.
+async fn no_room(data_dir: &Path) -> Option<Foreseen> {
+    let dir = data_dir.to_path_buf();
+    let look = tokio::task::spawn_blocking(move || postgres::no_room(&dir));
+    tokio::time::timeout(LOOK_TIMEOUT, look).await.ok()?.ok()?
+}
+
+fn needs(view: &MemberView) -> Needs {
+    let others = || view.settings.others().filter(|m| !view.settings.is_witness(*m));
+    let streams = |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.streaming);
+    Needs { followers: others().count(), streaming: others().filter(streams).count() }
+}

@@ -1,0 +1,381 @@
+//! `pgfo member`: lists the members and changes them while the cluster runs.
+
+use super::{ask, load, pipe};
+use crate::config::{Config, PRIORITY_MAX, read_duration};
+use crate::control::{ClientError, Request};
+use crate::core::Nanos;
+use crate::daemon::api::membership::{Listed, Members};
+use crate::events::ListedMember;
+use crate::exit::{Exit, Refusal};
+use crate::text::closest;
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+/// How often to check whether the change is complete.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to repeat the request. The primary may have been busy with another change, or may have been replaced.
+const ASK_INTERVAL: Duration = Duration::from_millis(1_000);
+/// The default port on which members listen.
+pub(crate) const PORT: u16 = 7654;
+
+/// Arguments of `pgfo member`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 done; 2 no such member; 5 refused; 6 timed out, check `pgfo member list`; 7 the daemon is unreachable."
+)]
+pub struct MemberArgs {
+    #[command(subcommand)]
+    command: MemberCommand,
+    /// How long to wait until a quorum has the change.
+    #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = read_duration)]
+    timeout: Nanos,
+    /// Prints JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    /// Configuration file of the member whose daemon to contact.
+    #[arg(long, short, global = true, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
+    config: std::path::PathBuf,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum MemberCommand {
+    /// Lists the members.
+    List,
+    /// Adds a member without a vote. Start its daemon afterwards, then give it a vote with `pgfo member set NAME votes=true`.
+    /// To set up a new host, `pgfo invite` prepares everything that it needs.
+    Add(AddArgs),
+    /// Removes a member. Its daemon becomes inactive, and its PostgreSQL will not start as a primary again.
+    Remove { name: String },
+    /// Changes the settings of a member.
+    Set {
+        name: String,
+        /// Settings to change: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`,
+        /// `conninfo=…`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
+        /// makes the member stream from the primary.
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        changes: Vec<String>,
+    },
+    /// Cancels a pending change that too few voters have accepted. The members stay unchanged.
+    Withdraw,
+}
+
+#[derive(clap::Args, Debug)]
+struct AddArgs {
+    name: String,
+    /// Address at which the other members reach the new member's daemon.
+    #[arg(long, value_name = "HOST[:PORT]")]
+    address: String,
+    /// Connection string with which every host reaches the new member's PostgreSQL. Put the password in ~/.pgpass.
+    #[arg(long, required_unless_present = "witness", conflicts_with = "witness")]
+    conninfo: Option<String>,
+    /// Adds a witness, which has no PostgreSQL and only votes.
+    #[arg(long)]
+    witness: bool,
+    #[arg(long, default_value = "default")]
+    location: String,
+}
+
+/// Runs the command.
+pub fn run(args: &MemberArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.config)?;
+    match changed(args, &config) {
+        Ok(members) => {
+            if args.json {
+                writeln!(pipe::stdout(), "{}", serde_json::to_string(&members)?)?;
+            } else {
+                write!(pipe::stdout(), "{}", table(&members))?;
+            }
+            Ok(Exit::Ok)
+        }
+        Err(refusal) => Ok(refusal.told()),
+    }
+}
+
+fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
+    let members = members(config).map_err(|why| Refusal::from(&why))?;
+    let wanted = match &args.command {
+        MemberCommand::List => return Ok(members),
+        MemberCommand::Withdraw => return withdraw(config, &members, Duration::from_nanos(args.timeout.0)),
+        MemberCommand::Add(add) => added(add, &members)?,
+        MemberCommand::Remove { name } => {
+            ListedMember { removed: true, votes: false, ..known(name, &members)?.member.clone() }
+        }
+        MemberCommand::Set { name, changes } => {
+            let mut wanted = known(name, &members)?.member.clone();
+            for change in changes {
+                set(&mut wanted, change).map_err(|why| Refusal { exit: Exit::Usage, why })?;
+            }
+            wanted
+        }
+    };
+    change(config, &members, wanted, Duration::from_nanos(args.timeout.0))
+}
+
+/// Queries the configured daemon for the member list.
+pub(crate) fn members(config: &Config) -> Result<Members, ClientError> {
+    let answer = ask(config, &Request::Members)?;
+    serde_json::from_value(answer).map_err(|e| ClientError::Reply(e.to_string()))
+}
+
+/// Asks the cluster to commit this entry, and waits until a quorum has it.
+pub(crate) fn change(
+    config: &Config,
+    seen: &Members,
+    wanted: ListedMember,
+    timeout: Duration,
+) -> Result<Members, Refusal> {
+    if seen.members.iter().any(|m| m.member == wanted) {
+        return Ok(seen.clone());
+    }
+    let request = Request::ChangeMember { member: Box::new(wanted.clone()), edition: seen.edition };
+    let until = Instant::now() + timeout;
+    let mut asked_at: Option<Instant> = None;
+    let (mut last, mut pending) = (None, None);
+    while Instant::now() < until {
+        if asked_at.is_none_or(|at| at.elapsed() >= ASK_INTERVAL) {
+            match ask(config, &request) {
+                Ok(_) => {}
+                // This command's own earlier request changed the list.
+                Err(ClientError::Refused(why)) if why.code == "changed-meanwhile" && asked_at.is_some() => {}
+                // A daemon is briefly unavailable while it restarts to connect to new members.
+                Err(why) if asked_at.is_none() => return Err((&why).into()),
+                Err(why) => last = Some(why.to_string()),
+            }
+            asked_at = Some(Instant::now());
+        }
+        match members(config) {
+            Ok(now) if now.edition > seen.edition && now.settled => {
+                return match now.members.iter().any(|m| m.member == wanted) {
+                    true => Ok(now),
+                    false => Err(Refusal::refused(format!(
+                        "another change to the member list was committed first, and {} is unchanged: repeat the \
+                         command if you still want the change",
+                        wanted.name
+                    ))),
+                };
+            }
+            Ok(now) => pending = now.pending_with_remedy(),
+            Err(why) => last = Some(why.to_string()),
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+    let why = last.map_or_else(String::new, |why| format!(": {why}"));
+    let state = pending.unwrap_or_else(|| {
+        "see `pgfo member list`; `pgfo member withdraw` cancels a pending change".to_owned()
+    });
+    Err(Refusal {
+        exit: Exit::Unknown,
+        why: format!("the change is not committed yet, but may still be: {state}{why}"),
+    })
+}
+
+/// Withdraws the pending change, and waits until the primary has replaced its proposal.
+fn withdraw(config: &Config, seen: &Members, timeout: Duration) -> Result<Members, Refusal> {
+    let answer = ask(config, &Request::WithdrawChange).map_err(|why| Refusal::from(&why))?;
+    let Some(withdrawn) = answer["withdrawn"].as_str() else {
+        anstream::eprintln!("no membership change is pending");
+        return members(config).map_err(|why| Refusal::from(&why));
+    };
+    let (until, mut asked_at) = (Instant::now() + timeout, Instant::now());
+    let mut last = "the primary has not answered".to_owned();
+    while Instant::now() < until {
+        std::thread::sleep(LOOK_INTERVAL);
+        match members(config) {
+            Ok(now) if now.pending.is_none() => {
+                if !now.members.iter().map(|m| &m.member).eq(seen.members.iter().map(|m| &m.member)) {
+                    return Err(Refusal::refused(format!(
+                        "{withdrawn} was committed first; reverse it with `pgfo member set`, `add` or `remove`"
+                    )));
+                }
+                anstream::eprintln!("{withdrawn} is withdrawn");
+                return Ok(now);
+            }
+            Ok(_) if asked_at.elapsed() >= ASK_INTERVAL => {
+                asked_at = Instant::now();
+                if let Err(why) = ask(config, &Request::WithdrawChange) {
+                    last = why.to_string();
+                }
+            }
+            Ok(_) => {}
+            Err(why) => last = why.to_string(),
+        }
+    }
+    Err(Refusal { exit: Exit::Unknown, why: format!("{withdrawn} is still pending: {last}") })
+}
+
+fn known<'a>(name: &str, members: &'a Members) -> Result<&'a Listed, Refusal> {
+    members.find(name).ok_or_else(|| {
+        let names = members.members.iter().filter(|m| !m.member.removed).map(|m| m.member.name.as_str());
+        let near = closest(name, names).map_or_else(String::new, |near| format!("; did you mean {near}?"));
+        Refusal { exit: Exit::Usage, why: format!("there is no member {name}{near}") }
+    })
+}
+
+/// Appends the default port to an address that has none.
+pub(crate) fn with_port(address: &str) -> String {
+    let has_port = match address.rfind(']') {
+        Some(end) => address[end..].contains(':'),
+        // An IPv6 address without brackets contains more than one colon.
+        None => address.matches(':').count() == 1,
+    };
+    match has_port {
+        true => address.to_owned(),
+        false if address.contains(':') && !address.starts_with('[') => format!("[{address}]:{PORT}"),
+        false => format!("{address}:{PORT}"),
+    }
+}
+
+fn added(add: &AddArgs, members: &Members) -> Result<ListedMember, Refusal> {
+    if members.find(&add.name).is_some() {
+        let why = format!("{} is already a member: use `pgfo member set` to change it", add.name);
+        return Err(Refusal { exit: Exit::Refused, why });
+    }
+    Ok(ListedMember {
+        name: add.name.clone(),
+        address: with_port(&add.address),
+        conninfo: add.conninfo.clone().filter(|_| !add.witness),
+        location: add.location.clone(),
+        votes: false,
+        priority: None,
+        upstream: None,
+        removed: false,
+    })
+}
+
+fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
+    let (key, value) = change.split_once('=').ok_or_else(|| format!("{change:?}: expected KEY=VALUE"))?;
+    let (key, value) = (key.trim(), value.trim());
+    match key {
+        "votes" => {
+            member.votes = match value {
+                "true" | "yes" | "on" => true,
+                "false" | "no" | "off" => false,
+                _ => return Err(format!("votes must be \"true\" or \"false\", not {value:?}")),
+            }
+        }
+        "priority" if value.is_empty() => member.priority = None,
+        "priority" => {
+            let read = value.parse().ok().filter(|priority| *priority <= PRIORITY_MAX);
+            member.priority = Some(read.ok_or_else(|| {
+                format!("priority must be in the range 0 to {PRIORITY_MAX}, not {value:?}")
+            })?);
+        }
+        "location" if crate::config::is_name(value) => member.location = value.to_owned(),
+        "location" => {
+            return Err(format!(
+                "{value:?} is not a valid location: use letters, digits, \"-\", \"_\" and \".\""
+            ));
+        }
+        "upstream" => member.upstream = Some(value.to_owned()).filter(|value| !value.is_empty()),
+        "address" => member.address = with_port(value),
+        "conninfo" if member.conninfo.is_none() => {
+            return Err(format!("{} is a witness: it has no PostgreSQL", member.name));
+        }
+        "conninfo" => member.conninfo = Some(value.to_owned()),
+        _ => {
+            let keys = ["priority", "votes", "location", "upstream", "address", "conninfo"];
+            let near = closest(key, keys).map_or_else(|| keys.join(", "), str::to_owned);
+            return Err(format!("unknown setting {key:?}; did you mean {near}?"));
+        }
+    }
+    Ok(())
+}
+
+fn table(members: &Members) -> String {
+    let mut rows =
+        vec![["member", "role", "address", "location", "votes", "priority", ""].map(str::to_owned)];
+    for Listed { member, heard, registered } in members.members.iter().filter(|m| !m.member.removed) {
+        let role = match &member.conninfo {
+            None => "witness",
+            Some(_) if members.primary.as_ref() == Some(&member.name) => "primary",
+            Some(_) => "data",
+        };
+        let state = match (heard, registered) {
+            (true, _) => "",
+            (false, true) => "unreachable",
+            (false, false) => "has not joined yet",
+        };
+        rows.push([
+            member.name.clone(),
+            role.to_owned(),
+            member.address.clone(),
+            member.location.clone(),
+            if member.votes { "yes" } else { "no" }.to_owned(),
+            member.priority.map_or_else(|| "local".to_owned(), |p| p.to_string()),
+            state.to_owned(),
+        ]);
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..7).map(width).collect();
+    let mut out = String::new();
+    for row in &rows {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+        out.push('\n');
+    }
+    if let Some(pending) = members.pending_with_remedy() {
+        out.push_str(&format!("\n{pending}\n"));
+    } else if !members.settled {
+        out.push_str("\na change is in progress: it has not reached a quorum yet\n");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member() -> ListedMember {
+        ListedMember {
+            name: "a".to_owned(),
+            address: "a:1".to_owned(),
+            conninfo: Some("host=a".to_owned()),
+            location: "default".to_owned(),
+            votes: true,
+            priority: Some(5),
+            upstream: None,
+            removed: false,
+        }
+    }
+
+    #[test]
+    fn an_address_may_leave_out_the_port() {
+        let cases = [
+            ("10.0.0.1", "10.0.0.1:7654"),
+            ("db1.example.com:99", "db1.example.com:99"),
+            ("fd00::1", "[fd00::1]:7654"),
+            ("[fd00::1]", "[fd00::1]:7654"),
+            ("[fd00::1]:99", "[fd00::1]:99"),
+        ];
+        for (typed, meant) in cases {
+            assert_eq!(with_port(typed), meant);
+        }
+    }
+
+    #[test]
+    fn what_can_be_set_is_read_as_people_type_it() {
+        let mut m = member();
+        for change in
+            ["votes=no", "priority = 200", "location=b", "address=10.0.0.5", "conninfo=host=b user=c"]
+        {
+            set(&mut m, change).unwrap();
+        }
+        assert_eq!(
+            (m.votes, m.priority, m.location.as_str(), m.address.as_str()),
+            (false, Some(200), "b", "10.0.0.5:7654")
+        );
+        assert_eq!(m.conninfo.as_deref(), Some("host=b user=c"));
+        set(&mut m, "priority=").unwrap();
+        assert_eq!(m.priority, None);
+        for (wrong, says) in [
+            ("votes", "KEY=VALUE"),
+            ("votes=maybe", "\"true\" or \"false\""),
+            ("priority=-1", "0 to 1000000"),
+            ("prioritty=1", "did you mean priority?"),
+            ("location=a b", "is not a valid location"),
+        ] {
+            let why = set(&mut m, wrong).unwrap_err();
+            assert!(why.contains(says), "{wrong}: {why}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The output of `pgfo rejoin`: text and a progress bar on a terminal, or one JSON object per line.
+
+use super::reporter::Reporter;
+use crate::cli::pipe::say;
+use crate::events::printable;
+use crate::events::rejoin::{Loss, Method, News, Outcome, Plan, Progress};
+use crate::exit::{Exit, Refusal};
+use crate::story::{rejoin_plan, rejoin_step};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use std::io::{self, IsTerminal as _};
+use std::time::Instant;
+
+/// The maximum number of tables listed. The report contains all of them.
+const TABLES_MAX: usize = 10;
+
+pub(in crate::cli) struct Teller {
+    json: bool,
+    member: String,
+    begun: Instant,
+    bar: Option<ProgressBar>,
+    /// The loss that was already printed.
+    loss: Option<Loss>,
+    reporter: Option<Reporter>,
+}
+
+impl Teller {
+    /// Creates the printer for the rejoin of `member`.
+    pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
+        Self { json, member: member.to_owned(), begun: Instant::now(), bar: None, loss: None, reporter: None }
+    }
+
+    /// Also sends every report to the daemon.
+    pub(super) fn reporting(self, reporter: Option<Reporter>) -> Self {
+        Self { reporter, ..self }
+    }
+
+    pub(in crate::cli) fn tell(&mut self, news: &News) {
+        if let Some(reporter) = &self.reporter {
+            reporter.tell(news);
+        }
+        if let Some(bar) = self.bar.take_if(|_| !matches!(news, News::Progress(_) | News::Busy(_))) {
+            bar.finish_and_clear();
+        }
+        match news {
+            News::Busy(_) => {}
+            _ if self.json => say(&json!(news).to_string()),
+            News::Plan(plan) => {
+                self.loss.clone_from(&plan.loss);
+                say(&sentences(&self.member, plan));
+            }
+            News::Step(step) => say(&format!("{} …", rejoin_step(*step))),
+            News::Progress(progress) => self.draw(progress),
+            News::Note(note) => say(&format!("- {note}")),
+            News::Result(outcome) => self.result(outcome),
+        }
+    }
+
+    /// Reports the result and returns the exit code.
+    pub(in crate::cli) fn end(mut self, outcome: Outcome, ended: Result<(), Refusal>) -> Exit {
+        let (exit, why) =
+            ended.map_or_else(|refusal| (refusal.exit, Some(refusal.why)), |()| (Exit::Ok, None));
+        let member = self.member.clone();
+        self.tell(&News::Result(Outcome { member, why, exit: exit.code(), ..outcome }));
+        if let Some(reporter) = self.reporter {
+            reporter.finish();
+        }
+        exit
+    }
+
+    fn draw(&mut self, progress: &Progress) {
+        if !io::stderr().is_terminal() {
+            return;
+        }
+        let bar = self.bar.get_or_insert_with(|| {
+            let bar = ProgressBar::new(progress.total_bytes);
+            if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent} %  {msg}") {
+                bar.set_style(style);
+            }
+            bar
+        });
+        let left = progress.left_s.map_or_else(String::new, |s| format!(", {} left", length(s)));
+        bar.set_length(progress.total_bytes);
+        bar.set_message(format!("{} MB/s{left}", progress.bytes_per_s / 1_000_000));
+        bar.set_position(progress.done_bytes);
+    }
+
+    fn result(&self, outcome: &Outcome) {
+        // Print the loss again if it changed: by now, all table names are resolved.
+        if let Some(loss) = outcome.loss.as_ref().filter(|loss| self.loss.as_ref() != Some(loss)) {
+            say(&lost(loss));
+        }
+        if let Some(kept) = &outcome.kept {
+            say(&format!("the old data was saved in: {kept}"));
+        }
+        if let Some(open_by) = &outcome.open_by {
+            say(&format!("to inspect the old data, run:\n  {open_by}"));
+        }
+        match &outcome.why {
+            Some(why) => anstream::eprintln!("pgfo: {why}"),
+            None if outcome.streams => {
+                let (member, primary) = (&outcome.member, outcome.primary.as_deref().unwrap_or_default());
+                let timeline = outcome.timeline.unwrap_or_default();
+                let took = length(self.begun.elapsed().as_secs());
+                say(&format!("{member} streams from {primary} on timeline {timeline}; it took {took}"));
+            }
+            None => {}
+        }
+    }
+}
+
+fn length(seconds: u64) -> String {
+    humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
+}
+
+fn sentences(member: &str, plan: &Plan) -> String {
+    let mut text = rejoin_plan(member, plan);
+    if plan.method == Method::Nothing {
+        return text;
+    }
+    if let Some(loss) = &plan.loss {
+        text += &format!("\n{}", lost(loss));
+    }
+    if plan.copy_bytes > 0 {
+        let takes = plan.copy_s.map_or_else(String::new, |s| format!(", in about {}", length(s)));
+        text += &format!("\nto copy: at most about {} MB{takes}", plan.copy_bytes.div_ceil(1_000_000));
+    }
+    text
+}
+
+fn lost(loss: &Loss) -> String {
+    let Loss { from, to, .. } = loss;
+    let transactions = match loss.transactions {
+        1 => "1 committed transaction".to_owned(),
+        number => format!("{number} committed transactions"),
+    };
+    let mut text = format!("missing on the primary: {transactions}, from {from} to {to}");
+    match (&loss.first_commit, &loss.last_commit) {
+        (Some(first), Some(last)) if first != last => {
+            text += &format!(", committed between {first} and {last}")
+        }
+        (Some(only), _) => text += &format!(", committed at {only}"),
+        _ => {}
+    }
+    for table in loss.tables.iter().take(TABLES_MAX) {
+        let counts = [(table.inserted, "inserted"), (table.updated, "updated"), (table.deleted, "deleted")];
+        let counts: Vec<_> =
+            counts.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect();
+        text += &format!(
+            "\n  {} in {}: {}",
+            printable(table.name.clone()),
+            printable(table.database.clone()),
+            counts.join(", ")
+        );
+    }
+    let more = loss.tables.len().saturating_sub(TABLES_MAX) as u64 + loss.tables_left_out;
+    if more > 0 {
+        text += &format!("\n  and {more} more tables");
+    }
+    if let Some(missing) = &loss.missing {
+        text += &format!(
+            "\n  and any transactions in the WAL from {missing} on: that file is missing, so they cannot be counted"
+        );
+    }
+    text
+}

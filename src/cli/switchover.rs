@@ -1,0 +1,211 @@
+//! `pgfo switchover`: switches the primary role to a standby and waits for the promotion.
+
+use super::{Target, ask, load, pipe};
+use crate::analysis::Moment;
+use crate::config::{Config, read_duration};
+use crate::control::Request;
+use crate::core::Nanos;
+use crate::daemon::api::switchover::{Answer, Check};
+use crate::exit::{Exit, Refusal};
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// How often to check whether the switchover is complete.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Arguments of `pgfo switchover`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 the standby is the new primary; 5 refused; 6 outcome unknown, check `pgfo status` before \
+         retrying; 7 the daemon is unreachable."
+)]
+pub struct SwitchoverArgs {
+    /// Standby to promote. The default is the standby with the highest priority.
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    /// Waits until this time (UTC) before switching over: `23:30`, or `2026-05-17 23:30`. The checks run now and again at that
+    /// time.
+    #[arg(long, value_name = "TIME", value_parser = read_moment)]
+    at: Option<SystemTime>,
+    /// How long to wait for open transactions to finish. 0 means no wait.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = read_drain)]
+    drain: Nanos,
+    /// How long to wait for the promotion, in addition to --drain.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
+    timeout: Nanos,
+    /// Runs the checks without switching over.
+    #[arg(long)]
+    dry_run: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl SwitchoverArgs {
+    /// Returns the arguments for an immediate switchover to the standby with the highest priority.
+    pub(super) fn of(target: Target, json: bool) -> Self {
+        let (drain, timeout) = (Nanos::from_millis(10_000), Nanos::from_millis(60_000));
+        Self { to: None, at: None, drain, timeout, dry_run: false, json, target }
+    }
+}
+
+fn read_drain(text: &str) -> Result<Nanos, String> {
+    match text.trim() {
+        "0" | "0s" | "0ms" => Ok(Nanos(0)),
+        other => read_duration(other).map_err(|e| e.to_string()),
+    }
+}
+
+fn read_moment(text: &str) -> Result<SystemTime, String> {
+    let now = SystemTime::now();
+    moment_after(text, now).ok_or_else(|| {
+        format!("{text:?} is not a valid future time; use \"23:30\" or \"2026-05-17 23:30\", in UTC")
+    })
+}
+
+/// Parses a time with optional seconds. A time without a date means its next occurrence.
+fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
+    let text =
+        if text.matches(':').count() == 1 { format!("{}:00", text.trim()) } else { text.trim().to_owned() };
+    let read = |text: &str| {
+        let first = text.parse::<Moment>().ok()?.first.0;
+        Some(UNIX_EPOCH + Duration::from_nanos(u64::try_from(first).ok()?))
+    };
+    if let Some(at) = read(&text) {
+        return Some(at).filter(|at| *at > now);
+    }
+    let today = humantime::format_rfc3339_seconds(now).to_string();
+    let at = read(&format!("{} {text}", today.split_once('T')?.0))?;
+    Some(if at > now { at } else { at + DAY })
+}
+
+/// Sends the request to the daemon and waits for the outcome.
+pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.target.config)?;
+    if let Some(at) = args.at {
+        if let Err(exit) = asked(args, &config, true)? {
+            return Ok(exit);
+        }
+        if args.dry_run {
+            return Ok(Exit::Ok);
+        }
+        anstream::eprintln!("waiting until {} UTC", humantime::format_rfc3339_seconds(at));
+        while let Ok(left) = at.duration_since(SystemTime::now()) {
+            // The system clock may be adjusted during the wait.
+            std::thread::sleep(left.min(Duration::from_secs(1)));
+        }
+    }
+    let answer = match asked(args, &config, args.dry_run)? {
+        Ok(answer) => answer,
+        Err(exit) => return Ok(exit),
+    };
+    let Some(to) = answer.to.as_ref().filter(|_| answer.begins) else { return Ok(Exit::Ok) };
+    let begun = Instant::now();
+    let until = begun + Duration::from_nanos(args.drain.0.saturating_add(args.timeout.0));
+    loop {
+        std::thread::sleep(LOOK_INTERVAL);
+        // The former primary's daemon keeps answering during the switchover.
+        if let Ok(status) = ask(&config, &Request::Status)
+            && let Some(exit) = ended(args, &answer, &status, to, begun)?
+        {
+            return Ok(exit);
+        }
+        if Instant::now() >= until {
+            anstream::eprintln!(
+                "pgfo: {to} is not the primary yet, but may still be promoted; see `pgfo status`"
+            );
+            return Ok(Exit::Unknown);
+        }
+    }
+}
+
+/// Returns the exit code once the switchover has ended.
+fn ended(
+    args: &SwitchoverArgs,
+    answer: &Answer,
+    status: &Value,
+    to: &str,
+    begun: Instant,
+) -> anyhow::Result<Option<Exit>> {
+    let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let term = status["term"].as_u64().unwrap_or(0);
+    let of_this = status["switchover"]["id"].as_u64() != answer.last;
+    if let Some(why) = status["switchover"]["given_up"].as_str().filter(|_| of_this) {
+        if args.json {
+            writeln!(pipe::stdout(), "{}", json!({ "primary": answer.primary, "given_up": why }))?;
+        }
+        anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
+        return Ok(Some(Exit::Refused));
+    }
+    let Some(primary) = status["primary"].as_str().filter(|_| term > answer.term) else { return Ok(None) };
+    if args.json {
+        let done = json!({ "primary": primary, "term": term, "took_ms": took_ms });
+        writeln!(pipe::stdout(), "{done}")?;
+    } else {
+        writeln!(pipe::stdout(), "{primary} is the primary of term {term}, {took_ms} ms after the request")?;
+        if primary != answer.primary {
+            writeln!(pipe::stdout(), "{} will come back as a standby within seconds", answer.primary)?;
+        }
+    }
+    if primary == to {
+        return Ok(Some(Exit::Ok));
+    }
+    anstream::eprintln!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
+    Ok(Some(Exit::Degraded))
+}
+
+/// Sends the request and prints its checks. The inner error is the exit code of a refusal.
+fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Result<Result<Answer, Exit>> {
+    let request = Request::Switchover { to: args.to.clone(), drain_ms: args.drain.as_millis(), dry_run };
+    let answer = match ask(config, &request) {
+        Ok(answer) => serde_json::from_value::<Answer>(answer)?,
+        Err(why) => return Ok(Err(Refusal::from(&why).told())),
+    };
+    if args.json {
+        writeln!(pipe::stdout(), "{}", serde_json::to_string(&answer)?)?;
+    } else {
+        show(&answer)?;
+    }
+    let refused = answer.checks.iter().any(|check| check.forbids);
+    Ok(if refused { Err(Exit::Refused) } else { Ok(answer) })
+}
+
+fn show(answer: &Answer) -> anyhow::Result<()> {
+    let mut out = pipe::stdout();
+    let to = answer.to.as_deref().unwrap_or("(no eligible standby)");
+    writeln!(out, "switchover from {} (term {}) to {to}", answer.primary, answer.term)?;
+    for Check { check, says, forbids, note } in &answer.checks {
+        let (style, mark) = match (forbids, note) {
+            (true, _) => (anstyle::AnsiColor::Red, "no"),
+            (_, true) => (anstyle::AnsiColor::Yellow, "!"),
+            _ => (anstyle::AnsiColor::Green, "ok"),
+        };
+        let style = style.on_default();
+        writeln!(out, "  {style}{mark:<3}{style:#} {check:<13} {says}")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_the_next_one() {
+        let now = humantime::parse_rfc3339("2026-05-17T12:00:00Z").unwrap();
+        let read = |text| moment_after(text, now).map(|at| humantime::format_rfc3339_seconds(at).to_string());
+        assert_eq!(read("23:30").unwrap(), "2026-05-17T23:30:00Z");
+        assert_eq!(read(" 03:00 ").unwrap(), "2026-05-18T03:00:00Z");
+        assert_eq!(read("2026-05-18 01:02").unwrap(), "2026-05-18T01:02:00Z");
+        assert_eq!(read("2026-05-18T01:02:03Z").unwrap(), "2026-05-18T01:02:03Z");
+        assert_eq!(read("20260518T010203Z").unwrap(), "2026-05-18T01:02:03Z");
+        for wrong in ["", "25:00", "tomorrow", "2026-05-16 23:30"] {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+        assert_eq!((read_drain("0"), read_drain("10s")), (Ok(Nanos(0)), Ok(Nanos(10_000_000_000))));
+    }
+}

@@ -1,0 +1,216 @@
+//! A pause requested by an operator (M5). The primary asks the voters for it, and ends it when it expires or the operator
+//! resumes.
+
+use super::shutdown::begin_again;
+use super::{Promoter, decided};
+use crate::core::{Plant, planted};
+use crate::events::{
+    Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseWish, PlannedPause,
+    Verdict,
+};
+use crate::prelude::*;
+use alloc::sync::Arc;
+use pgfo_replay::WallNanos;
+
+/// The operator may have started PostgreSQL just before resuming. Such a start is detected within this many heartbeats.
+const STARTS_HEARTBEATS: u64 = 2;
+/// A pause ends this many heartbeats after it expires, whatever the state of PostgreSQL, so that a hanging instance can be
+/// replaced.
+const SETTLES_HEARTBEATS: u64 = 5;
+
+impl Promoter {
+    pub(super) fn decide_planned_pause(
+        &self,
+        observation: &Observation,
+        now: WallNanos,
+        out: &mut Vec<Event>,
+    ) {
+        let l = &self.view;
+        if l.primary() != Some(l.me()) {
+            return;
+        }
+        match observation {
+            Observation::OperatorRequested(OperatorRequest::Pause(wish)) => self.plan_pause(wish, now, out),
+            // Ignore a delayed request that arrives after the end of the pause that it was for.
+            Observation::MessageReceived { message: Message::PauseWished { wish, resumed }, .. }
+                if *resumed >= l.pauses.resumed =>
+            {
+                self.plan_pause(wish, now, out);
+            }
+            Observation::OperatorRequested(OperatorRequest::Resume { .. }) => {
+                if let Some(pause) = l.pause_known() {
+                    self.resume(pause, now, out);
+                }
+            }
+            // A primary that receives the claim that it is gone is evidently still running.
+            Observation::MessageReceived {
+                message: Message::ResumeWished(pause) | Message::PauseVouchedOver(pause),
+                ..
+            } => self.resume(*pause, now, out),
+            Observation::HeartbeatDue { .. } => self.keep_planned_pause(now, out),
+            // M8: the data cannot be sealed, so the tenure is never released. The guard keeps PostgreSQL down, as outside a pause.
+            Observation::FenceCompleted(outcome) if outcome.nothing_left && !outcome.sealed => {
+                let is_over = l.pause_protects()
+                    && l.pauses.planned_pause.is_none()
+                    && self.departure.pausing.is_none();
+                let is_down = l.local.runs == Some(false) && l.sees_its_postgres() && l.leases();
+                out.extend(
+                    l.pauses.paused.filter(|_| is_over && is_down).map(|p| decided(Decision::PauseEnded(p))),
+                );
+            }
+            Observation::PeerConnected { member, .. } if l.hands_off() => {
+                out.extend(l.pauses.planned_pause.as_ref().map(|planned| {
+                    decided(Decision::PauseTold { to: *member, planned: Arc::clone(planned) })
+                }));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn answer_planned_pause(&self, decision: &Decision, now: WallNanos, out: &mut Vec<Event>) {
+        match decision {
+            Decision::PrimaryAnnounced(_) => self.keep_planned_pause(now, out),
+            // Without leases there is no guard to wait for, at the start of the pause or at its end.
+            Decision::PauseConfirmed { pause, .. } if !self.view.leases() => {
+                out.push(decided(Decision::PauseBegun(*pause)));
+            }
+            Decision::PauseOver(pause) if !self.view.leases() => {
+                out.push(decided(Decision::PauseEnded(*pause)));
+            }
+            // Renewals continued during the pause, so a lease is available immediately. If nothing runs that the lease could
+            // guard, the next probe of PostgreSQL ends the tenure.
+            Decision::PauseOver(_) if !self.is_vain() => self.extend(out),
+            _ => {}
+        }
+    }
+
+    fn plan_pause(&self, wish: &PauseWish, now: WallNanos, out: &mut Vec<Event>) {
+        let lasts = i64::try_from(wish.lasts.0).unwrap_or(i64::MAX);
+        self.begin_pause(now, WallNanos(now.0.saturating_add(lasts)), &wish.by, &wish.why, out);
+    }
+
+    fn begin_pause(&self, since: WallNanos, until: WallNanos, by: &str, why: &str, out: &mut Vec<Event>) {
+        let l = &self.view;
+        let runs = l.local.runs != Some(false) || l.pause_protects();
+        let ends = self.orders.fencing || self.departure.pausing.is_some();
+        let leads = l.leadership.tenure == Some(l.announced_term()) && !self.gives_over();
+        if !leads || !runs || ends {
+            return;
+        }
+        // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
+        // the new one.
+        let held = l.pauses.paused.filter(|_| l.pause_protects());
+        let number = l.next_pause_number(self.number);
+        let pause = held.unwrap_or(PauseId { term: l.announced_term(), number, primary: l.me() });
+        let (by, why) = (by.to_owned(), why.to_owned());
+        out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause { pause, since, until, by, why }))));
+        if held.is_none() {
+            out.push(decided(Decision::PauseRequested(pause)));
+        } else if !l.hands_off() {
+            // The guard may already have been armed for the lease that was to follow the pause.
+            begin_again(pause, out);
+        }
+    }
+
+    /// The operator resumes, so the pause expires now.
+    fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
+        let l = &self.view;
+        let planned = l.pauses.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
+        match planned {
+            // O3: the end of the pause would fence the changed data.
+            Some(_) if l.adoption.changed.is_some() && l.answer().is_some() => {}
+            Some(_) if self.is_settled() => out.push(decided(Decision::PauseOver(pause))),
+            Some(planned) if l.planned_pause_over_for(now).is_none() => {
+                out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause {
+                    since: now,
+                    until: now,
+                    ..(**planned).clone()
+                }))));
+            }
+            // The log that held the pause is lost, and no process of the primary that it protected is left.
+            None if pause.primary == l.me()
+                && l.pauses.resumed < Some(pause)
+                && l.leadership.tenure.is_none()
+                && l.primary_status.verdict == Verdict::ConfirmedDown =>
+            {
+                out.push(decided(Decision::PauseEnded(pause)));
+            }
+            _ => {}
+        }
+    }
+
+    fn keep_planned_pause(&self, now: WallNanos, out: &mut Vec<Event>) {
+        let l = &self.view;
+        let begins = self.departure.pausing.is_some();
+        let Some(planned) = l.pauses.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == l.me())
+        else {
+            return;
+        };
+        // M7: PostgreSQL may still be running unguarded. The release after the fence ends the pause.
+        if l.is_copy() && l.leadership.tenure.is_some() && l.pauses.pause_confirmed == Some(planned.pause) {
+            return;
+        }
+        if l.hands_off() {
+            let starts = self.starting.restarts() || !self.is_vain();
+            let heartbeats = if starts { SETTLES_HEARTBEATS } else { STARTS_HEARTBEATS };
+            let patience = heartbeats * self.settings().heartbeat_interval.0;
+            match l.planned_pause_over_for(now) {
+                Some(_) if self.starting.restarts() && planted(Plant::RestartProlongsPause) => {}
+                _ if self.has_restart_failed(planned) => {
+                    out.push(decided(Decision::PauseOver(planned.pause)))
+                }
+                Some(over) if self.is_settled() || over.0 >= patience => {
+                    out.push(decided(Decision::PauseOver(planned.pause)));
+                }
+                Some(_) => {}
+                None => self.tell_of_pause(planned, out),
+            }
+        } else if planned.pause.term < l.announced_term() && l.planned_pause_over_for(now).is_none() {
+            // E9: the primary was re-elected in the meantime, which ends the pause agreed in the previous term.
+            self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
+        } else {
+            // The process that requested the pause exited before a quorum agreed.
+            out.push(decided(Decision::PauseEnded(planned.pause)));
+        }
+    }
+
+    /// M8: a pause that was begun for a restart has no purpose once PostgreSQL has failed to start. The command that would end it
+    /// may have been interrupted.
+    fn has_restart_failed(&self, planned: &PlannedPause) -> bool {
+        planned.is_for_restart()
+            && self.view.local.runs == Some(false)
+            && self.view.instance.start_trouble.is_some()
+    }
+
+    /// M1: a member whose log was registered during the pause does not know of the pause, and could elect another primary.
+    fn tell_of_pause(&self, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
+        let l = &self.view;
+        let missed = |m: &MemberId| {
+            let registered = l.peer(*m).and_then(|p| p.process).is_some_and(|p| l.peer_registered(*m, &p));
+            registered && l.votes(*m) && l.heartbeat(*m).is_some_and(|h| h.paused != Some(planned.pause))
+        };
+        out.extend(
+            l.settings
+                .others()
+                .filter(missed)
+                .map(|to| decided(Decision::PauseTold { to, planned: Arc::clone(planned) })),
+        );
+    }
+
+    /// Returns whether this primary has a quorum's consent, so that it may register logs (M1). The consent is its lease, or its
+    /// voters' promises during an operator's pause. A primary that a pause protects is never fenced. So a quorum must hold that
+    /// pause; otherwise members whose logs do not know of it could elect another primary.
+    pub(super) fn leads_on(&self) -> bool {
+        let l = &self.view;
+        let holds = |m| m == l.me() || l.heartbeat(m).is_some_and(|h| h.paused == l.pauses.paused);
+        let led = l.lease_stands() || l.hands_off() && self.granted_until() > self.now();
+        led && (!l.pause_protects() || l.is_quorum(holds))
+    }
+
+    /// Returns whether all members have seen the current state of PostgreSQL. Otherwise a primary that was just restarted would
+    /// be replaced.
+    fn is_settled(&self) -> bool {
+        let l = &self.view;
+        l.is_writable() && l.holders_of_down().is_empty()
+    }
+}

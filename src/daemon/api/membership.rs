@@ -1,0 +1,43 @@
+//! The daemon's answer to a request for the member list. `--json` prints it, so the keys must keep their meaning.
+
+use crate::events::ListedMember;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Members {
+    /// The number of changes that led to this list.
+    pub edition: u32,
+    /// Whether a quorum has this list and no change is in progress.
+    pub settled: bool,
+    pub primary: Option<String>,
+    pub members: Vec<Listed>,
+    /// The change that is proposed and not committed, such as "the removal of node3".
+    #[serde(default)]
+    pub pending: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Listed {
+    #[serde(flatten)]
+    pub member: ListedMember,
+    /// Whether its daemon is connected.
+    pub heard: bool,
+    /// Whether the member's event log was ever registered. If not, the member has not joined yet.
+    pub registered: bool,
+}
+
+impl Members {
+    /// Describes the pending change, and how to complete or cancel it.
+    pub fn pending_with_remedy(&self) -> Option<String> {
+        let pending = self.pending.as_ref()?;
+        Some(format!(
+            "{pending} is pending, because too few voters have accepted it or the primary has changed; start their daemons and \
+             repeat the command, or cancel the change with `pgfo member withdraw`"
+        ))
+    }
+
+    /// Returns the member with that name, unless it was removed.
+    pub fn find(&self, name: &str) -> Option<&Listed> {
+        self.members.iter().find(|m| m.member.name == name && !m.member.removed)
+    }
+}

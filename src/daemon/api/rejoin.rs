@@ -1,0 +1,6 @@
+//! The timing of the reports that a rejoin sends to the daemon.
+
+use std::time::Duration;
+
+/// A rejoin that sends no report for this long has exited or is unreachable.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15);

@@ -1,0 +1,285 @@
+//! The daemon's answer to `pgfo status`. `--json` prints it, and the text output is built from it. Keys and values must keep
+//! their meaning, but new ones may be added.
+
+use crate::events::Verdict;
+use crate::events::rejoin::Step;
+use crate::runbook::Heading;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+macro_rules! words {
+    ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum $name {
+            $($(#[$doc])* #[serde(rename = $word)] $variant,)*
+        }
+
+        impl $name {
+            /// Returns the word used in both the text and the JSON output.
+            pub const fn word(self) -> &'static str {
+                match self { $(Self::$variant => $word,)* }
+            }
+        }
+    };
+}
+
+words! {
+    /// The health of the cluster, as one member sees it.
+    Health {
+        Healthy = "healthy",
+        Degraded = "degraded",
+        NoPrimary = "no primary",
+    }
+}
+
+words! {
+    Role {
+        Witness = "witness",
+        Primary = "primary",
+        /// The member accepts writes, but was not announced as the primary.
+        UnannouncedPrimary = "unannounced primary",
+        /// The member is the announced primary, but has been read-only since it was fenced.
+        Sealed = "sealed",
+        Standby = "standby",
+        Down = "down",
+        Unknown = "unknown",
+    }
+}
+
+words! {
+    /// The state of a member's PostgreSQL.
+    State {
+        /// The member's daemon sends no heartbeat.
+        NotHeard = "not heard",
+        /// The daemon cannot verify that the instance is the one that it would fence (I2).
+        Unidentified = "unidentified",
+        StoppedSealed = "stopped, sealed",
+        NotAnswering = "not answering",
+        Streaming = "streaming",
+        NotStreaming = "not streaming",
+        Running = "running",
+        /// The instance is running, but may be starting up or rejecting connections.
+        NoAnswerYet = "no answer yet",
+    }
+}
+
+words! {
+    /// A member's verdict about the primary.
+    SeesPrimary {
+        Unknown = "unknown",
+        Reachable = "reachable",
+        Suspect = "suspect",
+        Unreachable = "unreachable",
+        ConfirmedDown = "confirmed down",
+    }
+}
+
+impl From<Verdict> for SeesPrimary {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Unknown => Self::Unknown,
+            Verdict::Reachable => Self::Reachable,
+            Verdict::Suspect => Self::Suspect,
+            Verdict::Unreachable => Self::Unreachable,
+            Verdict::ConfirmedDown => Self::ConfirmedDown,
+        }
+    }
+}
+
+/// The cluster, as one member sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub cluster: String,
+    pub member: String,
+    pub term: u64,
+    pub term_seen: u64,
+    /// The announced primary, if some member can reach it.
+    pub primary: Option<String>,
+    pub announced: Option<String>,
+    pub health: Health,
+    /// Whether this member reaches fewer voters than a quorum. The report then shows only its last known state.
+    pub out_of_touch: bool,
+    /// The faults, each as one sentence.
+    pub complaints: Vec<String>,
+    pub faults: Vec<Fault>,
+    pub hints: Vec<String>,
+    /// What a failover would lose now, unless the lag is only momentary.
+    #[serde(default)]
+    pub failover_loss: Option<FailoverLoss>,
+    pub foreseen: Vec<ForeseenBy>,
+    pub paused: Option<String>,
+    /// The pause that an operator asked for.
+    #[serde(default)]
+    pub pause: Option<PauseSeen>,
+    /// A switchover that is in progress or was recently aborted.
+    #[serde(default)]
+    pub switchover: Option<SwitchoverSeen>,
+    pub voters: usize,
+    pub quorum: usize,
+    pub fencing: String,
+    pub mode: String,
+    pub listens: Option<String>,
+    pub listens_because: Option<String>,
+    pub log: String,
+    pub members: Vec<Member>,
+    /// The locations of the members, if there is more than one.
+    #[serde(default)]
+    pub sites: Vec<Site>,
+    /// The state of the poolers. Empty unless this member is the primary.
+    #[serde(default)]
+    pub poolers: Vec<Pooler>,
+    /// The losses that the operator has not acknowledged.
+    #[serde(default)]
+    pub lost_commits: Vec<LossSeen>,
+}
+
+/// Commits that one member had, and that the primary lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LossSeen {
+    pub member: String,
+    /// The term of the primary that was first found to lack them.
+    pub term: u64,
+    pub fork_lsn: String,
+    pub bytes: u64,
+    /// `None` until the member's WAL was read.
+    pub transactions: Option<u64>,
+    /// Whether all of that WAL was read; otherwise the numbers are lower bounds.
+    pub exact: bool,
+    pub what: String,
+}
+
+/// The WAL that only the primary has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverLoss {
+    pub bytes: u64,
+    /// The standby with the most WAL.
+    pub standby: String,
+    /// Whether `failover.lag_max` keeps that standby from taking over.
+    pub beyond_lag_max: bool,
+}
+
+/// Formats an amount of WAL for display.
+pub fn bytes(n: u64) -> String {
+    match n {
+        0..=9_999 => format!("{n} B"),
+        10_000..=9_999_999 => format!("{} kB", n / 1024),
+        _ => format!("{} MB", n / 1024 / 1024),
+    }
+}
+
+/// One location.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Site {
+    pub name: String,
+    /// Whether the cluster would still have a primary after the loss of this location.
+    pub can_be_lost: bool,
+}
+
+/// A switchover that is in progress or was recently aborted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchoverSeen {
+    /// Identifies the switchover. The ID is local to this member.
+    pub id: u64,
+    /// The successor. `None` if the switchover was refused before a successor was chosen.
+    pub to: Option<String>,
+    /// Why the switchover was aborted and the primary kept its role.
+    pub given_up: Option<String>,
+}
+
+/// A pause for planned work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseSeen {
+    /// Identifies the pause.
+    pub id: i64,
+    /// Whether a quorum has accepted the pause. Until then, the pause guarantees nothing.
+    pub begun: bool,
+    pub primary: String,
+    /// The user who requested the pause.
+    pub by: String,
+    pub reason: String,
+    pub since: String,
+    pub until: String,
+}
+
+/// One problem in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fault {
+    /// A stable identifier for scripts.
+    pub kind: String,
+    /// The problem and its immediate remedy.
+    pub what: String,
+    /// The runbook heading with more details.
+    pub runbook: String,
+}
+
+impl Fault {
+    pub fn new(heading: Heading, what: impl Into<String>) -> Self {
+        Self { kind: heading.kind().to_owned(), what: what.into(), runbook: heading.text().to_owned() }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; see \"{}\" in {}", self.what, self.runbook, crate::runbook::PAGE)
+    }
+}
+
+/// A readiness finding, and the member that reported it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeseenBy {
+    pub member: String,
+    pub check: String,
+    pub hint: bool,
+    pub what: String,
+    pub remedy: String,
+}
+
+/// One connection pooler.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pooler {
+    pub address: String,
+    /// `leads here` if the pooler points to this member, otherwise the kind of problem.
+    pub state: String,
+}
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    pub role: Role,
+    pub state: State,
+    pub timeline: Option<u32>,
+    pub receive_lsn: Option<String>,
+    pub replay_lsn: Option<String>,
+    pub lag_bytes: Option<u64>,
+    /// By how much a standby is ahead of the primary on the same timeline; `lag_bytes` is absent then.
+    #[serde(default)]
+    pub ahead_bytes: Option<u64>,
+    pub priority: Option<u32>,
+    pub verdict: Option<SeesPrimary>,
+    pub term: Option<u64>,
+    pub lease_left_ms: Option<u64>,
+    /// Whether the member can vote. `None` if it is unreachable.
+    pub able: Option<bool>,
+    pub unable_because: Option<String>,
+    /// Whether the member could be promoted. `None` if it is unreachable.
+    pub electable: Option<bool>,
+    pub unelectable_because: Option<String>,
+    pub sealed: Option<bool>,
+    pub votes: bool,
+    #[serde(default)]
+    pub rejoin: Option<RejoinSeen>,
+}
+
+/// A rejoin in progress. The figures are present only for a step that copies data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RejoinSeen {
+    pub step: Step,
+    pub percent: Option<u64>,
+    pub bytes_per_s: Option<u64>,
+    pub left_s: Option<u64>,
+    /// Whether the rejoin has made no progress for a long time. Other rejoins do not wait for a stuck one.
+    #[serde(default)]
+    pub stuck: bool,
+}

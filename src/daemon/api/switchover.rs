@@ -1,0 +1,48 @@
+//! The daemon's answer to `pgfo switchover`. `--json` prints it.
+
+use serde::{Deserialize, Serialize};
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// A stable identifier for scripts.
+    pub check: String,
+    pub says: String,
+    /// Whether the result blocks the switchover.
+    pub forbids: bool,
+    /// Whether the result is a warning that does not block the switchover.
+    pub note: bool,
+}
+
+impl Check {
+    pub fn of(check: &str, says: String, forbids: bool) -> Self {
+        Self { check: check.to_owned(), says, forbids, note: false }
+    }
+
+    pub fn fine(check: &str, says: String) -> Self {
+        Self::of(check, says, false)
+    }
+
+    pub fn forbids(check: &str, says: String) -> Self {
+        Self::of(check, says, true)
+    }
+
+    pub fn note(check: &str, says: String) -> Self {
+        Self { note: true, ..Self::of(check, says, false) }
+    }
+}
+
+/// The answer to a switchover request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Answer {
+    pub primary: String,
+    /// The successor. `None` if no standby is eligible.
+    pub to: Option<String>,
+    /// The term that ends.
+    pub term: u64,
+    pub checks: Vec<Check>,
+    /// The `id` of the previous switchover, if `pgfo status` still reports it.
+    pub last: Option<u64>,
+    /// Whether the primary was asked to start the switchover.
+    pub begins: bool,
+}

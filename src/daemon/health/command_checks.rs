@@ -1,0 +1,97 @@
+//! Checks that the programs of the configured commands exist and are executable. A moved or non-executable program would
+//! otherwise be discovered only during a failover. This module runs none of the commands, and skips command lines that only a
+//! shell can interpret.
+
+use crate::config::Config;
+use crate::postgres::shell_quote;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// Returns the configuration key and the problem of each command that cannot be run.
+pub(crate) fn missing(config: &Config) -> Vec<(&'static str, String)> {
+    let wrong = |(key, line): (&'static str, &crate::config::CommandLine)| {
+        Some((key, trouble(program(line.expose())?)?))
+    };
+    config.commands().filter_map(wrong).collect()
+}
+
+/// Returns the program at the start of a command line, unless its name needs shell expansion.
+fn program(line: &str) -> Option<&str> {
+    let line = line.trim_start();
+    let (word, plain): (&str, fn(char) -> bool) = match line.chars().next()? {
+        quote @ ('"' | '\'') => (line.get(1..)?.split_once(quote)?.0, |c| !"$`\\%".contains(c)),
+        _ => (line.split([' ', '\t', '\n', ';', '|', '&']).next()?, |c| {
+            c.is_ascii_alphanumeric() || "_-./+:@,".contains(c)
+        }),
+    };
+    (!word.is_empty() && word.chars().all(plain)).then_some(word)
+}
+
+fn trouble(program: &str) -> Option<String> {
+    if program.contains('/') {
+        // The commands run in the root directory.
+        return no_program(&Path::new("/").join(program)).map(|why| format!("{program} {why}"));
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if std::env::split_paths(&path).any(|dir| no_program(&dir.join(program)).is_none()) {
+        return None;
+    }
+    // The program may be a shell builtin.
+    let mut shell = Command::new("/bin/sh");
+    shell.arg("-c").arg(format!("command -v {}", shell_quote(program)));
+    let known = shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    known.is_ok_and(|status| !status.success()).then(|| format!("{program} was not found in PATH"))
+}
+
+/// Returns why the file cannot be executed. Returns `None` if it can, or if that cannot be determined.
+fn no_program(path: &Path) -> Option<String> {
+    match accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) {
+        Ok(()) => path.is_dir().then(|| "is a directory".to_owned()),
+        Err(Errno::NOENT | Errno::NOTDIR) => Some("does not exist".to_owned()),
+        Err(Errno::ACCESS) => Some(format!("is not executable by user {}", rustix::process::geteuid())),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn a_plainly_named_program_is_found_in_its_line() {
+        for (line, named) in [
+            ("/opt/vip.sh %a && exit 0", Some("/opt/vip.sh")),
+            (" 'my hooks/move' x", Some("my hooks/move")),
+            ("pg_ctl; true", Some("pg_ctl")),
+            ("VIP=1 /opt/vip.sh", None),
+            ("$HOME/vip.sh", None),
+            ("\"$HOME/vip.sh\"", None),
+            ("%d/vip.sh", None),
+            ("(cd /; ./x)", None),
+            ("", None),
+        ] {
+            assert_eq!(program(line), named, "{line}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_there_or_not_executable_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let hook = dir.path().join("hook");
+        let said = || trouble(hook.to_str().unwrap()).unwrap_or_default();
+        assert!(said().ends_with("does not exist"), "{}", said());
+        std::fs::write(&hook, "#!/bin/sh\n").unwrap();
+        let mode = |mode| std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(mode)).unwrap();
+        mode(0o600);
+        // Even root can execute a file only if some execute bit is set.
+        assert!(said().contains("is not executable by user"), "{}", said());
+        mode(0o700);
+        assert_eq!(said(), "");
+        assert!(trouble(dir.path().to_str().unwrap()).unwrap().ends_with("is a directory"));
+        assert_eq!((trouble("sh"), trouble("exec")), (None, None));
+        assert_eq!(trouble("pgfo-no-such-hook").unwrap(), "pgfo-no-such-hook was not found in PATH");
+    }
+}

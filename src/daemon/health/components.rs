@@ -1,0 +1,226 @@
+//! Checks pgfo's own parts on this member: the guard, event log maintenance, the certificate, the configured commands, and
+//! roles that fail repeatedly. The findings are sent to all members together with the other readiness findings.
+
+use super::{command_checks, duplicates};
+use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
+use crate::config::{Config, FencingMode};
+use crate::core::RoleFailures;
+use crate::daemon::certificate;
+use crate::daemon::unit::{Units, monitor};
+use crate::events::{Actor, Foreseen, GuardReport, Observation};
+use crate::guard::protocol::{GuardState, Reply, Request};
+use crate::guard::{GuardClient, GuardError};
+use crate::set_up::systemd;
+use actix::Addr;
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The interval between checks.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval between checks while there is a finding. The operator who fixes it is waiting for the result.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Delay before a check after the guard's state changed, because a lost guard may return immediately.
+const GUARD_BACK: Duration = Duration::from_millis(1100);
+/// A guard that does not answer within this time counts as hung, because it has the highest scheduling priority.
+const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Timeout for checking the configured commands. A directory in PATH may be on a hung disk.
+const HOOKS_MAX: Duration = Duration::from_secs(2);
+/// A role that has failed more often than this, and recently, is likely to fail again.
+const FAILURES_MAX: u32 = 3;
+/// How long a role failure counts as recent, in seconds.
+const LATELY_S: u64 = 3600;
+
+/// The parts that are checked.
+pub(crate) struct OwnParts {
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) guard: watch::Receiver<GuardSeen>,
+    pub(crate) upkeep: watch::Receiver<Option<String>>,
+    pub(crate) storage: StorageWatch,
+    /// The state of the connection poolers, while this member is the primary.
+    pub(crate) poolers: watch::Receiver<PoolersSeen>,
+    /// The findings about the systemd units that start PostgreSQL (L11).
+    pub(crate) units: watch::Receiver<Vec<Foreseen>>,
+    pub(crate) peers: certificate::Peers,
+    pub(crate) sequencer: Addr<Sequencer>,
+    /// Reports a hung guard to the roles. Only a primary sends requests to its guard and would notice that by itself.
+    pub(crate) observer: Observer,
+}
+
+impl OwnParts {
+    /// Runs the checks for as long as the daemon runs.
+    pub(crate) async fn watch(mut self, told: watch::Sender<Vec<Foreseen>>) {
+        // A witness has no guard.
+        let mut has_guard = true;
+        loop {
+            let found = self.look().await;
+            let pause = if found.is_empty() { LOOK_INTERVAL } else { LOOK_AGAIN };
+            told.send_if_modified(|before| {
+                let other = *before != found;
+                *before = found;
+                other
+            });
+            tokio::select! {
+                changed = self.config.changed() => if changed.is_err() { return },
+                changed = self.poolers.changed() => if changed.is_err() { return },
+                Ok(()) = self.units.changed() => {}
+                changed = self.guard.changed(), if has_guard => match changed {
+                    Ok(()) => tokio::time::sleep(GUARD_BACK).await,
+                    Err(_) => has_guard = false,
+                },
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Vec<Foreseen> {
+        let config = self.config.borrow_and_update().clone();
+        let seen = self.guard.borrow_and_update().clone();
+        if let GuardSeen::Connected(guard) = &seen {
+            self.ask(guard).await;
+        }
+        let mut found: Vec<Foreseen> = unguarded(&seen, &config).into_iter().collect();
+        found.extend(
+            certificate::problem_in_use(&self.peers)
+                .map(|problem| foreseen(certificate::CHECK, problem, certificate::REMEDY.to_owned())),
+        );
+        let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
+        found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
+            let what = format!("a file system used by PostgreSQL in {} hangs", data.display());
+            foreseen(
+                "storage",
+                what,
+                "check its storage and the kernel log, or thaw it with `fsfreeze -u`".to_owned(),
+            )
+        }));
+        found.extend(duplicates::findings(&self.peers));
+        if config.fencing.mode != FencingMode::Off {
+            found.extend(self.units.borrow_and_update().iter().cloned());
+        }
+        let upkeep = self.upkeep.borrow_and_update().clone();
+        found.extend(upkeep.map(|why| {
+            let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");
+            foreseen(
+                "upkeep",
+                what,
+                format!("check {}, then restart the daemon there", config.log.directory.display()),
+            )
+        }));
+        let poolers = self.poolers.borrow_and_update().clone();
+        found.extend(poolers.into_iter().filter_map(|(pooler, trouble)| {
+            let trouble = trouble?;
+            Some(foreseen(POOLER, format!("PgBouncer {pooler}: {trouble}"), trouble.remedy().to_owned()))
+        }));
+        if let Ok(view) = self.sequencer.send(GetLedger).await {
+            let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
+            found.extend(view.health.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
+        }
+        // If the check times out, nothing is reported.
+        let looking = tokio::task::spawn_blocking(move || command_checks::missing(&config));
+        let missing =
+            tokio::time::timeout(HOOKS_MAX, looking).await.ok().and_then(Result::ok).unwrap_or_default();
+        found.extend(missing.into_iter().map(|(key, why)| {
+            foreseen(
+                COMMAND,
+                format!("{key} cannot be run: {why}"),
+                "install the program at that path, or correct the setting".to_owned(),
+            )
+        }));
+        found
+    }
+
+    /// Sends a status request to the guard. The connection records a missing answer.
+    async fn ask(&self, guard: &GuardClient) {
+        let mut answer = guard.request(Request::Status, GUARD_ANSWER_MAX).await;
+        if matches!(answer, Err(GuardError::Unknown { .. })) {
+            // Retry once: a very busy host can delay the guard, and a member without a guard cannot be elected.
+            answer = guard.request(Request::Status, GUARD_ANSWER_MAX).await;
+        }
+        let Ok(view) = self.sequencer.send(GetLedger).await else { return };
+        let report = match answer {
+            Ok(Reply::Status(status)) if view.health.unguarded_since.is_some() => {
+                let armed = match status.state {
+                    GuardState::Armed { term, deadline, .. } => Some((term, deadline)),
+                    _ => None,
+                };
+                GuardReport::Present { armed }
+            }
+            Err(GuardError::Unknown { .. }) if view.health.unguarded_since.is_none() => GuardReport::Lost,
+            _ => return,
+        };
+        // A primary arms its guard with every heartbeat, and learns the guard's state from that.
+        if view.leadership.tenure.is_none() {
+            self.observer.tell(Observation::GuardReported(report)).await;
+        }
+    }
+}
+
+/// Starts the check of the systemd units that start PostgreSQL. A witness, a shadow and a host without systemd have no findings.
+pub(crate) fn check_units(config: &Config, path: &Path) -> anyhow::Result<watch::Receiver<Vec<Foreseen>>> {
+    match config.postgres.as_ref().filter(|_| !config.shadow && systemd::is_there()) {
+        Some(postgres) => monitor::spawn(Units::of(postgres, path)),
+        None => Ok(watch::channel(Vec::new()).1),
+    }
+}
+
+fn foreseen(check: &str, what: String, remedy: String) -> Foreseen {
+    Foreseen { hint: false, check: check.to_owned(), what, remedy }
+}
+
+/// The check that a guard is there.
+pub(crate) const GUARD: &str = "guard";
+/// The check that each pooler points to the primary.
+pub(crate) const POOLER: &str = "pooler";
+/// The check that the configured commands can be run.
+pub(crate) const COMMAND: &str = "command";
+
+/// Returns a finding if no guard would stop the local PostgreSQL should the daemon fail.
+pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Foreseen> {
+    if config.shadow {
+        return None;
+    }
+    let what = format!("unguarded: {}", seen.trouble()?);
+    // systemd sets this variable for the processes that it starts.
+    let managed = std::env::var_os("INVOCATION_ID").is_some();
+    let remedy = match (config.fencing.mode, seen) {
+        (FencingMode::Guard, _) if managed => "run `systemctl restart pgfo-guard` there".to_owned(),
+        (FencingMode::Guard, GuardSeen::Connected(guard)) => {
+            let pid = guard.pid().map_or_else(String::new, |pid| format!(" (process {pid})"));
+            format!("kill the guard there{pid}; the daemon then starts a new one")
+        }
+        (FencingMode::Guard, _) => "the daemon's log shows why it cannot start a guard".to_owned(),
+        // The guard runs inside the daemon.
+        (FencingMode::Daemon | FencingMode::Off, _) => "restart the daemon there".to_owned(),
+    };
+    Some(foreseen(GUARD, what, remedy))
+}
+
+/// Reports that a role has failed, even though it was rebuilt each time.
+fn failing(failures: &RoleFailures) -> Option<Foreseen> {
+    let role = Actor::from_number(failures.role)?.name();
+    let hint = failures.count <= FAILURES_MAX;
+    let times = if failures.count == 1 { "once".to_owned() } else { format!("{} times", failures.count) };
+    let what = format!(
+        "an internal role of the daemon (most recently the {role}) failed {times} since the daemon started, and was \
+         rebuilt from the event log"
+    );
+    let remedy =
+        "please report this as a bug and include the daemon's log; restarting the daemon resets the count"
+            .to_owned();
+    Some(Foreseen { hint, ..foreseen("role", what, remedy) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::BootNanos;
+
+    #[test]
+    fn a_role_that_fails_again_and_again_is_a_complaint() {
+        let of = |count| {
+            failing(&RoleFailures { role: Actor::Voter.number(), count, last_at: BootNanos(1) }).unwrap()
+        };
+        assert!(of(1).hint && of(1).what.contains("(most recently the voter) failed once"), "{}", of(1));
+        assert!(of(3).hint && !of(4).hint);
+    }
+}

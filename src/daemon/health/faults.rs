@@ -1,0 +1,346 @@
+//! The faults that `pgfo status` reports. Each includes its remedy, because the reader may have just been paged. A cluster
+//! without faults is healthy, so this module must never hide one.
+
+use super::ahead;
+use super::exposure::old_primary_awaited;
+use super::instances::{has_diverged, is_unshown, past_fork_of};
+use super::local_status::Beside;
+use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
+use super::readiness;
+use super::renumbered::removed_primary;
+use super::serving::unserved;
+use crate::core::MemberView;
+use crate::daemon::api::status::{Fault, Member, Role, State};
+use crate::events::{MemberId, Unelectable};
+use crate::rejoin::Standing;
+use crate::runbook::Heading;
+use crate::story::{self, grouped, identity, unelectable};
+
+/// Returns the faults, the most severe first.
+pub(crate) fn faults(
+    view: &MemberView,
+    primary: Option<MemberId>,
+    members: &[Member],
+    beside: &Beside,
+) -> Vec<Fault> {
+    let unshown = view.settings.ids().filter_map(|id| unshown(view, id));
+    let mut found: Vec<Fault> = unshown.map(|why| Fault::new(Heading::Unidentified, why)).collect();
+    let all_shown = found.is_empty();
+    found.extend(beside.stale_lock.as_ref().map(|why| {
+        Fault::new(
+            Heading::StaleLock,
+            format!("{why}; remove that file once no PostgreSQL instance runs there"),
+        )
+    }));
+    let is_apart = is_apart(view);
+    let may_elect =
+        primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
+    let stuck = may_elect.then(|| nobody_takes_over(view, members, beside)).flatten();
+    match (view.announced(), primary) {
+        // An unidentified primary is not adopted. That fault is already reported above.
+        (None, _) if !all_shown => {}
+        (None, _) => found.push(Fault::new(Heading::NeverAdopted, never_adopted(view))),
+        (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
+        (Some(a), None) => {
+            let is_down = || {
+                let then = match may_elect && stuck.is_none() {
+                    true => {
+                        "; the other members can elect a new primary automatically: check again in 10 seconds"
+                    }
+                    false => "",
+                };
+                format!("the primary of term {}, {}, is down{then}", a.term, view.settings.name(a.primary))
+            };
+            found.push(
+                removed_primary(view, &view.settings)
+                    .unwrap_or_else(|| Fault::new(Heading::PrimaryDown, is_down())),
+            );
+        }
+        _ => {}
+    }
+    if is_apart {
+        found.insert(0, Fault::new(Heading::OutOfTouch, last_known(view)));
+    }
+    found.extend(alone_with_its_verdict(view).map(|why| Fault::new(Heading::PrimaryOutOfReach, why)));
+    found.extend(stuck.map(|why| Fault::new(Heading::NobodyTakesOver, why)));
+    found.extend(unserved(view).map(|why| Fault::new(Heading::PrimaryNotServing, why)));
+    found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
+    found.extend(paused(view, primary).map(|why| Fault::new(Heading::Paused, why)));
+    let me = view.settings.name(view.me());
+    found.extend(beside.unguarded.as_ref().map(|one| Fault::new(Heading::Unguarded, format!("{me}: {one}"))));
+    if view.quorum().voters == 2 {
+        found.push(Fault::new(
+            Heading::TwoVoters,
+            "there are only two voters: if one host fails, no standby can take over; add a witness",
+        ));
+    }
+    if view.has_left(view.me()) {
+        let what = format!(
+            "{me} was removed from the cluster and is inactive; to add it again, run `pgfo member add` on another member"
+        );
+        let heading = if view.has_former_data() { Heading::MajorityLost } else { Heading::MembersChanged };
+        found.insert(0, Fault::new(heading, what));
+    }
+    found
+        .extend(beside.pending_change.as_ref().map(|what| Fault::new(Heading::ChangePending, what.as_str())));
+    let of_member = |(id, m)| of_member(view, id, m, beside, primary.is_some());
+    // A member that has not joined yet is not a fault, as long as it has no vote.
+    let is_expected = |(id, m): &(MemberId, &Member)| {
+        !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
+    };
+    found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
+    found.extend(super::losses::faults(view));
+    found.extend(readiness::faults(view));
+    found.extend(beside.certificate.clone().map(|why| Fault::new(Heading::CertificateExpires, why)));
+    found.extend(beside.notes.iter().map(|note| Fault::new(Heading::CommandFails, note.as_str())));
+    found
+}
+
+/// Returns the message and remedy for a cluster in which no member knows a primary.
+fn never_adopted(view: &MemberView) -> &'static str {
+    match view.settings.is_shadow() {
+        true => {
+            "no primary is known yet: all shadow daemons must run, and one PostgreSQL instance must accept writes"
+        }
+        false => "no primary was ever adopted: all members must be reachable, or use `pgfo adopt`",
+    }
+}
+
+/// I2: describes why a member cannot verify the identity of its PostgreSQL, and what to change. Such a member neither becomes
+/// the primary nor confirms the state of that instance.
+fn unshown(view: &MemberView, member: MemberId) -> Option<String> {
+    let name = view.settings.name(member);
+    if let Some(stranger) = view.stranger().filter(|_| member == view.me()) {
+        return Some(identity(name, stranger));
+    }
+    is_unshown(view, member).then(|| {
+        format!(
+            "{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`, so it cannot be the \
+             primary or report on that instance: run `pgfo status` on {name} for the cause and the remedy"
+        )
+    })
+}
+
+/// Describes what prevents the automatic election of a new primary, if anything does.
+fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
+    let quorum = view.quorum();
+    let able = members.iter().filter(|m| m.votes && m.able == Some(true)).count();
+    if able < quorum.needed() {
+        return Some(format!(
+            "no standby can take over: only {able} of {} voters can vote, and {} are needed; start the daemons of \
+             the other members",
+            quorum.voters,
+            quorum.needed()
+        ));
+    }
+    if let Some(why) = old_primary_awaited(view, members) {
+        return Some(why);
+    }
+    if members.iter().any(|m| m.electable == Some(true)) {
+        return None;
+    }
+    let standbys = view.settings.ids().zip(members).filter(|(_, m)| m.role == Role::Standby);
+    let reason = |m: &Member| Some(format!("{}: {}", m.name, m.unelectable_because.as_ref()?));
+    let mut said: Vec<String> = standbys.clone().filter_map(|(_, m)| reason(m)).collect();
+    // If every standby has an obstacle to promotion, `pgfo adopt` does not help.
+    if said.is_empty()
+        || standbys
+            .into_iter()
+            .any(|(id, _)| !beside.obstacles.get(&id).is_some_and(|o| o.prevents_promotion()))
+    {
+        said.push("choose a primary with `pgfo adopt NAME`".to_owned());
+    }
+    Some(format!("no standby takes over automatically: {}", said.join("; ")))
+}
+
+fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
+    let pause = view.pauses.paused?;
+    let whose = view.settings.name(pause.primary);
+    if let Some(planned) = view.pauses.planned_pause.as_ref().filter(|_| view.holds_planned_pause()) {
+        let heard = pause.primary == view.me() || view.heartbeat(pause.primary).is_some();
+        let more = match heard {
+            true => String::new(),
+            false => {
+                format!("; {whose} is unreachable, and the pause cannot expire until it is reachable again")
+            }
+        };
+        let who = story::planned(planned);
+        return Some(format!("paused {who}: automatic failover is off; `pgfo resume` ends the pause{more}"));
+    }
+    let lost = match primary {
+        Some(_) => "",
+        None => {
+            "; if that is not possible, make sure that no PostgreSQL process remains there, and choose another \
+             primary with `pgfo adopt NAME --paused-primary-is-gone`"
+        }
+    };
+    Some(format!(
+        "paused: automatic failover is off until the daemon of {whose} runs again: start that daemon{lost}"
+    ))
+}
+
+fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_primary: bool) -> Vec<Fault> {
+    let name = &m.name;
+    let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
+    let down = |more: &str| Some(Fault::new(Heading::PostgresDown, format!("{so}{more}")));
+    let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
+    let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
+    let rejoin = rejoin(view, id, m, beside);
+    let other_data = crate::daemon::health::other_data::fault(view, id);
+    let of_its_state = match (m.state, start_trouble) {
+        _ if rejoin.is_some() => rejoin.map(|why| Fault::new(Heading::CannotFollow, why)),
+        _ if other_data.is_some() => other_data,
+        (State::NotHeard, _) => {
+            let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
+            let since = silent_for(view, id).map_or_else(String::new, |length| format!(" for {length}"));
+            Some(Fault::new(Heading::NotHeard, format!("{so}{since}{why}")))
+        }
+        (State::StoppedSealed | State::NotAnswering, Some(why)) => {
+            down(&format!("; pgfo could not start it: {why}"))
+        }
+        (State::StoppedSealed, None) => down(
+            "; if PostgreSQL does not restart as a standby automatically, start its unit there with `systemctl start`",
+        ),
+        // A separate fault explains this state, and the usual advice to rejoin would discard the newer data.
+        (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
+        // R3: a WAL receiver proves nothing about the data that it is applied to.
+        (State::Streaming | State::NotStreaming, _) if other_history(view, id, m.state).is_some() => {
+            other_history(view, id, m.state)
+                .map(|why| Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside)))
+        }
+        (State::NotStreaming, _) => match cannot_follow(view, id) {
+            Some(why) => Some(Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
+            // Without a primary there is nothing to stream from, and the missing primary is already reported.
+            None => has_primary.then(|| Fault::new(Heading::NotStreaming, so)),
+        },
+        // A readiness finding already reports PostgreSQL's own error message.
+        (State::NoAnswerYet, _) if readiness::refuses_pgfo(view, id) => None,
+        (State::NotAnswering | State::NoAnswerYet, _) => down(""),
+        (State::Running | State::Streaming, _) if m.role == Role::UnannouncedPrimary => {
+            let (heading, what) = match view.announced() {
+                Some(_) => (Heading::UnelectedPrimary, "runs as a primary, but was not elected"),
+                // This is the normal state during setup.
+                None => (Heading::NeverAdopted, "runs as a primary, but has not been adopted yet"),
+            };
+            Some(Fault::new(heading, format!("{name} {what}")))
+        }
+        (State::Running | State::Streaming | State::Unidentified, _) => None,
+    };
+    let mut found: Vec<Fault> = of_its_state.into_iter().collect();
+    if let Some(obstacle) = beside.obstacles.get(&id) {
+        let what = format!("{name} {}: {obstacle}", obstacle.prevents());
+        let heading = match obstacle.prevents_promotion() {
+            true => Heading::CannotBePromoted,
+            false => Heading::FailoverWouldFail,
+        };
+        found.push(Fault::new(heading, what));
+    }
+    // A pause is reported once, not for each member.
+    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() {
+        let why = m.unable_because.as_deref().unwrap_or("unknown");
+        found.push(Fault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
+    }
+    found.extend(not_promoted(view, id).map(|why| Fault::new(Heading::CannotVote, why)));
+    found
+}
+
+/// Appends the reason why the member's last rejoin stopped. If the rejoin waits for the operator, that reason lists the options
+/// (R4).
+fn with_last_rejoin(fault: String, id: MemberId, beside: &Beside) -> String {
+    match beside.rejoins.stopped.get(&id) {
+        Some(why) => format!("{fault}. Its last rejoin stopped: {why}"),
+        None => fault,
+    }
+}
+
+/// Describes the progress of the rejoin of a member that does not stream yet.
+fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Option<String> {
+    let name = &m.name;
+    let own = beside.rejoin.as_ref().filter(|_| id == view.me());
+    let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
+    match (own, beside.rejoins.under_way.get(&id)) {
+        _ if !is_down && m.state != State::NotStreaming => None,
+        (Some(Standing::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
+            format!(
+                "PostgreSQL on {name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin \
+                 {name}` to continue"
+            ),
+            id,
+            beside,
+        )),
+        (_, Some(rejoin)) => {
+            let step = || story::rejoin_step(rejoin.step).to_owned();
+            let far = rejoin.progress.as_ref().map_or_else(step, story::rejoin_progress);
+            Some(format!("{name}: a rejoin is in progress: {far}"))
+        }
+        (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
+        _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
+            let step = story::rejoin_step(*step);
+            let fault =
+                format!("{name}: the rejoin was aborted ({step}); run `pgfo rejoin {name}` to continue");
+            with_last_rejoin(fault, id, beside)
+        }),
+    }
+}
+
+/// Describes a defect of a non-voting member. For a voting member, the fault "cannot vote" reports the same defect.
+fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
+    let electable = match member == view.me() {
+        true => view.electable(),
+        false => view.heartbeat(member)?.electable,
+    };
+    let why = electable.err().filter(|why| {
+        matches!(why, Unelectable::LogStalled | Unelectable::Quarantined | Unelectable::NotRegistered)
+    })?;
+    let name = view.settings.name(member);
+    (!view.settings.votes(member)).then(|| format!("{name} cannot be promoted: {}", unelectable(&why)))
+}
+
+/// Reports that a standby's data belongs to another history, in the cases where [`cannot_follow`] reports nothing or gives no
+/// reason.
+fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<String> {
+    let why = match view.data.foreign_history.as_ref().filter(|_| member == view.me()) {
+        Some(why) => format!(" ({why})"),
+        None if state == State::Streaming && has_diverged(view, member) => String::new(),
+        None => return None,
+    };
+    let name = view.settings.name(member);
+    Some(format!(
+        "{name} cannot follow the primary: its data has diverged from the cluster's history{why}; it needs a rewind \
+         or a new base backup: run `pgfo rejoin {name}`"
+    ))
+}
+
+/// Describes why a standby cannot follow the primary, if its data is the cause.
+pub(crate) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<String> {
+    let winner = view.announced().filter(|a| a.primary != member)?;
+    let past = if member == view.me() {
+        view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
+        match view.past_fork_bytes() {
+            // A standby that is frozen and past a fork can no longer learn its timeline history.
+            None if view.data.lineage.is_none()
+                && !view.diverged()
+                && (view.frozen_at().is_none() || view.before_any_fork()) =>
+            {
+                return None;
+            }
+            past => past,
+        }
+    } else {
+        // A standby whose position is not past the fork may still have diverged. Only its own event log shows that.
+        let diverged = view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::Diverged));
+        match past_fork_of(view, member) {
+            None | Some(0) if diverged => None,
+            past => Some(past?),
+        }
+    };
+    let why = match past {
+        Some(0) => return None,
+        Some(bytes) => format!("it has {} bytes of WAL past the timeline fork", grouped(bytes)),
+        None => "its timeline is not part of the primary's timeline history".to_owned(),
+    };
+    let (name, primary) = (view.settings.name(member), view.settings.name(winner.primary));
+    Some(format!(
+        "{name} cannot follow {primary}: {why}; it needs a rewind or a new base backup: run `pgfo rejoin {name}`"
+    ))
+}

@@ -1,0 +1,40 @@
+//! Status information that the daemon holds outside the view.
+
+use super::rejoin::RejoinsSeen;
+use crate::actors::PoolersSeen;
+use crate::daemon::listen::Listening;
+use crate::events::{Foreseen, MemberId};
+use crate::postgres::Obstacle;
+use crate::rejoin::Standing;
+use std::collections::BTreeMap;
+
+/// The information that was collected for a status request.
+#[derive(Debug, Default)]
+pub(crate) struct Beside {
+    /// The problem with this member's certificate, if any.
+    pub(crate) certificate: Option<String>,
+    /// The finding about a missing guard, if any.
+    pub(crate) unguarded: Option<Foreseen>,
+    /// Why a member is not connected.
+    pub(crate) unconnected: BTreeMap<MemberId, String>,
+    /// Obstacles to the promotion of each standby that the roles do not know about.
+    pub(crate) obstacles: BTreeMap<MemberId, Obstacle>,
+    /// The standbys that have more WAL than the primary, with the difference in bytes.
+    pub(crate) ahead: BTreeMap<MemberId, u64>,
+    /// Configuration problems that this member found at run time.
+    pub(crate) notes: Vec<String>,
+    /// The address on which this daemon listens for the other members.
+    pub(crate) listening: Option<Listening>,
+    /// A rejoin of this member that keeps PostgreSQL stopped.
+    pub(crate) rejoin: Option<Standing>,
+    /// The progress of the rejoins of all members.
+    pub(crate) rejoins: RejoinsSeen,
+    /// Why the PostgreSQL of a member last failed to start.
+    pub(crate) start_failures: BTreeMap<MemberId, String>,
+    /// A membership change that is proposed and not committed, with the remedy.
+    pub(crate) pending_change: Option<String>,
+    /// A stale local `postmaster.pid` that prevents PostgreSQL from starting.
+    pub(crate) stale_lock: Option<String>,
+    /// The state of the connection poolers, while this member is the primary.
+    pub(crate) poolers: PoolersSeen,
+}

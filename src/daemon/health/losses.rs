@@ -1,0 +1,80 @@
+//! The daemon's side of lost commits: it returns the core's verdict to a rejoin (R4), shows losses in the status, and records
+//! their acknowledgement (R5).
+
+use super::rejoin::Rejoins;
+use crate::actors::Observer;
+use crate::control::ControlError;
+use crate::core::MemberView;
+use crate::daemon::api::status::{Fault, LossSeen};
+use crate::events::loss::{Count, Divergence, Limit, LostCommits};
+use crate::events::rejoin::RunId;
+use crate::events::{Observation, OperatorRequest};
+use crate::runbook::Heading;
+use crate::story::lost_commits;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+
+/// Timeout for the verdict, which waits for a flush of the event log.
+const VERDICT_MAX: Duration = Duration::from_secs(8);
+
+/// Records what a rejoin measured. With a limit, it returns the core's verdict once that is durable.
+pub(crate) async fn judge(
+    found: Divergence,
+    limit: Option<Limit>,
+    rejoins: &Rejoins,
+    daemon: &Observer,
+) -> Result<Value, ControlError> {
+    let (run, mut verdicts) = (RunId(rand::random()), rejoins.verdicts());
+    daemon.tell(Observation::DivergenceMeasured { run, found: Arc::new(found), limit }).await;
+    if limit.is_none() {
+        return Ok(Value::Null);
+    }
+    let awaited = async {
+        loop {
+            match verdicts.recv().await {
+                Ok((of, verdict)) if of == run => return Some(json!(verdict)),
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return None,
+            }
+        }
+    };
+    tokio::time::timeout(VERDICT_MAX, awaited).await.ok().flatten().ok_or_else(|| {
+        ControlError::new("unknown-outcome", "the daemon recorded no verdict in time", "see the daemon's log")
+    })
+}
+
+/// Acknowledges the losses that this member shows, and returns them.
+pub(crate) async fn acknowledge(dry_run: bool, view: &MemberView, daemon: &Observer) -> Value {
+    let losses: Vec<LostCommits> =
+        view.open_losses().map(|loss| LostCommits { acknowledged: true, ..*loss }).collect();
+    if !dry_run && !losses.is_empty() {
+        let request = OperatorRequest::AcknowledgeLosses(Arc::new(losses));
+        daemon.tell(Observation::OperatorRequested(request)).await;
+    }
+    json!(seen(view))
+}
+
+/// Returns the losses that are not acknowledged.
+pub(crate) fn seen(view: &MemberView) -> Vec<LossSeen> {
+    let seen = |loss: &LostCommits| {
+        let member = view.settings.name(loss.member);
+        LossSeen {
+            member: member.to_owned(),
+            term: loss.term.0,
+            fork_lsn: loss.fork.to_string(),
+            bytes: loss.bytes,
+            transactions: loss.count.transactions(),
+            exact: matches!(loss.count, Count::Exactly(_)),
+            what: lost_commits(member, loss),
+        }
+    };
+    view.open_losses().map(seen).collect()
+}
+
+pub(crate) fn faults(view: &MemberView) -> impl Iterator<Item = Fault> {
+    seen(view).into_iter().map(|loss| {
+        Fault::new(Heading::CommitsLost, format!("{}; `pgfo acknowledge` clears this line", loss.what))
+    })
+}

@@ -1,0 +1,20 @@
+//! Evaluates the state of this member and of the cluster.
+
+pub(super) mod ahead;
+pub(super) mod command_checks;
+pub(super) mod components;
+mod duplicates;
+pub(super) mod exposure;
+pub(super) mod faults;
+pub(super) mod instances;
+pub(super) mod local_status;
+pub(super) mod losses;
+pub(super) mod no_quorum;
+pub(super) mod obstacles;
+pub(super) mod other_data;
+pub(super) mod promotable;
+pub(super) mod readiness;
+pub(super) mod rejoin;
+pub mod renumbered;
+mod serving;
+pub(super) mod sites;

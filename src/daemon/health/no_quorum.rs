@@ -1,0 +1,65 @@
+//! Messages for a member that cannot reach a quorum: its last known state, how long the others have been unreachable, and where
+//! to check. They must never state as a fact what only the unreachable members can know.
+
+use super::instances::seers;
+use crate::core::{MemberView, Nanos};
+use crate::events::MemberId;
+
+/// Returns whether this member reaches fewer voters than a quorum. The others may then have decided anything since the last
+/// contact.
+pub(crate) fn is_apart(view: &MemberView) -> bool {
+    let heard = |m: &MemberId| view.settings.votes(*m) && (*m == view.me() || view.heartbeat(*m).is_some());
+    view.settings.ids().filter(heard).count() < view.quorum().needed()
+}
+
+/// Returns how long a member has sent no heartbeat. Returns `None` if the member is reachable, or has sent none since this
+/// daemon started.
+pub(crate) fn silent_for(view: &MemberView, member: MemberId) -> Option<Nanos> {
+    let heard_at = view.peer(member)?.heard_at;
+    let is_silent = member != view.me() && view.heartbeat(member).is_none();
+    (is_silent && heard_at >= view.started_at && heard_at.0 > 0)
+        .then(|| Nanos(view.now.nanos_since(heard_at)))
+}
+
+/// Describes the last state that an isolated member knew, and where to find the current one.
+pub(crate) fn last_known(view: &MemberView) -> String {
+    let name = |m: MemberId| view.settings.name(m);
+    let me = name(view.me());
+    let silent = view.settings.others().filter(|m| view.heartbeat(*m).is_none());
+    let silent: Vec<String> = silent
+        .map(|m| match silent_for(view, m) {
+            Some(length) => format!("{} unreachable for {length}", name(m)),
+            None => format!("{} unreachable since this daemon started", name(m)),
+        })
+        .collect();
+    let knew = match view.announced() {
+        Some(a) if a.primary == view.me() => {
+            format!("at the last contact it was itself the primary of term {}", a.term)
+        }
+        Some(a) => format!("at the last contact {} was the primary of term {}", name(a.primary), a.term),
+        None => "it knew of no primary".to_owned(),
+    };
+    let if_lost = match view.has_left(view.me()) {
+        true => "",
+        false => "; if they are lost permanently, run `pgfo adopt NAME --others-are-gone` on the survivor",
+    };
+    format!(
+        "{me} cannot reach a quorum and does not know the current primary ({}): {knew}, and another member may have \
+         taken over since; run `pgfo status` on the other members; if their daemons are down, start them{if_lost}",
+        silent.join(", ")
+    )
+}
+
+/// Reports that this member cannot reach the primary although other members can.
+pub(crate) fn alone_with_its_verdict(view: &MemberView) -> Option<String> {
+    let primary = view.primary().filter(|p| *p != view.me() && view.primary_status.verdict.is_down())?;
+    let names: Vec<&str> = seers(view).into_iter().map(|m| view.settings.name(m)).collect();
+    let (me, primary) = (view.settings.name(view.me()), view.settings.name(primary));
+    (!names.is_empty()).then(|| {
+        format!(
+            "{me} cannot reach PostgreSQL on the primary {primary}, which is up according to {}: check the network \
+             and pg_hba.conf between {me} and {primary}",
+            names.join(" and ")
+        )
+    })
+}

@@ -1,0 +1,102 @@
+//! Collects the readiness findings of all members. Each member sends its findings to the others, so the status of any member
+//! shows them all.
+
+use super::components::{COMMAND, GUARD, POOLER};
+use super::duplicates;
+use crate::core::MemberView;
+use crate::daemon::api::status::{Fault, ForeseenBy};
+use crate::daemon::certificate;
+use crate::daemon::unit::monitor;
+use crate::events::{Foreseen, MemberId};
+use crate::runbook::Heading;
+
+/// Returns every finding with the member that reported it.
+fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &Foreseen)> {
+    let of = |m: MemberId| {
+        view.foreseen_by(m).into_iter().flat_map(move |f| f.found.iter().map(move |one| (m, one)))
+    };
+    view.settings.ids().flat_map(of)
+}
+
+/// Returns whether the local daemon has newer information than the finding that it last sent to the others.
+fn is_known_better(view: &MemberView, member: MemberId, one: &Foreseen) -> bool {
+    member == view.me() && [GUARD, certificate::CHECK].contains(&one.check.as_str())
+}
+
+pub(crate) fn faults(view: &MemberView) -> Vec<Fault> {
+    let told = told(view, false).into_iter();
+    told.map(|(one, text)| Fault::new(heading(&one.check), text)).collect()
+}
+
+/// Returns the findings that are only informational.
+pub(crate) fn hints(view: &MemberView) -> Vec<String> {
+    told(view, true).into_iter().map(|(_, text)| text).collect()
+}
+
+/// Returns the findings, each with a sentence that names the affected members. A finding that several members share, such as a
+/// missing privilege, appears once.
+fn told(view: &MemberView, hints: bool) -> Vec<(&Foreseen, String)> {
+    let mut said: Vec<(Vec<&str>, &Foreseen)> = Vec::new();
+    let tells = |(m, one): &(MemberId, &Foreseen)| one.hint == hints && !is_known_better(view, *m, one);
+    for (member, one) in all(view).filter(tells) {
+        let name = view.settings.name(member);
+        match said.iter_mut().find(|(_, other)| *other == one) {
+            Some((names, _)) => names.push(name),
+            None => said.push((vec![name], one)),
+        }
+    }
+    said.into_iter().map(|(names, one)| (one, format!("{}: {one}", names.join(", ")))).collect()
+}
+
+/// Returns the runbook heading for a check. Another release may have checks that this release does not know. They are all
+/// readiness checks, so they get the general heading.
+fn heading(check: &str) -> Heading {
+    match check {
+        GUARD | monitor::CHECK => Heading::Unguarded,
+        COMMAND => Heading::CommandFails,
+        duplicates::CHECK => Heading::DuplicateMember,
+        POOLER => Heading::PoolerLost,
+        certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
+        "upkeep" | "role" => Heading::DaemonTrouble,
+        "login" | "login-elsewhere" | "replication" | "other-cluster" => Heading::LoginRefused,
+        "disk-full" => Heading::DiskFull,
+        "archive" => Heading::ArchiveFails,
+        _ => Heading::FailoverWouldFail,
+    }
+}
+
+/// Returns the findings for the JSON output.
+pub(crate) fn details(view: &MemberView) -> Vec<ForeseenBy> {
+    let one = |(member, one): (MemberId, &Foreseen)| ForeseenBy {
+        member: view.settings.name(member).to_owned(),
+        check: one.check.clone(),
+        hint: one.hint,
+        what: one.what.clone(),
+        remedy: one.remedy.clone(),
+    };
+    all(view).map(one).collect()
+}
+
+/// Returns whether a member's own PostgreSQL rejects pgfo's login. That finding makes a fault about the member's state
+/// redundant.
+pub(crate) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
+    all(view).any(|(m, one)| m == member && one.check == "login")
+}
+
+/// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
+pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
+    let needed = |one: &Foreseen, any: &[&str]| any.iter().any(|part| one.what.contains(part));
+    let why = |one: &Foreseen| match one.check.as_str() {
+        GUARD => Some("its guard is missing"),
+        COMMAND if needed(one, &["promote_command", "validation_command"]) => {
+            Some("a configured command is missing")
+        }
+        "superuser" | "alter-system" => Some("a privilege is missing"),
+        "functions" if needed(one, &["pg_promote", "pg_reload_conf"]) => Some("a privilege is missing"),
+        "allow-alter-system" | "auto-conf-mounted" | "command-line" => {
+            Some("pgfo cannot change its PostgreSQL settings")
+        }
+        _ => None,
+    };
+    all(view).filter(|(m, one)| *m == member && !one.hint).find_map(|(_, one)| why(one))
+}

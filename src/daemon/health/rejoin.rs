@@ -1,0 +1,317 @@
+//! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`, whose request
+//! this module forwards. It starts no rejoin itself.
+
+use super::instances::is_primary;
+use crate::actors::Observer;
+use crate::config::Config;
+use crate::control::{ControlError, Replier};
+use crate::core::{MemberView, Nanos};
+use crate::daemon::api::rejoin::SILENCE_MAX;
+use crate::daemon::member_list::unknown;
+use crate::events::loss::DiscardVerdict;
+use crate::events::rejoin::{News, Outcome, Progress, Report, RunId, Step, Wish};
+use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::time::{Instant, timeout_at};
+
+/// How many reports are queued for a slow client. A complete run sends about twenty reports, plus its progress.
+const WAITING_MAX: usize = 64;
+
+/// A rejoin that makes no progress for this long counts as stuck, and other rejoins stop waiting for it.
+const STUCK_AFTER: Duration = Duration::from_secs(600);
+
+/// A rejoin that is changing a member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct UnderWay {
+    pub(crate) step: Step,
+    pub(crate) progress: Option<Progress>,
+}
+
+/// The members' rejoins, as the status reports them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RejoinsSeen {
+    pub(crate) under_way: BTreeMap<MemberId, UnderWay>,
+    /// The members whose rejoin is stuck.
+    pub(crate) stuck: BTreeSet<MemberId>,
+    /// The members whose rejoin failed or stopped reporting at the given step, with PostgreSQL stopped.
+    pub(crate) broken_off: BTreeMap<MemberId, Step>,
+    /// Why the last rejoin of a member ended without success.
+    pub(crate) stopped: BTreeMap<MemberId, String>,
+}
+
+/// The most recent report of a member's rejoin.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    run: RunId,
+    at: Instant,
+    advanced_at: Instant,
+    /// `None` while the rejoin is still inspecting the data.
+    work: Option<UnderWay>,
+    has_failed: bool,
+}
+
+impl Heard {
+    fn goes_on(&self, now: Instant) -> bool {
+        !self.has_failed && now - self.at < SILENCE_MAX
+    }
+
+    fn is_stuck(&self, now: Instant) -> bool {
+        now - self.advanced_at >= STUCK_AFTER
+    }
+
+    fn only_starts(&self) -> bool {
+        self.work.is_some_and(|work| work.step == Step::Start)
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Rejoins {
+    last: Rc<RefCell<BTreeMap<MemberId, Heard>>>,
+    reports: broadcast::Sender<Arc<Report>>,
+    verdicts: broadcast::Sender<(RunId, DiscardVerdict)>,
+    stopped: Rc<RefCell<BTreeMap<MemberId, String>>>,
+}
+
+impl Rejoins {
+    pub(crate) fn new() -> Self {
+        Self {
+            last: Rc::default(),
+            reports: broadcast::Sender::new(WAITING_MAX),
+            verdicts: broadcast::Sender::new(WAITING_MAX),
+            stopped: Rc::default(),
+        }
+    }
+
+    /// Returns the channel for the core's verdicts (R4).
+    pub(crate) fn verdict_sender(&self) -> broadcast::Sender<(RunId, DiscardVerdict)> {
+        self.verdicts.clone()
+    }
+
+    /// Subscribes to all future verdicts.
+    pub(crate) fn verdicts(&self) -> broadcast::Receiver<(RunId, DiscardVerdict)> {
+        self.verdicts.subscribe()
+    }
+
+    /// Processes a record from the event log of the member `me`.
+    pub(crate) fn see(&self, record: &Record, me: MemberId) {
+        let (member, report) = match &record.event {
+            Event::Observed(Observation::RejoinReported(report)) => (me, report),
+            Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
+                Message::RejoinReported(report) => (*from, report),
+                Message::Heartbeat(heartbeat) => return self.hear(*from, heartbeat),
+                _ => return,
+            },
+            Event::Decided(Decision::HeartbeatSent(heartbeat)) => return self.hear(me, heartbeat),
+            _ => return,
+        };
+        // Usually there is no subscriber.
+        let _unheard = self.reports.send(Arc::clone(report));
+        self.note(member, report, Instant::now());
+    }
+
+    /// The status is based on heartbeats. Until a heartbeat shows that the member streams, its rejoin is reported as the reason
+    /// why it does not.
+    fn hear(&self, member: MemberId, heartbeat: &Heartbeat) {
+        if heartbeat.electable.is_ok() && heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
+            self.stopped.borrow_mut().remove(&member);
+        }
+        if heartbeat.postgres.is_some_and(|postgres| postgres.streaming) {
+            let is_over = |heard: &Heard| heard.only_starts() || !heard.goes_on(Instant::now());
+            self.last.borrow_mut().retain(|of, heard| *of != member || !is_over(heard));
+        }
+    }
+
+    fn note(&self, member: MemberId, report: &Report, now: Instant) {
+        match &report.news {
+            News::Result(Outcome { why: Some(why), .. }) => {
+                self.stopped.borrow_mut().insert(member, why.clone())
+            }
+            News::Step(_) => self.stopped.borrow_mut().remove(&member),
+            _ => None,
+        };
+        let mut last = self.last.borrow_mut();
+        let other = last.get(&member).copied();
+        let before = other.filter(|before| before.run == report.run);
+        let worked = before.and_then(|before| before.work);
+        let work = match report.news {
+            News::Step(step) => Some(UnderWay { step, progress: None }),
+            News::Progress(progress) => Some(UnderWay { step: progress.step, progress: Some(progress) }),
+            News::Busy(Some(step)) => {
+                worked.filter(|w| w.step == step).or(Some(UnderWay { step, progress: None }))
+            }
+            News::Busy(None) | News::Plan(_) | News::Note(_) => worked,
+            News::Result(_) if worked.is_some() => worked,
+            News::Result(_) => return last.retain(|_, heard| heard.run != report.run),
+        };
+        // A dry run must not hide a run that changed data.
+        if work.is_none() && other.is_some_and(|other| other.work.is_some()) {
+            return;
+        }
+        let place = |work: Option<UnderWay>| work.map(|w| (w.step, w.progress.map(|p| p.done_bytes)));
+        let advanced_at = before.filter(|_| place(worked) == place(work)).map_or(now, |b| b.advanced_at);
+        let has_failed = matches!(&report.news, News::Result(outcome) if !outcome.streams);
+        last.insert(member, Heard { run: report.run, at: now, advanced_at, work, has_failed });
+    }
+
+    pub(crate) fn seen(&self, now: Instant) -> RejoinsSeen {
+        let mut seen = RejoinsSeen { stopped: self.stopped.borrow().clone(), ..RejoinsSeen::default() };
+        for (member, heard) in &*self.last.borrow() {
+            match heard.work {
+                Some(work) if heard.goes_on(now) => {
+                    seen.under_way.insert(*member, work);
+                    seen.stuck.extend(heard.is_stuck(now).then_some(*member));
+                }
+                Some(work) if !heard.only_starts() => seen.broken_off.extend([(*member, work.step)]),
+                _ => {}
+            }
+        }
+        seen
+    }
+
+    /// R2: returns whether another rejoin has to wait. A stopped PostgreSQL has no WAL position, and each copy loads the
+    /// primary's disk and network.
+    pub(crate) fn is_busy(&self, now: Instant) -> bool {
+        let gets_on = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
+        self.last.borrow().values().any(|heard| gets_on(heard) && !heard.only_starts())
+    }
+
+    /// Subscribes to all future reports.
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Report>> {
+        self.reports.subscribe()
+    }
+}
+
+/// The operator's request.
+pub(crate) struct Asked {
+    pub(crate) name: String,
+    pub(crate) dry_run: bool,
+    pub(crate) rebuild: bool,
+    pub(crate) timeout: Nanos,
+}
+
+/// Forwards the operator's request to another member, and relays that member's reports to the operator.
+pub(crate) async fn rejoin_there(
+    asked: Asked,
+    view: &MemberView,
+    config: &Config,
+    rejoins: &Rejoins,
+    daemon: &Observer,
+    reply: &Replier,
+) -> Result<Value, ControlError> {
+    let Asked { name, dry_run, rebuild, timeout } = asked;
+    let member = may_rejoin(&name, view, config)?;
+    let wish = Wish { run: RunId(rand::random()), term: view.announced_term(), dry_run, rebuild, timeout };
+    let mut reports = rejoins.listen();
+    daemon.tell(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })).await;
+    let mut heard_at = None;
+    let asked_at = Instant::now();
+    loop {
+        let report = match timeout_at(heard_at.unwrap_or(asked_at) + SILENCE_MAX, reports.recv()).await {
+            Ok(Ok(report)) if report.run == wish.run => report,
+            Ok(Ok(_) | Err(RecvError::Lagged(_))) => continue,
+            Ok(Err(RecvError::Closed)) | Err(_) => {
+                let what = match heard_at {
+                    Some(_) => {
+                        format!("the rejoin of {name} has stopped reporting, but may still be running")
+                    }
+                    None => {
+                        format!(
+                            "{name} did not confirm that the rejoin started; it may have become the primary, or may run \
+                             an older pgfo release"
+                        )
+                    }
+                };
+                return Err(ControlError::new("unknown-outcome", what, "check `pgfo status`"));
+            }
+        };
+        heard_at = Some(Instant::now());
+        let is_last = matches!(report.news, News::Result(_));
+        // The rejoin continues even if the client was interrupted.
+        if reply.item(json!(report.news)).await.is_err() || is_last {
+            return Ok(Value::Null);
+        }
+    }
+}
+
+fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId, ControlError> {
+    let member = config.membership.id_of(name).ok_or_else(|| unknown(name, config))?;
+    let (why, remedy) = match view.primary().filter(|primary| is_primary(view, *primary)) {
+        _ if view.has_left(member) => {
+            (format!("{name} was removed from the cluster"), "add it again with `pgfo member add`")
+        }
+        _ if view.settings.is_witness(member) => {
+            (format!("{name} is a witness: it has no PostgreSQL"), "specify another member")
+        }
+        None => ("there is no primary to follow".to_owned(), "`pgfo status` shows why"),
+        Some(primary) if primary == member => (format!("{name} is the primary"), "specify another member"),
+        Some(_) if !view.reaches(member) => {
+            (format!("the daemon of {name} is unreachable"), "start that daemon")
+        }
+        Some(_) => return Ok(member),
+    };
+    Err(ControlError::new("no-rejoin", why, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether other rejoins wait after these reports. Each report has its offset in seconds from the start.
+    fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
+        let (rejoins, begun) = (Rejoins::new(), Instant::now());
+        let mut now = begun;
+        for (after_s, run, news) in reports {
+            now = begun + Duration::from_secs(*after_s);
+            rejoins.note(MemberId(1), &Report::new(RunId(*run), news.clone()), now);
+        }
+        rejoins.is_busy(now)
+    }
+
+    #[test]
+    fn a_run_is_waited_for_from_its_first_look_until_it_starts_ends_or_hangs() {
+        let (rewind, ended) = ((0, 1, News::Step(Step::Rewind)), News::Result(Outcome::default()));
+        let copied = |done_bytes| {
+            News::Progress(Progress {
+                step: Step::Rewind,
+                done_bytes,
+                total_bytes: 9,
+                bytes_per_s: 0,
+                left_s: None,
+            })
+        };
+        assert!(is_waited_for(&[(0, 1, News::Busy(None))]));
+        assert!(!is_waited_for(&[rewind.clone(), (1, 1, News::Step(Step::Start))]));
+        assert!(!is_waited_for(&[rewind.clone(), (1, 1, ended.clone())]));
+        assert!(is_waited_for(&[rewind.clone(), (1, 2, News::Busy(None)), (2, 2, ended)]), "a dry run ended");
+        assert!(!is_waited_for(&[rewind, (600, 1, News::Busy(Some(Step::Rewind)))]));
+        assert!(is_waited_for(&[(0, 1, copied(1)), (600, 1, copied(2))]));
+    }
+
+    #[test]
+    fn status_tells_which_run_hangs() {
+        let (rejoins, begun) = (Rejoins::new(), Instant::now());
+        let busy = Report::new(RunId(1), News::Busy(Some(Step::Rewind)));
+        let stuck = [Duration::ZERO, STUCK_AFTER / 2, STUCK_AFTER].map(|after| {
+            rejoins.note(MemberId(1), &busy, begun + after);
+            rejoins.seen(begun + after).stuck.contains(&MemberId(1))
+        });
+        assert_eq!(stuck, [false, false, true]);
+    }
+
+    #[test]
+    fn a_run_that_falls_silent_has_broken_off_unless_it_only_starts() {
+        for (step, broken_off) in [(Step::Rewind, Some(&Step::Rewind)), (Step::Start, None)] {
+            let (rejoins, now) = (Rejoins::new(), Instant::now());
+            rejoins.note(MemberId(1), &Report::new(RunId(1), News::Step(step)), now);
+            assert_eq!(rejoins.seen(now).under_way[&MemberId(1)].step, step);
+            let later = rejoins.seen(now + SILENCE_MAX);
+            assert_eq!((later.under_way.len(), later.broken_off.get(&MemberId(1))), (0, broken_off));
+        }
+    }
+}

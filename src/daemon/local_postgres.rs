@@ -1,0 +1,54 @@
+//! Builds the commands and the rejoin job for the local PostgreSQL instance from the configuration.
+
+use crate::config::{Config, Keep, Postgres, RejoinMode};
+use crate::exit::Refusal;
+use crate::postgres::{ConnInfo, Connector, Environment};
+use crate::postgres::{PgCtl, PgCtlCommands};
+use crate::rejoin::{Allowed, Job};
+use anyhow::Context as _;
+
+/// Returns the configured commands to start, stop and reload PostgreSQL.
+pub fn control(postgres: &crate::config::Postgres) -> anyhow::Result<PgCtl> {
+    let defaults = PgCtlCommands::default();
+    let or = |own: &Option<crate::config::CommandLine>, default: String| {
+        own.as_ref().map_or(default, |line| line.expose().to_owned())
+    };
+    let commands = PgCtlCommands {
+        start: or(&postgres.start_command, defaults.start),
+        stop: or(&postgres.stop_command, defaults.stop),
+        reload: or(&postgres.reload_command, defaults.reload),
+    };
+    PgCtl::new(&postgres.bin_directory, &postgres.data_directory, commands)
+        .context("invalid start, stop or reload command")
+}
+
+/// Returns the job that makes this member follow `primary`.
+pub fn job(config: &Config, postgres: &Postgres, primary: &str, rebuild: bool) -> Result<Job, Refusal> {
+    let member = config.membership.members().iter().find(|member| member.name == primary);
+    let Some(conninfo) = member.and_then(|member| member.conninfo.as_ref()) else {
+        return Err(Refusal::refused(format!(
+            "{primary}, the primary, has no conninfo in the configuration"
+        )));
+    };
+    let connector = |text: &str, whose: &str| {
+        let conninfo = ConnInfo::parse(text, &Environment::of_process());
+        conninfo.and_then(Connector::new).with_context(|| format!("conninfo of {whose}"))
+    };
+    Ok(Job {
+        member: config.node.name.clone(),
+        data_dir: postgres.data_directory.clone(),
+        bin_dir: postgres.bin_directory.clone(),
+        state_dir: config.log.directory.clone(),
+        local: connector(postgres.conninfo.expose(), "[postgres]")?,
+        primary: primary.to_owned(),
+        primary_connector: connector(conninfo.expose(), primary)?,
+        source: None,
+        copy_command: None,
+        daemon: None,
+        allowed: Allowed {
+            rebuild: rebuild || config.rejoin.mode == RejoinMode::Rebuild,
+            keep_copy: config.rejoin.keep == Keep::Copy,
+            ..Allowed::default()
+        },
+    })
+}

@@ -1,0 +1,65 @@
+//! The service. It starts the actors, answers requests and stops cleanly. The core decides about failover.
+
+pub mod api;
+mod certificate;
+pub mod health;
+pub mod listen;
+pub mod local_postgres;
+mod logging;
+mod member_list;
+mod requests;
+pub mod settings;
+pub mod start_guard;
+pub mod startup;
+mod tasks;
+pub mod unit;
+
+use crate::config::Config;
+use crate::events::SHADOW;
+use crate::exit::Exit;
+use crate::os::{begin_anew, go_to_root_directory};
+use anyhow::Context as _;
+use listen::Listening;
+use slog::{o, warn};
+use startup::assemble::{self, Ended};
+use std::fmt::Display;
+use std::path::Path;
+
+/// Runs the daemon until it is asked to stop. `file` is the configuration file, and `warnings` are logged first.
+///
+/// # Errors
+/// Returns an error if the daemon cannot start. Later failures are reported in the logs.
+pub fn run(
+    config: Config,
+    file: &Path,
+    listen: Listening,
+    warnings: &[impl Display],
+) -> anyhow::Result<Exit> {
+    let path = std::path::absolute(file).context("could not resolve the path of the configuration file")?;
+    let me = format!("{}{}", config.node.name, if config.shadow { SHADOW } else { "" });
+    if !crate::allocator::return_large_buffers() {
+        anstream::eprintln!(
+            "pgfo: could not configure the allocator to release large freed buffers; the daemon's memory use may grow"
+        );
+    }
+    let (logger, guard) = logging::to_stderr(config.log.level, config.log.format, o!("member" => me));
+    for warning in warnings {
+        warn!(logger, "{}", warning);
+    }
+    go_to_root_directory().context("could not change to the root directory")?;
+    let system = actix::System::new();
+    let served = system.block_on(assemble::serve(config, path, listen, logger, guard));
+    let why = match served {
+        Ok(Ended::With(exit)) => return Ok(exit),
+        // M6: the restart keeps the process, and therefore the lease. The guard enforces the lease meanwhile.
+        Ok(Ended::ToBeginAnew) => {
+            drop(system);
+            anyhow::Error::from(begin_anew()).context("could not restart the daemon with the new member list")
+        }
+        Err(why) => why,
+    };
+    // The configuration was validated, so a failure here may be temporary, such as a port that is still in use. The text log
+    // was closed when `serve` returned.
+    anstream::eprintln!("pgfo: the daemon is exiting: {why:#}");
+    Ok(Exit::Internal)
+}

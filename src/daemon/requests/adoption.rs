@@ -1,0 +1,179 @@
+//! The daemon's side of `pgfo adopt`: checks whether the request can be accepted now, and otherwise returns a remedy. It
+//! forwards the request to the core and decides no election.
+
+use crate::actors::{Observer, postgres_of};
+use crate::config::{Config, members_file};
+use crate::control::ControlError;
+use crate::core::MemberView;
+use crate::daemon::api::adoption::Plan;
+use crate::daemon::certificate::Peers;
+use crate::daemon::health::instances::is_primary;
+use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
+use crate::daemon::member_list::{known, unknown};
+use crate::events::{MemberId, Observation, OperatorRequest, Refusal, Unelectable, Verdict};
+use crate::runbook::Heading;
+use crate::story::grouped;
+use serde_json::json;
+
+/// Asks the named member to run for election in the next term. Answers `{"primary":true}` if it is already the primary. In a
+/// dry run, `daemon` is `None`.
+pub(crate) async fn adopt(
+    name: &str,
+    vouched: bool,
+    view: &MemberView,
+    config: &Config,
+    peers: &Peers,
+    daemon: Option<&Observer>,
+) -> Result<serde_json::Value, ControlError> {
+    let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
+    if has_other_data(view, member) {
+        return Err(other_data_refusal(view, member));
+    }
+    if let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) {
+        let term = view.announced_term();
+        if primary == member {
+            return Ok(json!({ "asked": name, "primary": true, "term": term.0 }));
+        }
+        if view.primary_status.verdict == Verdict::Reachable {
+            let lives = view.settings.name(primary);
+            return Err(ControlError::new(
+                "primary-lives",
+                format!(
+                    "{lives} is the primary of term {term} and is reachable, so the members will not vote for another primary"
+                ),
+                format!("for a planned change of primary, run `pgfo switchover --to {name}`"),
+            ));
+        }
+    }
+    if let Some(pause) = view.pauses.paused.filter(|_| !vouched) {
+        let paused = view.settings.name(pause.primary);
+        if view.holds_planned_pause() {
+            return Err(ControlError::new(
+                "paused",
+                "the cluster is paused",
+                "end the pause with `pgfo resume`",
+            ));
+        }
+        return Err(ControlError::new(
+            "paused",
+            format!("the cluster is paused while the daemon of its primary {paused} is stopped"),
+            format!(
+                "start the daemon of {paused}; if that is not possible, make sure that no PostgreSQL process remains \
+                 there and that none will start, then add --paused-primary-is-gone"
+            ),
+        ));
+    }
+    if let Some(why) = unremembered(member, view).or_else(|| unlike(view, config, peers)) {
+        return Err(why);
+    }
+    if let Err(Refusal::PostgresUnknown { member }) = view.no_unled_writer_but(member) {
+        let unseen = view.settings.name(member);
+        return Err(ControlError::new(
+            "postgres-unknown",
+            format!("it is not known yet whether PostgreSQL on {unseen} accepts writes"),
+            format!("wait until `pgfo status` shows the state of {unseen}, or stop PostgreSQL there"),
+        ));
+    }
+    if member == view.me() && view.is_unshown() || heard_unshown(member, view) {
+        return Err(ControlError::new(
+            "postgres-not-shown",
+            format!("{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`"),
+            format!("run `pgfo status` on {name} for the cause and the remedy"),
+        ));
+    }
+    let asked =
+        if vouched { OperatorRequest::AdoptVouched { member } } else { OperatorRequest::Adopt { member } };
+    if let Some(daemon) = daemon {
+        daemon.tell(Observation::OperatorRequested(asked)).await;
+    }
+    let (missing_bytes, warning) = missing_wal(view, member).unzip();
+    let plan = Plan { missing_bytes, warnings: warning.into_iter().collect(), ..Plan::default() };
+    // Until the member's position is known, the command keeps asking for the plan.
+    let known = postgres_of(view, member).is_some_and(|p| p.in_recovery.is_some());
+    Ok(json!({ "asked": name, "primary": false, "plan": known.then_some(plan) }))
+}
+
+/// Returns how many bytes a member is behind the furthest known WAL position, and a warning that states this.
+pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, String)> {
+    let own = postgres_of(view, member).filter(|p| p.system_id == view.system_id())?;
+    let lsn = own.received.max(own.replayed)?;
+    let last_reported = |m: MemberId| match m == view.me() {
+        true => view.postgres_state(),
+        false => view.peer(m)?.heartbeat.as_ref()?.postgres,
+    };
+    let of_members = view.settings.ids().filter(|m| *m != member).filter_map(|m| {
+        let other = last_reported(m).filter(|p| p.system_id == own.system_id)?;
+        Some((other.received.max(other.replayed)?, m))
+    });
+    let of_primary =
+        view.primary_status.primary_lsn.zip(view.announced()).filter(|((term, _), a)| *term == a.term);
+    let (furthest, holder) = of_members.chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
+    let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
+    let (name, holder) = (view.settings.name(member), view.settings.name(holder));
+    let text = format!(
+        "{name} is {} bytes of WAL behind: its WAL ends at {lsn}, and {holder} had reached {furthest}. The transactions in \
+         between will be lost.",
+        grouped(bytes)
+    );
+    Some((bytes, text))
+}
+
+/// I2: returns whether a member reports in its heartbeat that its PostgreSQL is unidentified.
+fn heard_unshown(member: MemberId, view: &MemberView) -> bool {
+    view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
+}
+
+/// M6: refuses to adopt the first primary while the members have different member lists, because the first primary's list would
+/// apply from then on.
+fn unlike(view: &MemberView, config: &Config, peers: &Peers) -> Option<ControlError> {
+    let own = known(&config.membership).now;
+    let differs =
+        |id: &MemberId| peers.says(*id, |hello| hello.members().is_some_and(|theirs| theirs.now != own));
+    let other = view.settings.others().find(differs).filter(|_| view.before_rosters())?;
+    let (me, other) = (view.settings.name(view.me()), view.settings.name(other));
+    let file = members_file(&config.log.directory);
+    Some(ControlError::new(
+        "members-differ",
+        format!("{me} and {other} have different member lists, and no event log shows which one is correct"),
+        format!(
+            "copy {} from the member with the complete list to the other member, owned by postgres; if the member \
+             with the complete list has no such file, remove it on the other member; then restart pgfo there and \
+             repeat the command",
+            file.display()
+        ),
+    ))
+}
+
+/// E10: refuses to adopt the first primary while some member may have a record of an earlier primary.
+fn unremembered(named: MemberId, view: &MemberView) -> Option<ControlError> {
+    if !view.before_rosters() {
+        return None;
+    }
+    match view.nobody_remembers().err()? {
+        Refusal::MemberUnheard { member } => {
+            let silent = view.settings.name(member);
+            Some(ControlError::new(
+                "not-all-heard",
+                format!(
+                    "{silent} is unreachable, and may have a record of a primary that the other event logs have lost"
+                ),
+                format!(
+                    "start the daemon of {silent}, which does not need PostgreSQL for this; if its host is lost \
+                     permanently, start a daemon under that name on another host, with an empty event log. The first \
+                     primary can be adopted only when all members are reachable and none has a record of an earlier \
+                     primary"
+                ),
+            ))
+        }
+        Refusal::HistoryExists if named == view.me() => Some(ControlError::new(
+            "history-exists",
+            "this member's event log has no record of a primary, but another member's log has one",
+            format!(
+                "wait until the primary has registered this member's new event log (`pgfo status`), or adopt a \
+                 member that has that record; see {}",
+                Heading::LogsLost
+            ),
+        )),
+        _ => None,
+    }
+}

@@ -1,0 +1,226 @@
+//! The daemon's side of `pgfo member`: lists the members and forwards the operator's changes to the core (M6). It checks
+//! whether the cluster would still work after a change, but decides nothing.
+
+use crate::actors::Observer;
+use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
+use crate::control::ControlError;
+use crate::core::{MemberView, Quorum};
+use crate::daemon::api::membership::{Listed, Members};
+use crate::daemon::certificate::Peers;
+use crate::daemon::health::instances::is_primary;
+use crate::daemon::member_list::unknown;
+use crate::events::{ListedMember, MemberId, MemberList, Observation, OperatorRequest, Release};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Returns the members, and whether a quorum knows this list.
+pub(crate) fn members(view: &MemberView, config: &Config) -> Members {
+    let list = view.membership.listed.as_ref().map(|listed| &listed.list);
+    let is_up_to_date = |m: MemberId| {
+        m == view.me() || view.heartbeat(m).is_some_and(|h| h.roster_number >= view.membership.roster.number)
+    };
+    let listed = (0..=u8::MAX).map(MemberId).zip(in_force(view, config)).map(|(id, member)| Listed {
+        member,
+        heard: view.reaches(id),
+        registered: view.has_joined(id),
+    });
+    let pending = pending(view, config);
+    Members {
+        edition: list.map_or(0, |list| list.edition),
+        // This process may be about to restart in order to connect to the new members.
+        settled: view.listed_before().is_empty()
+            && pending.is_none()
+            && view.is_quorum(is_up_to_date)
+            && config.membership.is_by(list),
+        primary: view.primary().filter(|p| is_primary(view, *p)).map(|p| view.settings.name(p).to_owned()),
+        members: listed.collect(),
+        pending,
+    }
+}
+
+/// Describes the change that this member has accepted but that is not yet in effect (M9).
+fn pending(view: &MemberView, config: &Config) -> Option<String> {
+    let (proposed, in_force) = (view.pending_list()?, in_force(view, config));
+    let (at, changed) = proposed.members.iter().enumerate().find(|(at, m)| in_force.get(*at) != Some(m))?;
+    let what = match in_force.get(at) {
+        _ if changed.removed => "removal",
+        Some(before) if !before.removed => "change",
+        _ => "addition",
+    };
+    Some(format!("the {what} of {}", changed.name))
+}
+
+/// Asks the primary to withdraw the pending change (M9).
+pub(crate) async fn withdraw(
+    view: &MemberView,
+    config: &Config,
+    daemon: &Observer,
+) -> Result<Value, ControlError> {
+    if !view.listed_before().is_empty() {
+        return Err(ControlError::new(
+            "committed",
+            "the change is committed, and completes once a majority of the former voters is connected and no pause is active",
+            "reverse it afterwards with `pgfo member set` or `pgfo member add`",
+        ));
+    }
+    if !view.votes(view.me()) {
+        let why = "this member has no vote, and does not learn of pending changes";
+        return Err(ControlError::new("no-voter", why, "run the command on a voting member"));
+    }
+    let Some(pending) = pending(view, config) else { return Ok(json!({ "withdrawn": null })) };
+    if !view.primary().is_some_and(|p| is_primary(view, p) && view.reaches(p)) {
+        let remedy = "`pgfo adopt NAME` promotes a standby, also one whose removal is pending; then repeat the command";
+        return Err(ControlError::new(
+            "no-primary",
+            "only a primary can withdraw a change, and there is none",
+            remedy,
+        ));
+    }
+    let in_force = view.wish_for(in_force(view, config), config.membership_digest());
+    let request = Arc::new(MemberList { edition: MemberList::WITHDRAWAL, ..in_force });
+    daemon.tell(Observation::OperatorRequested(OperatorRequest::ChangeMembers(request))).await;
+    Ok(json!({ "withdrawn": pending }))
+}
+
+/// Returns the members in the order of their numbers. The list in the event log is newer than the configuration that this
+/// process started with.
+pub(crate) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
+    let configured = || config.membership.members().iter().map(Member::listed).collect();
+    view.membership.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
+}
+
+/// Requests a member list that contains `wanted` as a new or changed entry. `seen` is the edition that the change is based on.
+pub(crate) async fn change(
+    wanted: ListedMember,
+    seen: u32,
+    view: &MemberView,
+    config: &Config,
+    peers: &Peers,
+    daemon: &Observer,
+) -> Result<Value, ControlError> {
+    let edition = view.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
+    if edition != seen {
+        return Err(ControlError::new(
+            "changed-meanwhile",
+            "the member list changed after this command read it",
+            "check `pgfo member list`, and repeat the command if you still want the change",
+        ));
+    }
+    let mut members = in_force(view, config);
+    let before = members.iter().position(|m| m.name == wanted.name);
+    usable(&wanted, &members).map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
+    match before {
+        Some(place) => members[place] = wanted.clone(),
+        None if wanted.removed => return Err(unknown(&wanted.name, config)),
+        None => members.push(wanted.clone()),
+    }
+    possible(&wanted, &members, view, peers)?;
+    let list = view.wish_for(members, config.membership_digest());
+    let edition = list.edition;
+    daemon.tell(Observation::OperatorRequested(OperatorRequest::ChangeMembers(Arc::new(list)))).await;
+    Ok(json!({ "edition": edition }))
+}
+
+/// Validates an entry, on its own and against the other members. The error holds the problem and its remedy.
+fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String, &'static str)> {
+    let name = &wanted.name;
+    if !crate::config::is_name(name) {
+        return Err((
+            format!("{name:?} is not a valid member name"),
+            "use up to 63 letters, digits, \"-\", \"_\" and \".\"",
+        ));
+    }
+    let others = || members.iter().filter(|m| m.name != *name && !m.removed);
+    if let Some(alike) = members.iter().find(|m| m.name != *name && m.name.eq_ignore_ascii_case(name)) {
+        return Err((
+            format!("a member named {} already exists", alike.name),
+            "choose a name that differs in more than letter case",
+        ));
+    }
+    if members.len() >= MEMBERS_MAX && !members.iter().any(|m| m.name == *name) {
+        let problem = format!("a cluster can have at most {MEMBERS_MAX} members, including removed ones");
+        return Err((problem, "reuse the name of a removed member"));
+    }
+    if wanted.removed {
+        return Ok(());
+    }
+    let address = PeerAddress::parse(&wanted.address)
+        .map_err(|why| (format!("the address {:?} {why}", wanted.address), "write it as \"host:port\""))?;
+    if let Some(other) = others().find(|m| m.address == address.to_string()) {
+        return Err((
+            format!("{address} is the address of {}", other.name),
+            "give each member its own address",
+        ));
+    }
+    if let Some(upstream) = &wanted.upstream
+        && !others().any(|m| m.name == *upstream && m.conninfo.is_some())
+    {
+        let problem =
+            format!("{name} cannot stream from {upstream}, which is not another member with PostgreSQL");
+        return Err((problem, "see `pgfo member list`"));
+    }
+    if let Some(text) = &wanted.conninfo {
+        let conninfo = Conninfo::new(text)
+            .map_err(|why| (format!("conninfo: {why}"), "use the libpq connection string format"))?;
+        if conninfo.has_secret() {
+            return Err((
+                "conninfo contains a password".to_owned(),
+                "put the password in ~/.pgpass on every host",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the cluster can commit the change now and would still work afterwards.
+fn possible(
+    wanted: &ListedMember,
+    members: &[ListedMember],
+    view: &MemberView,
+    peers: &Peers,
+) -> Result<(), ControlError> {
+    let refused = |code: &str, why: String, remedy: &str| Err(ControlError::new(code, why, remedy));
+    let Some(primary) = view.primary().filter(|p| is_primary(view, *p) && view.reaches(*p)) else {
+        return refused(
+            "no-primary",
+            "a membership change requires a reachable primary, and there is none".to_owned(),
+            "see `pgfo status`",
+        );
+    };
+    let leads = view.settings.name(primary);
+    if wanted.name == leads && (wanted.removed || wanted.conninfo.is_none()) {
+        let remedy = "run `pgfo switchover` first";
+        return refused("is-primary", format!("{leads} is the primary"), remedy);
+    }
+    if view.pauses.paused.is_some() || view.pauses.planned_pause.is_some() {
+        return refused("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`");
+    }
+    let older = |m: &MemberId| peers.release(*m) == Release::V0_1;
+    if let Some(old) = view.settings.others().find(older) {
+        let why = format!(
+            "{} runs a pgfo release that does not support membership changes",
+            view.settings.name(old)
+        );
+        return refused("older-release", why, "upgrade pgfo there first");
+    }
+    let numbered = || (0..=u8::MAX).map(MemberId).zip(members).filter(|(_, m)| m.votes && !m.removed);
+    let voters = Quorum { voters: numbered().count() };
+    let heard = numbered().filter(|(id, _)| view.reaches(*id)).count();
+    if voters.voters == 0 || heard < voters.needed() {
+        let why = format!(
+            "of the {} members that would vote, only {heard} are reachable, and an election requires {}",
+            voters.voters,
+            voters.needed()
+        );
+        return refused(
+            "no-quorum",
+            why,
+            "start the daemons of the unreachable members, or remove their votes first",
+        );
+    }
+    if let Some((_, missing)) = numbered().find(|(id, _)| !view.has_joined(*id)) {
+        let why = format!("{} would have a vote, but has not joined yet", missing.name);
+        return refused("not-joined", why, "start pgfo there first; the member joins within seconds");
+    }
+    Ok(())
+}

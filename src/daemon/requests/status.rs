@@ -1,0 +1,210 @@
+//! Builds the report for `pgfo status` from this member's view of the cluster.
+
+use super::pause;
+use super::switchover;
+use crate::actors::postgres_of;
+use crate::config::{Config, MemberRole};
+use crate::core::{MemberView, Nanos};
+use crate::daemon::api::status::{
+    FailoverLoss, Health, Member, Pooler, RejoinSeen, Report, Role, SeesPrimary, State,
+};
+use crate::daemon::health::exposure::failover_loss;
+use crate::daemon::health::faults::faults;
+use crate::daemon::health::instances::{has_diverged, is_primary, is_unshown, past_fork_of, takes_writes};
+use crate::daemon::health::local_status::Beside;
+use crate::daemon::health::no_quorum::is_apart;
+use crate::daemon::health::promotable::unpromotable;
+use crate::daemon::health::readiness;
+use crate::daemon::health::sites::{sites, words};
+use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
+use crate::pooler::Trouble;
+use crate::story::refusal;
+
+pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Report {
+    let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, beside)).collect();
+    let primary = view.primary().filter(|p| is_primary(view, *p));
+    let failover_loss = primary.filter(|_| !is_apart(view)).and_then(|_| failover_loss(view, &members));
+    let mut faults = faults(view, primary, &members, beside);
+    faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
+    let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
+    let health = if primary.is_none() {
+        Health::NoPrimary
+    } else if faults.is_empty() {
+        Health::Healthy
+    } else {
+        Health::Degraded
+    };
+    let name = |m: MemberId| view.settings.name(m).to_owned();
+    let (ids, hints) =
+        (view.settings.ids(), readiness::hints(view).into_iter().chain(members_hints(view, config)));
+    let members: Vec<Member> =
+        ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
+    let sites = sites(config, &members, view.quorum().needed());
+    Report {
+        cluster: view.settings.cluster.to_string(),
+        member: name(view.me()),
+        term: view.announced_term().0,
+        term_seen: view.term_heard().0,
+        primary: primary.map(name),
+        announced: view.primary().map(name),
+        health,
+        out_of_touch: is_apart(view),
+        complaints: faults.iter().map(ToString::to_string).collect(),
+        faults,
+        failover_loss,
+        hints: small_loss.into_iter().chain(hints).chain(words(&sites)).collect(),
+        sites,
+        foreseen: readiness::details(view),
+        paused: view.pauses.paused.map(|p| name(p.primary)),
+        pause: pause::seen(view),
+        switchover: switchover::last_seen(view),
+        voters: view.quorum().voters,
+        quorum: view.quorum().needed(),
+        fencing: fencing(view.settings.fencing).to_owned(),
+        mode: match view.settings.automatic {
+            _ if config.shadow => "shadow",
+            true => "automatic",
+            false => "manual",
+        }
+        .to_owned(),
+        listens: beside.listening.as_ref().map(|l| l.address.to_string()),
+        listens_because: beside.listening.as_ref().and_then(|l| l.because.clone()),
+        log: config.log.directory.display().to_string(),
+        members,
+        poolers: beside.poolers.iter().map(pooler).collect(),
+        lost_commits: crate::daemon::health::losses::seen(view),
+    }
+}
+
+/// Returns hints about members that have not joined yet, outdated member sections in the configuration, and a missing standby.
+fn members_hints(view: &MemberView, config: &Config) -> Vec<String> {
+    let awaited = view.settings.ids().filter(|m| view.is_awaited(*m) && !view.reaches(*m));
+    let awaited = awaited.map(|m| format!("{} was added, but has not joined yet", view.settings.name(m)));
+    let contradicted = config.membership.contradictions().join(", ");
+    let contradicted = (!contradicted.is_empty()).then(|| {
+        format!("the [[member]] sections of the local configuration are out of date and are ignored: {contradicted}; `pgfo \
+             member list` shows the current members")
+    });
+    let data =
+        config.membership.members().iter().filter(|m| m.role == MemberRole::Data && !m.removed).count();
+    let alone = (data == 1)
+        .then(|| "there is no standby that could take over yet: add a member with `pgfo invite`".to_owned());
+    awaited.chain(contradicted).chain(alone).collect()
+}
+
+fn pooler((address, trouble): (&String, &Option<Trouble>)) -> Pooler {
+    Pooler {
+        address: address.clone(),
+        state: trouble.as_ref().map_or("leads here", Trouble::kind).to_owned(),
+    }
+}
+
+fn fencing(fencing: Fencing) -> &'static str {
+    match fencing {
+        Fencing::Guard => "guard",
+        Fencing::Daemon => "daemon (a dead daemon leaves PostgreSQL unguarded)",
+        Fencing::Off => "off (neither lease nor seal: two primaries are possible)",
+    }
+}
+
+fn verdict_of(view: &MemberView, member: MemberId) -> Option<Verdict> {
+    let said =
+        if member == view.me() { view.primary_status.verdict } else { view.heartbeat(member)?.verdict };
+    // A new primary has no verdict about itself until it has been the primary for some time.
+    let is_primary = said == Verdict::Unknown && view.primary() == Some(member) && takes_writes(view, member);
+    Some(if is_primary { Verdict::Reachable } else { said })
+}
+
+fn role(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -> Role {
+    if view.settings.is_witness(member) {
+        return Role::Witness;
+    }
+    match postgres {
+        None => Role::Unknown,
+        Some(p) if !p.alive => Role::Down,
+        Some(p) => match p.in_recovery {
+            Some(false) if view.primary() == Some(member) => Role::Primary,
+            Some(false) => Role::UnannouncedPrimary,
+            Some(true) if p.sealed && view.primary() == Some(member) => Role::Sealed,
+            Some(true) => Role::Standby,
+            None => Role::Unknown,
+        },
+    }
+}
+
+fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -> State {
+    if member != view.me() && view.heartbeat(member).is_none() {
+        return State::NotHeard;
+    }
+    // I2: the instance that answers could be any PostgreSQL, so its state is not reported.
+    if is_unshown(view, member) {
+        return State::Unidentified;
+    }
+    match postgres {
+        Some(p) if !p.alive && p.sealed => State::StoppedSealed,
+        Some(p) if !p.alive => State::NotAnswering,
+        Some(p) => match (p.in_recovery, p.streaming) {
+            (Some(true), true) => State::Streaming,
+            (Some(true), false) => State::NotStreaming,
+            (Some(false), _) => State::Running,
+            (None, _) => State::NoAnswerYet,
+        },
+        None if view.settings.is_witness(member) => State::Running,
+        // The daemon has not probed its PostgreSQL yet.
+        None => State::NoAnswerYet,
+    }
+}
+
+fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
+    let me = member == view.me();
+    let heartbeat = view.heartbeat(member);
+    let postgres = postgres_of(view, member);
+    let primary_lsn =
+        view.primary_status.primary_lsn.filter(|(t, _)| *t == view.announced_term()).map(|(_, lsn)| lsn);
+    let received = postgres.and_then(|p| p.received);
+    let replayed = postgres.and_then(|p| p.replayed);
+    let lsn = received.max(replayed);
+    // A member past the fork is on a different timeline history. It has WAL that the primary lacks, and also lacks WAL that
+    // the primary wrote.
+    let ahead_bytes = beside.ahead.get(&member).copied();
+    let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0) || has_diverged(view, member);
+    let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
+    let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
+    let lease_left = if me {
+        let standing = view.leadership.lease.filter(|_| view.lease_stands());
+        standing.map(|l| Nanos(l.until.nanos_since(view.now)))
+    } else {
+        heartbeat.and_then(|h| h.lease_left)
+    };
+    let unelectable = unpromotable(view, member, beside);
+    Member {
+        name: view.settings.name(member).to_owned(),
+        role: role(view, member, postgres.as_ref()),
+        state: state(view, member, postgres.as_ref()),
+        timeline: postgres.and_then(|p| p.timeline).map(|t| t.0),
+        receive_lsn: received.map(|l| l.to_string()),
+        replay_lsn: replayed.map(|l| l.to_string()),
+        lag_bytes: primary_lsn
+            .zip(lsn)
+            .filter(|_| !apart && ahead_bytes.is_none())
+            .map(|(p, l)| p.bytes_since(l)),
+        ahead_bytes,
+        priority: priority.filter(|_| !view.settings.is_witness(member)).map(priority_of),
+        verdict: verdict_of(view, member).map(SeesPrimary::from),
+        term: if me { Some(view.term_seen().0) } else { heartbeat.map(|h| h.term_seen.0) },
+        lease_left_ms: lease_left.map(Nanos::as_millis),
+        able: able.map(|a| a.is_ok()),
+        unable_because: able.and_then(Result::err).map(|why| refusal(&view.settings, member, &why)),
+        electable: (me || heartbeat.is_some()).then_some(unelectable.is_none()),
+        unelectable_because: unelectable,
+        sealed: postgres.map(|p| p.sealed),
+        votes: view.settings.votes(member),
+        rejoin: beside.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
+            step: rejoin.step,
+            percent: rejoin.progress.map(|p| p.percent()),
+            bytes_per_s: rejoin.progress.map(|p| p.bytes_per_s),
+            left_s: rejoin.progress.and_then(|p| p.left_s),
+            stuck: beside.rejoins.stuck.contains(&member),
+        }),
+    }
+}

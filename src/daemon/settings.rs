@@ -1,0 +1,196 @@
+//! Maps the configuration to the settings that the roles and actors need.
+
+use crate::actors::{ForesightConfig, OperatorConfig, ProbeTargets, ServiceLimits, Starter};
+use crate::config::{CommandLine, Config, FailoverMode, FencingMode, MemberRole};
+use crate::core::Nanos;
+use crate::daemon::local_postgres::control;
+use crate::daemon::start_guard;
+use crate::events::{Fencing, MemberId, MemberSettings, Settings};
+use crate::pooler::{CONSOLE, Pooler};
+use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment};
+use crate::rejoin::slot_name;
+use crate::retention::{IncidentLimits, Limits};
+use anyhow::Context as _;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Returns the settings that decisions depend on.
+pub fn settings(config: &Config) -> Settings {
+    let members = config.membership.members().iter();
+    Settings {
+        cluster: config.cluster_title(),
+        members: members
+            .map(|m| MemberSettings {
+                name: m.name.clone(),
+                witness: m.role == MemberRole::Witness || m.removed,
+                votes: m.votes,
+            })
+            .collect(),
+        me: config.me(),
+        automatic: config.failover.mode == FailoverMode::Automatic,
+        priority: config.failover.priority,
+        lag_bytes_max: config.failover.lag_max.map(|l| l.0),
+        heartbeat_interval: config.heartbeat.interval,
+        escalation_attempts: u8::try_from(config.escalation.attempts).unwrap_or(u8::MAX),
+        escalation_interval: config.escalation.interval,
+        sign_of_life_max: config.escalation.sign_of_life_max,
+        testimony_timeout: config.election.testimony_timeout,
+        rank_delay: config.election.rank_delay,
+        retry_interval: config.election.retry_interval,
+        freeze_timeout: config.election.freeze_timeout,
+        lease_duration: config.lease.duration,
+        fence_reserve: config.fencing.reserve,
+        fencing: match config.fencing.mode {
+            FencingMode::Guard => Fencing::Guard,
+            FencingMode::Daemon => Fencing::Daemon,
+            FencingMode::Off => Fencing::Off,
+        },
+        promote_timeout: config.failover.promote_timeout,
+        follow_timeout: config.failover.follow_timeout,
+    }
+}
+
+/// Returns the retention limits for records and incidents.
+pub(crate) fn limits(config: &Config) -> Limits {
+    Limits {
+        age_max: config.log.age_max,
+        size_bytes_max: config.log.size_max.0,
+        incidents: IncidentLimits {
+            count_max: config.log.incidents_max,
+            size_bytes_max: config.log.incidents_size_max.0,
+        },
+    }
+}
+
+/// Returns the digest of the effective configuration in hexadecimal.
+pub(crate) fn digest(config: &Config) -> String {
+    config.effective().digest.iter().map(|b| format!("{b:02x}")).collect()
+}
+
+pub(crate) fn length(nanos: Nanos) -> Duration {
+    Duration::from_nanos(nanos.0)
+}
+
+fn conninfo(text: &str, whose: &str) -> anyhow::Result<ConnInfo> {
+    ConnInfo::parse(text, &Environment::of_process()).with_context(|| format!("conninfo of {whose}"))
+}
+
+/// Returns the connector for a connection string from the configuration.
+pub(crate) fn connector(text: &str) -> Result<Connector, ConnInfoError> {
+    Connector::new(ConnInfo::parse(text, &Environment::of_process())?)
+}
+
+/// Returns the connector for this member's PostgreSQL, or `None` on a witness.
+pub(crate) fn local(config: &Config) -> anyhow::Result<Option<Connector>> {
+    let Some(postgres) = &config.postgres else { return Ok(None) };
+    Ok(Some(connector(postgres.conninfo.expose()).context("conninfo of [postgres]")?))
+}
+
+/// Returns the probe targets and their timeouts.
+pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
+    let mut connectors = BTreeMap::new();
+    for (id, member) in config.membership.iter() {
+        if id == config.me() {
+            if let Some(local) = local(config)? {
+                connectors.insert(id, local);
+            }
+        } else if let Some(text) = &member.conninfo {
+            let connector =
+                connector(text.expose()).with_context(|| format!("conninfo of {}", member.name))?;
+            connectors.insert(id, connector);
+        }
+    }
+    Ok(ProbeTargets {
+        me: config.me(),
+        connectors,
+        interval: length(config.heartbeat.interval),
+        timeout: length(config.heartbeat.timeout),
+        massage_timeout: length(config.escalation.timeout),
+        renew_after: length(config.heartbeat.reconnect_interval),
+        // The service check commits a transaction, which a shadow must not do.
+        service: config.postgres.as_ref().filter(|_| !config.shadow).map(|postgres| ServiceLimits {
+            data_dir: postgres.data_directory.clone(),
+            proof_interval: length(config.escalation.proof_interval),
+            not_serving_max: config.escalation.not_serving_max,
+            recovery_max: config.escalation.recovery_max,
+            sign_of_life_max: config.escalation.sign_of_life_max,
+        }),
+    })
+}
+
+/// Returns the configuration of the readiness checks.
+pub(crate) fn foresight(config: &Config) -> anyhow::Result<ForesightConfig> {
+    let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
+    Ok(ForesightConfig { names, targets: targets(config)?, operator: operator(config)? })
+}
+
+fn command(line: Option<&CommandLine>) -> Option<String> {
+    line.map(|l| l.expose().to_owned())
+}
+
+/// Returns the configuration of the local PostgreSQL controller, or `None` on a witness.
+pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<OperatorConfig>> {
+    let (Some(postgres), Some(local)) = (&config.postgres, local(config)?) else { return Ok(None) };
+    let mut upstreams: BTreeMap<MemberId, (String, ConnInfo)> = BTreeMap::new();
+    for (id, member) in config.membership.iter() {
+        if let Some(text) = &member.conninfo {
+            upstreams.insert(id, (member.name.clone(), conninfo(text.expose(), &member.name)?));
+        }
+    }
+    let failover = &config.failover;
+    Ok(Some(OperatorConfig {
+        me: config.me(),
+        name: config.node.name.clone(),
+        data_dir: postgres.data_directory.clone(),
+        bin_dir: postgres.bin_directory.clone(),
+        run_dir: config.node.run_directory.clone(),
+        log_dir: config.log.directory.clone(),
+        local,
+        upstreams,
+        slots_of_removed: config
+            .membership
+            .members()
+            .iter()
+            .filter(|m| m.removed)
+            .map(|m| slot_name("pgfo", &m.name))
+            .collect(),
+        others: config.membership.iter().map(|(id, _)| id).filter(|id| *id != config.me()).collect(),
+        starter: Starter {
+            control: control(postgres)?,
+            configured: postgres.start_command.is_some(),
+            decide: {
+                let config = config.clone();
+                Arc::new(move || start_guard::decided(&config, false).map_err(|e| format!("{e:#}")))
+            },
+        },
+        promote_command: command(failover.promote_command.as_ref()),
+        follow_command: command(failover.follow_command.as_ref()),
+        validation_command: command(failover.validation_command.as_ref()),
+        promote_timeout: length(failover.promote_timeout),
+        follow_timeout: length(failover.follow_timeout),
+        validation_timeout: length(failover.validation_timeout),
+        freeze_timeout: length(config.election.freeze_timeout),
+        guarded: config.fencing.mode != FencingMode::Off,
+    }))
+}
+
+/// Returns the poolers that this member controls while it is the primary. The list is empty on a witness.
+pub(crate) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
+    let Some(here) = &config.this_member().conninfo else { return Ok(Vec::new()) };
+    let here = conninfo(here.expose(), &config.node.name)?;
+    let driven = |pooler: &crate::config::Pooler| {
+        let address = pooler.address.to_string();
+        let console = pooler.console(CONSOLE).and_then(|text| connector(&text));
+        Ok(Pooler {
+            connector: console
+                .with_context(|| format!("conninfo of the pooler {address}"))?
+                .without_settings(),
+            address,
+            databases: pooler.databases.clone(),
+            file: pooler.file_of(&config.node.name),
+            here: here.clone(),
+        })
+    };
+    config.poolers.iter().map(driven).collect()
+}

@@ -1,0 +1,120 @@
+//! Decides whether the local PostgreSQL instance may start unsealed (L9).
+
+use crate::config::{Config, FencingMode};
+use crate::control::Request;
+use crate::control::{CONTROL_SOCKET, Client};
+use crate::core::Nanos;
+use crate::guard;
+use crate::guard::protocol::{GuardState, Reply, Status};
+use crate::guard::seal;
+use crate::os::boot_now;
+use crate::rejoin::{self, Standing};
+use anyhow::Context as _;
+use std::path::Path;
+use std::time::Duration;
+
+/// L9: seals the data directory, unless this member holds a valid lease or the cluster has no history. Returns a description of
+/// the action and its reason.
+///
+/// # Errors
+/// Returns an error if the seal cannot be checked or written. PostgreSQL must not start in that case.
+pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
+    let Some(postgres) = &config.postgres else { return Ok("there is no PostgreSQL".to_owned()) };
+    let data = &postgres.data_directory;
+    let state_dir = &config.log.directory;
+    let standing = rejoin::standing(state_dir);
+    match standing.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
+        Standing::Free => {}
+        Standing::UnderWay => {
+            anyhow::bail!("a rejoin is in progress: PostgreSQL stays stopped until it ends")
+        }
+        Standing::Interrupted { doing } => anyhow::bail!(
+            "a rejoin was interrupted while {doing}, so PostgreSQL cannot start: run `pgfo rejoin` to continue"
+        ),
+    }
+    // E13. A standby is read-only either way, so a failure does not keep it from starting.
+    if !dry_run
+        && !config.shadow
+        && data.join(seal::SEAL_FILE).exists()
+        && let Err(why) = rejoin::close_archive_for_start(&postgres.bin_directory, data)
+    {
+        anstream::eprintln!("pgfo: the standby may follow any timeline in the WAL archive: {why}");
+    }
+    if config.fencing.mode == FencingMode::Off {
+        return Ok("fencing is off: PostgreSQL starts without a check".to_owned());
+    }
+    if seal::is_sealed(data)
+        .with_context(|| format!("could not check for standby.signal in {}", data.display()))?
+    {
+        return Ok("standby.signal exists: PostgreSQL starts in recovery".to_owned());
+    }
+    let marked = seal::is_marked(data)
+        .with_context(|| format!("could not check for {} in {}", seal::MARK_FILE, data.display()))?;
+    let (unsealed, why) = ask(config, marked);
+    if unsealed {
+        return Ok(format!("PostgreSQL may start as a primary: {why}"));
+    }
+    if dry_run {
+        return Ok(format!("PostgreSQL would be sealed with standby.signal and start read-only: {why}"));
+    }
+    seal::seal(data).with_context(|| format!("could not seal {}", data.display()))?;
+    Ok(format!(
+        "sealed with standby.signal, so PostgreSQL starts read-only: {why}. It can become the primary by winning an \
+         election; if no member has newer data, request one with `pgfo adopt {}`",
+        config.node.name
+    ))
+}
+
+/// Timeout for the guard's answer. PostgreSQL does not start meanwhile.
+const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// Asks the daemon whether PostgreSQL may start unsealed. Without a positive answer, the lease counts as invalid.
+fn ask(config: &Config, marked: bool) -> (bool, String) {
+    let answer = Client::connect(&config.node.run_directory.join(CONTROL_SOCKET)).map_err(|e| e.to_string());
+    let answer = answer.and_then(|mut client| client.call(&Request::MayStart).map_err(|e| e.to_string()));
+    let answer = match answer {
+        Ok(value) => value,
+        Err(why) => return (false, format!("the daemon is unreachable ({why})")),
+    };
+    let why = answer["why"].as_str().unwrap_or("the daemon gave no reason").to_owned();
+    let by = answer["by"].as_str();
+    match answer["unsealed"].as_bool().unwrap_or(false).then_some(by) {
+        None => (false, why),
+        // All event logs may have been lost, so there may have been a primary that no member remembers.
+        Some(Some("nobody")) if marked => (
+            false,
+            format!(
+                "{why}, but this data directory was guarded before (it contains {}), so it may belong to a former primary",
+                seal::MARK_FILE
+            ),
+        ),
+        Some(Some("nobody" | "pause")) => (true, why),
+        // A daemon of an older release does not report what allows the start.
+        Some(_) if config.fencing.mode == FencingMode::Guard => catch_panics(config, why),
+        Some(_) => (true, why),
+    }
+}
+
+/// A lease allows a start only if a guard is armed to fence when the lease expires. A restarted guard knows of no lease.
+fn catch_panics(config: &Config, why: String) -> (bool, String) {
+    match guard_time_left(&config.node.run_directory) {
+        Ok(Some(left)) if left > config.fencing.reserve => (true, why),
+        Ok(_) => (false, format!("{why}, but no guard is armed to fence PostgreSQL when the lease expires")),
+        Err(e) => (false, format!("{why}, but its guard is unreachable ({e})")),
+    }
+}
+
+/// Returns the time until the deadline for which the guard is armed.
+fn guard_time_left(run_dir: &Path) -> anyhow::Result<Option<Nanos>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let status = runtime.block_on(async {
+        let (client, _events) = guard::GuardClient::connect(run_dir).await?;
+        client.request(guard::protocol::Request::Status, GUARD_ANSWER_MAX).await
+    })?;
+    Ok(match status {
+        Reply::Status(Status { state: GuardState::Armed { deadline, .. }, .. }) => {
+            Some(Nanos(deadline.nanos_since(boot_now())))
+        }
+        _ => None,
+    })
+}

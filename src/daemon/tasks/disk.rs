@@ -1,0 +1,113 @@
+//! Monitors the event log's disk and reports when it accepts no records, because of an error or a call that does not return. It
+//! decides nothing. Meanwhile the roles neither vote nor run for election, but keep their lease.
+
+use crate::actors::Observer;
+use crate::events::{Event, Observation};
+use crate::log::{EventLog, LogCondition};
+use slog::{Logger, crit, info, warn};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// A disk call that takes this long counts as hung. A working flush takes less than a second.
+const HUNG_AFTER: Duration = Duration::from_secs(3);
+/// How often a hung disk is checked.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The reasons why the log cannot be written now. Both can apply.
+#[derive(Debug, Default)]
+struct Disk {
+    error: Option<String>,
+    hung: bool,
+}
+
+impl Disk {
+    const fn works(&self) -> bool {
+        self.error.is_none() && !self.hung
+    }
+
+    /// Applies a change and returns the observation to report, if any.
+    fn change(&mut self, change: impl FnOnce(&mut Self)) -> Option<Observation> {
+        let worked = self.works();
+        change(self);
+        match (worked, self.works()) {
+            (true, false) => {
+                let hung = || format!("the disk has not responded for {} s", HUNG_AFTER.as_secs());
+                Some(Observation::LogStalled { why: self.error.clone().unwrap_or_else(hung) })
+            }
+            (false, true) => Some(Observation::LogRecovered),
+            _ => None,
+        }
+    }
+}
+
+/// Monitors the disk for as long as the daemon runs.
+pub(crate) async fn watch_the_disk(
+    log: Arc<EventLog<Event>>,
+    mut conditions: mpsc::Receiver<LogCondition>,
+    daemon: Observer,
+    logger: Logger,
+) {
+    let mut disk = Disk::default();
+    loop {
+        let look = next_look(log.busy_for());
+        let told = tokio::select! {
+            condition = conditions.recv() => match condition {
+                None => return,
+                Some(LogCondition::Stalled { why }) => disk.change(|d| d.error = Some(why)),
+                Some(LogCondition::Recovered) => disk.change(|d| d.error = None),
+                Some(LogCondition::Slow { nanos }) => {
+                    warn!(logger, "flushing the event log was slow"; "took_ms" => nanos / 1_000_000);
+                    None
+                }
+            },
+            () = tokio::time::sleep(look) => {
+                let hung = log.busy_for() >= HUNG_AFTER;
+                disk.change(|d| d.hung = hung)
+            }
+        };
+        match &told {
+            Some(Observation::LogStalled { why }) => crit!(logger,
+                "could not write the event log: this member neither votes nor runs for election"; "why" => why),
+            Some(_) => info!(logger, "the event log can be written again"),
+            None => continue,
+        }
+        if let Some(observation) = told {
+            daemon.tell(observation).await;
+        }
+    }
+}
+
+/// Returns the time until the current disk call, or one that starts now, could first count as hung.
+fn next_look(busy: Duration) -> Duration {
+    match HUNG_AFTER.saturating_sub(busy) {
+        Duration::ZERO => LOOK_INTERVAL,
+        left => left,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_looks_when_a_hang_can_first_be_told() {
+        assert_eq!(next_look(Duration::ZERO), HUNG_AFTER);
+        assert_eq!(next_look(Duration::from_secs(1)) + Duration::from_secs(1), HUNG_AFTER);
+        assert_eq!(next_look(HUNG_AFTER), LOOK_INTERVAL);
+        assert_eq!(next_look(HUNG_AFTER * 2), LOOK_INTERVAL);
+    }
+
+    #[test]
+    fn a_hung_disk_is_told_like_a_full_one_and_recovery_once_both_are_over() {
+        let mut disk = Disk::default();
+        let stalled = |o: Option<Observation>| matches!(o, Some(Observation::LogStalled { .. }));
+        assert!(disk.change(|d| d.hung = false).is_none());
+        assert!(stalled(disk.change(|d| d.hung = true)));
+        assert!(disk.change(|d| d.hung = true).is_none());
+        assert!(disk.change(|d| d.error = Some("no space left".to_owned())).is_none());
+        assert!(disk.change(|d| d.hung = false).is_none());
+        assert_eq!(disk.change(|d| d.error = None), Some(Observation::LogRecovered));
+        assert!(stalled(disk.change(|d| d.error = Some("no space left".to_owned()))));
+    }
+}

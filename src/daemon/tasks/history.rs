@@ -1,0 +1,212 @@
+//! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
+//! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
+
+use crate::actors::{AdjustArchiveAccess, GetLedger, Observer, PostgresController, Sequencer};
+use crate::config::Config;
+use crate::core::MemberView;
+use crate::events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
+use crate::rejoin::{Compared, DivergenceMark, compare_history};
+use actix::Addr;
+use slog::{Logger, warn};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep};
+
+const TICK: Duration = Duration::from_secs(1);
+/// How often a standby is checked while nothing changes.
+const ROUND: Duration = Duration::from_secs(60);
+/// How often it is checked while it does not stream, or after a check that failed.
+const SOON: Duration = Duration::from_secs(5);
+
+/// The inputs of a check. The next check is due as soon as one of them changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Situation {
+    postmaster_started: i64,
+    timeline: Option<Timeline>,
+    streams: bool,
+    term: Term,
+}
+
+/// When a periodic check is due.
+#[derive(Default)]
+struct Schedule(Option<(Situation, Instant)>);
+
+impl Schedule {
+    fn is_due(&self, situation: Situation) -> bool {
+        self.0.is_none_or(|(before, due)| before != situation || Instant::now() >= due)
+    }
+
+    fn done(&mut self, situation: Situation, next_in: Duration) {
+        self.0 = Some((situation, Instant::now() + next_in));
+    }
+}
+
+pub(crate) struct HistoryWatch {
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) sequencer: Addr<Sequencer>,
+    pub(crate) controller: Addr<PostgresController>,
+    pub(crate) observer: Observer,
+    pub(crate) logger: Logger,
+}
+
+#[derive(Default)]
+struct Progress {
+    mark: Schedule,
+    comparison: Schedule,
+    archive: Schedule,
+    /// A divergence that could not be stored yet, and the postmaster whose data has it.
+    unwritten: Option<(i64, DivergenceMark)>,
+    /// The last failure, and whether it was logged.
+    failure: Option<(String, bool)>,
+}
+
+impl HistoryWatch {
+    /// Runs for as long as the daemon does.
+    pub(crate) async fn run(self) {
+        let mut progress = Progress::default();
+        // The watchdog ends the process if the sequencer is gone.
+        while let Ok(view) = self.sequencer.send(GetLedger).await {
+            if let Some(answer) = view.answer().filter(|_| !view.is_unshown())
+                && let Err(why) = self.check(&view, answer, &mut progress).await
+            {
+                // Single failures are normal while a server starts or stops.
+                let logged =
+                    progress.failure.take().filter(|(before, _)| *before == why).map(|(_, logged)| logged);
+                if logged == Some(false) {
+                    warn!(self.logger, "could not check the timeline history of this standby"; "why" => &why);
+                }
+                progress.failure = Some((why, logged.is_some()));
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn check(&self, view: &MemberView, answer: &Answer, progress: &mut Progress) -> Result<(), String> {
+        let situation = Situation {
+            postmaster_started: answer.postmaster_started,
+            timeline: answer.timeline,
+            streams: answer.streaming,
+            term: view.announced_term(),
+        };
+        if progress.mark.is_due(situation) || view.data.foreign_history.is_some() {
+            self.report_mark(view, answer, progress).await?;
+            progress.mark.done(situation, ROUND);
+        }
+        let Some(winner) =
+            leading(view).filter(|winner| answer.in_recovery && answer.system_id == winner.system_id)
+        else {
+            return Ok(());
+        };
+        let on_its_line =
+            view.data.lineage == Some(winner.lineage) || answer.timeline == Some(winner.lineage.timeline);
+        if on_its_line
+            && view.voting.freeze.is_none()
+            && !view.diverged()
+            && progress.archive.is_due(situation)
+        {
+            let timeline = winner.lineage.timeline;
+            let streams = answer.streaming && answer.timeline == Some(timeline);
+            if self.controller.send(AdjustArchiveAccess { timeline, streams }).await == Ok(true) {
+                progress.archive.done(situation, if streams { ROUND } else { SOON });
+            }
+        }
+        // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
+        let paused = view.pause_known().is_some();
+        if view.data.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
+            progress.comparison.done(situation, SOON);
+            self.compare(view, answer, winner, progress).await?;
+            progress.comparison.done(situation, if answer.streaming { ROUND } else { SOON });
+            progress.failure = None;
+        }
+        Ok(())
+    }
+
+    /// Synchronizes the roles' view with the divergence mark in the data directory.
+    async fn report_mark(
+        &self,
+        view: &MemberView,
+        answer: &Answer,
+        progress: &mut Progress,
+    ) -> Result<(), String> {
+        let dir = self.data_dir.clone();
+        if !answer.in_recovery {
+            // Marked data becomes the primary only on the operator's request. Its base backups must not inherit the mark.
+            let leads =
+                view.leadership.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
+            return if leads { in_thread(move || DivergenceMark::remove(&dir)).await } else { Ok(()) };
+        }
+        if let Some((_, divergence)) =
+            progress.unwritten.clone().filter(|(of, _)| *of == answer.postmaster_started)
+        {
+            let dir = dir.clone();
+            in_thread(move || divergence.write(&dir)).await?;
+        }
+        progress.unwritten = None;
+        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, &view.data.foreign_history) {
+            (Some(mark), None) => HistoryCheck::Foreign { why: mark.why },
+            (None, Some(_)) => HistoryCheck::Replaced,
+            (Some(_), Some(_)) | (None, None) => return Ok(()),
+        };
+        self.observer.tell(Observation::HistoryChecked(check)).await;
+        Ok(())
+    }
+
+    async fn compare(
+        &self,
+        view: &MemberView,
+        answer: &Answer,
+        winner: Announcement,
+        progress: &mut Progress,
+    ) -> Result<(), String> {
+        let job = {
+            let config = self.config.borrow();
+            let Some(postgres) = &config.postgres else { return Ok(()) };
+            let primary = view.settings.name(winner.primary);
+            crate::daemon::local_postgres::job(&config, postgres, primary, false)
+                .map_err(|refusal| refusal.why)?
+        };
+        let logged = view.data.lineage.map(|lineage| lineage.timeline);
+        let (check, unwritten) = in_thread(move || {
+            compare_history(&job, &winner, logged).map(|compared| match compared {
+                Compared::Diverged(divergence) => {
+                    // The next tick tries again, and logs the error.
+                    let unwritten = divergence.write(&job.data_dir).is_err().then(|| divergence.clone());
+                    (Some(HistoryCheck::Foreign { why: divergence.why }), unwritten)
+                }
+                Compared::Matches => (Some(HistoryCheck::Matches { term: winner.term }), None),
+                Compared::Inconclusive => (None, None),
+            })
+        })
+        .await?;
+        progress.unwritten = unwritten.map(|divergence| (answer.postmaster_started, divergence));
+        let is_known = view.data.lineage == Some(winner.lineage) || view.left_history();
+        if let Some(check) =
+            check.filter(|check| !(is_known && matches!(check, HistoryCheck::Matches { .. })))
+        {
+            self.observer.tell(Observation::HistoryChecked(check)).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the announced primary, if it is another member that answers and holds its lease.
+pub(crate) fn leading(view: &MemberView) -> Option<Announcement> {
+    let winner = view.announced().filter(|winner| winner.primary != view.me())?;
+    let leased = !view.leases() || view.heartbeat(winner.primary).is_some_and(|h| h.lease_left.is_some());
+    (view.primary_status.verdict == Verdict::Reachable && (leased || view.pause_known().is_some()))
+        .then_some(*winner)
+}
+
+/// Runs blocking work on a dedicated thread. The daemon's shutdown would have to wait for a thread of the runtime's pool.
+pub(crate) async fn in_thread<T: Send + 'static, E: ToString>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    let (sender, receiver) = oneshot::channel();
+    // The receiver is gone only when the daemon ends.
+    let thread =
+        std::thread::Builder::new().spawn(move || _ = sender.send(work().map_err(|why| why.to_string())));
+    thread.map_err(|why| why.to_string())?;
+    receiver.await.map_err(|_| "the thread panicked".to_owned())?
+}

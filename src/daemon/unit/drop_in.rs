@@ -1,0 +1,129 @@
+//! Writes and removes pgfo's drop-in files. Only systemd can confirm whether a drop-in has any effect.
+
+use crate::os::if_there;
+use crate::set_up::service::{DROP_IN_NAME, Service};
+use crate::set_up::systemd;
+use anyhow::Context as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The packaged drop-in, with the paths of the Debian package.
+const TEMPLATE: &str = include_str!("../../../dist/postgresql-pgfo.conf");
+const PACKAGED_PROGRAM: &str = "/usr/bin/pgfo";
+const PACKAGED_CONFIG: &str = "/etc/pgfo/pgfo.toml";
+/// A drop-in of the same name that pgfo did not write is kept under this name.
+const KEPT_AS: &str = "pgfo.conf.before";
+/// The directory of the administrator's units.
+pub(super) const UNITS: &str = "/etc/systemd/system";
+const RUNTIME_UNITS: &str = "/run/systemd/system";
+
+/// Returns the directory of a unit's permanent drop-ins.
+pub(super) fn directory(unit: &str) -> PathBuf {
+    Path::new(UNITS).join(format!("{unit}.d"))
+}
+
+fn text(service: &Service, config: &Path) -> anyhow::Result<String> {
+    let program = std::env::current_exe().context("could not determine the path of this program")?;
+    let text = TEMPLATE
+        .replace(PACKAGED_PROGRAM, &program.display().to_string())
+        .replace(PACKAGED_CONFIG, &config.display().to_string());
+    // systemd refuses to load a service of this type with `Restart=always`.
+    Ok(if service.property("Type") == "oneshot" { text.replace("\nRestart", "\n#Restart") } else { text })
+}
+
+fn read(unit: &str) -> anyhow::Result<Option<String>> {
+    let file = directory(unit).join(DROP_IN_NAME);
+    if_there(fs::read_to_string(&file)).with_context(|| format!("could not read {}", file.display()))
+}
+
+/// The first line shows that pgfo wrote the file.
+fn is_ours(text: &str) -> bool {
+    text.lines().next() == TEMPLATE.lines().next()
+}
+
+/// Returns whether the unit has the drop-in that [`write()`] would write.
+pub(super) fn is_current(service: &Service, config: &Path) -> anyhow::Result<bool> {
+    Ok(read(&service.name)? == Some(text(service, config)?))
+}
+
+/// Writes the drop-in of a unit, and returns whether that changed anything.
+pub(super) fn write(service: &Service, config: &Path) -> anyhow::Result<bool> {
+    if is_current(service, config)? {
+        return Ok(false);
+    }
+    let (dir, text) = (directory(&service.name), text(service, config)?);
+    let file = dir.join(DROP_IN_NAME);
+    let foreign = read(&service.name)?.filter(|text| !is_ours(text));
+    let kept = foreign.map_or(Ok(()), |_| fs::rename(&file, dir.join(KEPT_AS)));
+    kept.and_then(|()| fs::create_dir_all(&dir))
+        // The daemon has to read the directory, regardless of root's umask.
+        .and_then(|()| fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)))
+        .and_then(|()| crate::os::write_whole(&file, text.as_bytes(), 0o644))
+        .with_context(|| format!("could not write {}", file.display()))?;
+    Ok(true)
+}
+
+/// Calls `examine` while systemd has loaded the drop-in from `/run`. Returns `None` if a permanent file would hide it.
+pub(super) fn on_trial<T>(
+    service: &Service,
+    config: &Path,
+    examine: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
+    if read(&service.name)?.is_some() {
+        return Ok(None);
+    }
+    let dir = Path::new(RUNTIME_UNITS).join(format!("{}.d", service.name));
+    let (file, text) = (dir.join(DROP_IN_NAME), text(service, config)?);
+    fs::create_dir_all(&dir)
+        .and_then(|()| fs::write(&file, text))
+        .with_context(|| format!("could not write {}", file.display()))?;
+    let found = systemd::run(&["daemon-reload"]).and_then(|_| examine());
+    fs::remove_file(&file).with_context(|| format!("could not remove {}", file.display()))?;
+    systemd::run(&["daemon-reload"])?;
+    found.map(Some)
+}
+
+/// Returns the units that have pgfo's drop-in for this configuration. A second pgfo member on the same host has its own
+/// drop-ins.
+pub(super) fn units_with(config: &Path) -> anyhow::Result<Vec<String>> {
+    let command = format!(" guard --config {}", config.display());
+    let names_config =
+        |text: &str| text.lines().any(|l| l.starts_with("ExecStartPre=") && l.ends_with(&command));
+    let mut units = Vec::new();
+    for entry in if_there(fs::read_dir(UNITS))
+        .with_context(|| format!("could not read {UNITS}"))?
+        .into_iter()
+        .flatten()
+    {
+        let name = entry.with_context(|| format!("could not read {UNITS}"))?.file_name();
+        let unit = name.to_str().and_then(|name| name.strip_suffix(".d"));
+        let Some(unit) = unit.filter(|unit| unit.ends_with(".service") && !unit.ends_with("@.service"))
+        else {
+            continue;
+        };
+        // pgfo's own drop-ins are readable by all users, and those of other units need not be.
+        if read(unit).is_ok_and(|text| text.is_some_and(|text| is_ours(&text) && names_config(&text))) {
+            units.push(unit.to_owned());
+        }
+    }
+    Ok(units)
+}
+
+/// Removes the drop-ins of this configuration from all units but `kept`, and returns whether there were any.
+pub(super) fn remove_except(kept: &[String], config: &Path) -> anyhow::Result<bool> {
+    let mut units = units_with(config)?;
+    units.retain(|unit| !kept.contains(unit));
+    for unit in &units {
+        let file = directory(unit).join(DROP_IN_NAME);
+        fs::remove_file(&file).with_context(|| format!("could not remove {}", file.display()))?;
+    }
+    Ok(!units.is_empty())
+}
+
+/// Removes all drop-ins of this configuration.
+pub fn remove(config: &Path) -> anyhow::Result<()> {
+    if remove_except(&[], config)? && systemd::is_there() {
+        systemd::run(&["daemon-reload"])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! Continuously verifies that the units of the member's PostgreSQL run `pgfo guard` (L11), for `pgfo status`.
+//!
+//! The daemon queries systemd over D-Bus. On a host without D-Bus only root can query systemd, so `pgfo-unit-check.service`
+//! runs the same check there and writes its result to a file for the daemon.
+
+use super::{Units, drop_in, with_owner};
+use crate::events::Foreseen;
+use crate::os::{boot_now, write_whole};
+use crate::postgres::unit_of;
+use crate::set_up::files::CONFIG;
+use crate::set_up::service::{self, same_file};
+use crate::set_up::starters::Origin;
+use crate::set_up::systemd;
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::watch;
+
+/// The name of this check in `pgfo status --json`.
+pub const CHECK: &str = "unit";
+/// How often the postmaster and the times of the units' files are compared with those of the last check.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often systemd is queried while nothing appears to have changed. `RECHECK_INTERVAL` applies while there is a finding.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often all services are examined although systemd has not reloaded.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(300);
+/// systemd creates the first directory again at each reload, and the second one changes with a new unit or drop-in directory.
+const RELOAD_SIGNS: [&str; 2] = ["/run/systemd/generator", drop_in::UNITS];
+/// The result of `pgfo-unit-check.service`, and the age at which it no longer counts.
+const REPORT: &str = "/run/pgfo-unit-check/report.json";
+const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Report {
+    config: PathBuf,
+    /// When the check ended, in nanoseconds since the boot.
+    at: u64,
+    findings: Vec<Foreseen>,
+}
+
+type FileTimes = Vec<Option<SystemTime>>;
+
+fn file_times<P: AsRef<Path>>(paths: &[P]) -> FileTimes {
+    paths.iter().map(|path| std::fs::metadata(path).and_then(|meta| meta.modified()).ok()).collect()
+}
+
+fn finding(what: String, remedy: String) -> Foreseen {
+    Foreseen { hint: false, check: CHECK.to_owned(), what, remedy }
+}
+
+fn unverified(why: &str) -> Foreseen {
+    finding(
+        format!("pgfo has not verified that PostgreSQL's unit runs `pgfo guard`: {why}"),
+        "if this persists, start D-Bus there, or run `systemctl restart pgfo-unit-check`".to_owned(),
+    )
+}
+
+struct Monitor {
+    units: Units,
+    /// The services that the last discovery found, when it ran, and the signs of a reload before it.
+    discovered: Option<(Vec<String>, Instant, FileTimes)>,
+    /// The files and directories whose change triggers an immediate check.
+    watched: Vec<PathBuf>,
+    /// When the last check ran, and the postmaster and file times before it.
+    checked: Option<(Instant, Option<i32>, FileTimes)>,
+    /// Whether the last check succeeded. One failure is not reported, because systemd does not answer while it re-executes itself.
+    answered: bool,
+    findings: Vec<Foreseen>,
+}
+
+impl Monitor {
+    fn new(units: Units) -> Self {
+        Self {
+            units,
+            discovered: None,
+            watched: Vec::new(),
+            checked: None,
+            answered: false,
+            findings: Vec::new(),
+        }
+    }
+
+    /// Updates the findings if a check is due, and returns whether one ran.
+    fn poll(&mut self) -> bool {
+        let (postmaster, times) = (self.units.postmaster(), file_times(&self.watched));
+        let interval =
+            if self.answered && self.findings.is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+        if self
+            .checked
+            .as_ref()
+            .is_some_and(|c| c.0.elapsed() < interval && (c.1, &c.2) == (postmaster, &times))
+        {
+            return false;
+        }
+        self.checked = Some((Instant::now(), postmaster, times));
+        let result = self.check();
+        let answered_before = std::mem::replace(&mut self.answered, result.is_ok());
+        // A daemon and a PostgreSQL that were both started by hand do not depend on systemd.
+        let matters = || {
+            systemd::runs_this_process() || postmaster.is_some_and(|pid| matches!(unit_of(pid), Ok(Some(_))))
+        };
+        match result {
+            Ok(findings) => self.findings = findings,
+            Err(_) if answered_before => {}
+            Err(why) => {
+                self.findings =
+                    matters().then(|| unverified(&why.root_cause().to_string())).into_iter().collect()
+            }
+        }
+        true
+    }
+
+    fn check(&mut self) -> anyhow::Result<Vec<Foreseen>> {
+        let reload_signs = file_times(&RELOAD_SIGNS);
+        let others = match &self.discovered {
+            Some((names, at, signs)) if at.elapsed() < DISCOVERY_INTERVAL && *signs == reload_signs => {
+                service::show(names)?
+            }
+            _ => {
+                let found = self.units.discover()?;
+                let names = found.iter().map(|service| service.name.clone()).collect();
+                self.discovered = Some((names, Instant::now(), reload_signs));
+                found
+            }
+        };
+        let origin = self.units.origin()?;
+        let started_elsewhere = matches!(origin, Origin::Other);
+        let services = with_owner(origin, others);
+        let files =
+            services.iter().flat_map(|s| s.files().map(Path::to_owned).chain([drop_in::directory(&s.name)]));
+        self.watched = files.chain(RELOAD_SIGNS.map(PathBuf::from)).collect();
+
+        let config = &self.units.config;
+        let option = if config == Path::new(CONFIG) {
+            String::new()
+        } else {
+            format!(" --config {}", config.display())
+        };
+        let install = format!("run `pgfo guard --install{option}` there as root");
+        if services.is_empty() && started_elsewhere && systemd::runs_this_process() {
+            return Ok(vec![finding(
+                "unguarded: neither a systemd unit nor pgfo started PostgreSQL, so its next start may skip `pgfo guard`".to_owned(),
+                format!("start PostgreSQL with a unit and {install}, or start it only with `pgfo postgres start`"),
+            )]);
+        }
+        let unguarded =
+            services.iter().filter_map(|service| Some((&service.name, service.unguarded(config)?)));
+        Ok(unguarded
+            .map(|(unit, why)| finding(format!("unguarded: {unit} {why}"), install.clone()))
+            .collect())
+    }
+}
+
+/// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
+fn reported(config: &Path) -> Option<Vec<Foreseen>> {
+    // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
+    let report: Report = serde_json::from_slice(&std::fs::read(REPORT).ok()?).ok()?;
+    let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
+    (age < REPORT_AGE_MAX && same_file(&report.config, config)).then_some(report.findings)
+}
+
+/// Publishes the findings to the daemon for as long as it reads them. The check has a thread of its own because it may block.
+pub fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<Foreseen>>> {
+    let pending = || {
+        systemd::runs_this_process().then(|| unverified("the first check is running")).into_iter().collect()
+    };
+    let (sender, receiver) = watch::channel(reported(&units.config).unwrap_or_else(pending));
+    let mut monitor = Monitor::new(units);
+    let run = move || {
+        while !sender.is_closed() {
+            let findings = reported(&monitor.units.config).unwrap_or_else(|| {
+                monitor.poll();
+                monitor.findings.clone()
+            });
+            if *sender.borrow() != findings {
+                sender.send_replace(findings);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    };
+    std::thread::Builder::new()
+        .name("unit-check".to_owned())
+        .spawn(run)
+        .context("could not start the check of the systemd units")?;
+    Ok(receiver)
+}
+
+/// The main loop of `pgfo-unit-check.service`: writes the report until the process is stopped.
+pub fn serve(units: Units) -> anyhow::Result<Infallible> {
+    let mut monitor = Monitor::new(units);
+    loop {
+        if monitor.poll() {
+            let (config, findings) = (monitor.units.config.clone(), monitor.findings.clone());
+            let text = serde_json::to_vec(&Report { config, at: boot_now().0, findings })?;
+            write_whole(Path::new(REPORT), &text, 0o644)
+                .with_context(|| format!("could not write {REPORT}"))?;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,50 @@
+//! What members exchange about a planned restart of PostgreSQL (M8). These notices bind no member.
+
+use crate::events::MemberId;
+use crate::events::readiness::bounded;
+use crate::prelude::*;
+use serde::{Deserialize, Serialize};
+
+/// A notice that a daemon records and sends to all other members.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RestartNotice {
+    /// The operator asks whether the PostgreSQL of `member` would start with its current configuration.
+    CheckRequested {
+        member: MemberId,
+        /// A random number that the answer repeats.
+        request: u64,
+    },
+    /// The sender has checked the configuration of its PostgreSQL.
+    Checked { request: u64, result: StartCheck },
+    /// The sender's PostgreSQL is down and did not start.
+    StartFailed {
+        /// PostgreSQL's own error, if one was found.
+        why: String,
+    },
+}
+
+/// Whether a PostgreSQL would start with its current configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StartCheck {
+    Passed,
+    /// It would not start, for this reason.
+    Failed(String),
+    /// The check itself could not be completed, for this reason.
+    Unknown(String),
+}
+
+impl RestartNotice {
+    /// Returns the notice with its text cut to one line that fits into a message.
+    pub fn bounded(self) -> Self {
+        match self {
+            Self::Checked { request, result: StartCheck::Failed(why) } => {
+                Self::Checked { request, result: StartCheck::Failed(bounded(&why)) }
+            }
+            Self::Checked { request, result: StartCheck::Unknown(why) } => {
+                Self::Checked { request, result: StartCheck::Unknown(bounded(&why)) }
+            }
+            Self::StartFailed { why } => Self::StartFailed { why: bounded(&why) },
+            Self::CheckRequested { .. } | Self::Checked { .. } => self,
+        }
+    }
+}

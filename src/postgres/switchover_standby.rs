@@ -1,0 +1,71 @@
+//! Queries what a member's PostgreSQL needs when another member becomes the primary, and what it provides as the primary. This
+//! module changes nothing.
+
+use super::link::Connector;
+use super::outcome::{OperationError, Outcome};
+use super::readiness::ALIKE;
+use super::session::Session;
+use std::collections::BTreeMap;
+use std::path::Path;
+use tokio::time::Instant;
+
+/// A slot that is still temporary is dropped by the promotion.
+const FACTS: &str = "\
+SELECT CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() <> 'not paused' ELSE false END, \
+ (SELECT count(*) FROM pg_stat_replication WHERE state <> 'backup' AND sent_lsn IS NOT NULL), \
+ ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j \
+  WHERE j ->> 'synced' = 'true' AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL)";
+
+/// The last line in the configuration files takes effect, whether or not PostgreSQL has read it yet.
+const AFTER_RESTART: &str = "\
+SELECT s.name, coalesce((SELECT f.setting FROM pg_file_settings f WHERE lower(f.name) = s.name ORDER BY f.seqno DESC LIMIT 1), \
+ s.boot_val) FROM pg_settings s WHERE s.context = 'postmaster' AND s.source IN ('default', 'configuration file')";
+
+/// The settings, by name, that must be at least as high on a standby as on its primary. Otherwise the standby replays nothing.
+pub type Limits = BTreeMap<String, u64>;
+
+/// The state of one member's PostgreSQL before a switchover.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Prospects {
+    pub replay_paused: bool,
+    /// How many clients receive WAL from this server.
+    pub receivers: u64,
+    /// The primary's failover slots that this server has synchronized and could continue (PostgreSQL 17).
+    pub synced_slots: Vec<String>,
+    pub limits: Limits,
+    /// The values that the settings would have after a restart.
+    pub limits_after_restart: Limits,
+}
+
+/// Queries the server that `connector` points at, over a new connection.
+pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prospects> {
+    let mut session = Session::new(connector, Path::new(""));
+    session.open(deadline).await?;
+    let row = session.row(FACTS, &[], deadline).await?;
+    let limits = numbers(&mut session, ALIKE, deadline).await?;
+    let in_files = match numbers(&mut session, AFTER_RESTART, deadline).await {
+        // Without the privilege to read the files, only the running values are known. `pgfo status` reports the missing
+        // privilege.
+        Err(OperationError::Failed(_)) => Limits::new(),
+        other => other?,
+    };
+    let after = |(name, value): (&String, &u64)| (name.clone(), *in_files.get(name).unwrap_or(value));
+    Ok(Prospects {
+        replay_paused: row.try_get(0)?,
+        receivers: row.try_get::<_, i64>(1)?.unsigned_abs(),
+        synced_slots: row.try_get(2)?,
+        limits_after_restart: limits.iter().map(after).collect(),
+        limits,
+    })
+}
+
+/// Returns the settings from `sql` whose values are plain numbers.
+async fn numbers(session: &mut Session, sql: &'static str, deadline: Instant) -> Outcome<Limits> {
+    let mut found = Limits::new();
+    for row in session.rows(sql, deadline).await? {
+        if let Some(value) = row.try_get::<_, Option<&str>>(1)?.and_then(|text| text.trim().parse().ok()) {
+            found.insert(row.try_get(0)?, value);
+        }
+    }
+    Ok(found)
+}
