@@ -26,10 +26,10 @@ fn options(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// What is said of each command.
+/// Returns the name and the text of each command's section, including the sections of its subcommands.
 fn sections() -> Vec<(&'static str, &'static str)> {
     let sections = DOCS.split("\n### pgfo ").skip(1);
-    sections.map(|text| text.split("\n#").next().unwrap().split_once('\n').unwrap()).collect()
+    sections.map(|text| text.split("\n## ").next().unwrap().split_once('\n').unwrap()).collect()
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn every_command_is_told_once_and_no_other() {
     assert_eq!(told.len(), listed(&all).len(), "{told:?}");
     for (name, text) in sections() {
         for part in listed(&help(&[name])) {
-            assert!(text.contains(&format!("`pgfo {name} {part}")), "pgfo {name} {part}");
+            assert!(text.contains(&format!("\n#### pgfo {name} {part}\n")), "pgfo {name} {part}");
         }
     }
 }
