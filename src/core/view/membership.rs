@@ -2,8 +2,8 @@
 //! quorum is a majority of each list.
 
 use super::{MemberView, Peer};
-use crate::core::{Plant, planted};
-use crate::events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal};
+use crate::core::{Nanos, Plant, planted};
+use crate::events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Roster};
 use crate::prelude::*;
 use alloc::sync::Arc;
 
