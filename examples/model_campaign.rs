@@ -83,7 +83,7 @@ fn main() -> ExitCode {
         println!("{bounds:?}");
         let reach = Reach { threads, ..Reach::all(max) };
         let found = explore(ClusterModel::new(bounds), &["a standby was promoted"], reach);
-        found.tell();
+        found.print();
         println!("  peak memory usage {} MiB", memory_mib().unwrap_or_default());
         distinct += found.distinct;
         broken |= found.broken.is_some();

@@ -55,7 +55,7 @@ impl ControlFile {
 
     /// Returns whether PostgreSQL was shut down cleanly, as a primary or as a standby. Otherwise it is running, was killed, or
     /// crashed.
-    pub fn was_stopped_in_order(&self) -> bool {
+    pub fn was_stopped_cleanly(&self) -> bool {
         matches!(self.state(), SHUT_DOWN | SHUT_DOWN_IN_RECOVERY)
     }
 
@@ -100,7 +100,7 @@ mod tests {
             write(&bytes);
             read().unwrap()
         };
-        let of = |f: &ControlFile| (f.is_shut_down(), f.was_stopped_in_order());
+        let of = |f: &ControlFile| (f.is_shut_down(), f.was_stopped_cleanly());
         assert_eq!([1, 2, 6].map(|state| of(&file(state))), [(true, true), (false, true), (false, false)]);
         assert_eq!((file(1).system_id(), file(1).checkpoint()), (SystemId(7), Lsn(0x300_0028)));
         assert!(file(1) == file(1) && file(1) != file(2));

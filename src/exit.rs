@@ -110,7 +110,7 @@ impl Refusal {
     }
 
     /// Prints the reason and returns the exit code.
-    pub fn told(&self) -> Exit {
+    pub fn report(&self) -> Exit {
         anstream::eprintln!("pgfo: {}", self.why);
         self.exit
     }

@@ -45,7 +45,7 @@ struct Kept {
 
 struct Names {
     entries: Mutex<BTreeMap<String, Entry>>,
-    look_up: fn(&str) -> io::Result<Vec<IpAddr>>,
+    lookup: fn(&str) -> io::Result<Vec<IpAddr>>,
     kept: OnceLock<Kept>,
 }
 
@@ -59,8 +59,8 @@ struct Entry {
 }
 
 impl Names {
-    const fn new(look_up: fn(&str) -> io::Result<Vec<IpAddr>>) -> Self {
-        Self { entries: Mutex::new(BTreeMap::new()), look_up, kept: OnceLock::new() }
+    const fn new(lookup: fn(&str) -> io::Result<Vec<IpAddr>>) -> Self {
+        Self { entries: Mutex::new(BTreeMap::new()), lookup, kept: OnceLock::new() }
     }
 
     async fn addresses(&'static self, name: &str, deadline: Instant) -> Result<Vec<IpAddr>, String> {
@@ -106,7 +106,7 @@ impl Names {
         let name = name.to_owned();
         // This is not a runtime's thread, because a runtime that shuts down would wait for the name server.
         std::thread::Builder::new().name("names".to_owned()).spawn(move || {
-            let found = (self.look_up)(&name);
+            let found = (self.lookup)(&name);
             if self.end(&name, found, &done) {
                 self.save();
             }

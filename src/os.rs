@@ -63,7 +63,7 @@ pub fn go_to_root_directory() -> io::Result<()> {
 
 /// Replaces this process with the executable that is now at this program's path, with the same arguments. Returns only on
 /// failure, with the error.
-pub fn begin_anew() -> io::Error {
+pub fn reexec() -> io::Error {
     let exe = match std::env::current_exe() {
         Ok(exe) => exe,
         Err(e) => return e,

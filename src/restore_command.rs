@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn histories_are_told_in_a_promotion_only_and_wal_never() {
+    fn histories_are_reported_in_a_promotion_only_and_wal_never() {
         let dir = tempfile::tempdir().unwrap();
         let (data, archive) = (dir.path().join("data"), dir.path().join("it's"));
         fs::create_dir_all(data.join("pg_wal")).unwrap();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_succeeds_without_a_file_tells_of_no_timeline() {
+    fn a_command_that_succeeds_without_a_file_reports_no_timeline() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("pg_wal")).unwrap();
         let_ask(dir.path()).unwrap();

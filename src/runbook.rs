@@ -33,14 +33,14 @@ macro_rules! headings {
 
 headings! {
     PrimaryDown = "primary-down", "The primary is down";
-    NobodyTakesOver = "nobody-takes-over", "Nobody takes over";
+    NoFailover = "nobody-takes-over", "Nobody takes over";
     PrimaryNotServing = "primary-not-serving", "The primary lives, but does not serve";
     Paused = "paused", "The cluster is paused";
     NeverAdopted = "never-adopted", "No primary was ever adopted";
     LogsLost = "logs-lost", "The logs of most members are lost";
     MajorityLost = "majority-lost", "Most members are lost permanently";
     OutOfTouch = "out-of-touch", "A member hears too few others";
-    NotHeard = "not-heard", "A member is not heard";
+    NoHeartbeat = "not-heard", "A member is not heard";
     PostgresDown = "postgres-down", "PostgreSQL does not answer on a member";
     StaleLock = "stale-lock", "postmaster.pid names another process";
     CannotFollow = "cannot-follow", "A standby can't follow the primary";

@@ -10,11 +10,11 @@ use std::fmt;
 pub struct NotText {
     /// The text that could be decoded before the error.
     pub before: String,
-    found: Found,
+    found: InvalidContent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum InvalidContent {
     Byte,
     Nul,
     BrokenUtf16,
@@ -31,9 +31,9 @@ impl NotText {
     /// Returns the problem, without its position.
     pub const fn problem(&self) -> &'static str {
         match self.found {
-            Found::Byte => "is not UTF-8 from here on",
-            Found::Nul => "contains a NUL byte here, so it is not a text file",
-            Found::BrokenUtf16 => "is marked as UTF-16, but is not valid UTF-16",
+            InvalidContent::Byte => "is not UTF-8 from here on",
+            InvalidContent::Nul => "contains a NUL byte here, so it is not a text file",
+            InvalidContent::BrokenUtf16 => "is marked as UTF-16, but is not valid UTF-16",
         }
     }
 
@@ -60,16 +60,16 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
             Ok(text) => text.to_owned(),
             Err(error) => {
                 let before = String::from_utf8_lossy(&bytes[..error.valid_up_to()]).into_owned();
-                return Err(NotText { before, found: Found::Byte });
+                return Err(NotText { before, found: InvalidContent::Byte });
             }
         }
     } else {
         let decoded = encoding.decode_without_bom_handling_and_without_replacement(bytes);
-        let broken = || NotText { before: String::new(), found: Found::BrokenUtf16 };
+        let broken = || NotText { before: String::new(), found: InvalidContent::BrokenUtf16 };
         decoded.ok_or_else(broken)?.into_owned()
     };
     if let Some(at) = text.find('\0') {
-        return Err(NotText { before: text[..at].to_owned(), found: Found::Nul });
+        return Err(NotText { before: text[..at].to_owned(), found: InvalidContent::Nul });
     }
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
@@ -86,14 +86,14 @@ fn unmarked(bytes: &[u8]) -> &'static Encoding {
 
 /// A character that a word processor, a mail program or a wiki substitutes for a plain one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LookAlike {
+pub struct Confusable {
     /// The character.
     pub found: char,
     pub name: &'static str,
     pub instead: &'static str,
 }
 
-impl fmt::Display for LookAlike {
+impl fmt::Display for Confusable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (U+{:04X})", self.name, u32::from(self.found))
     }
@@ -101,7 +101,7 @@ impl fmt::Display for LookAlike {
 
 /// Returns the look-alike for `c` if it is a character that cannot be told apart by sight: a special space or a zero-width
 /// character.
-pub fn invisible(c: char) -> Option<LookAlike> {
+pub fn invisible(c: char) -> Option<Confusable> {
     let (name, instead) = match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "a plain space"),
         '\u{2000}'..='\u{2006}' | '\u{2008}'..='\u{200a}' | '\u{3000}' => {
@@ -110,23 +110,23 @@ pub fn invisible(c: char) -> Option<LookAlike> {
         '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "nothing"),
         _ => return None,
     };
-    Some(LookAlike { found: c, name, instead })
+    Some(Confusable { found: c, name, instead })
 }
 
 /// Returns the look-alike for `c`, including typographic quotes and dashes.
-pub fn look_alike(c: char) -> Option<LookAlike> {
+pub fn confusable(c: char) -> Option<Confusable> {
     let (name, instead) = match c {
         '“' | '”' | '„' | '‟' | '«' | '»' => ("a typographic quote", "a plain \""),
         '‘' | '’' | '‚' | '‛' | '´' => ("a typographic quote", "a plain '"),
         '‐'..='―' | '−' => ("a typographic dash", "a plain -"),
         _ => return invisible(c),
     };
-    Some(LookAlike { found: c, name, instead })
+    Some(Confusable { found: c, name, instead })
 }
 
 /// Returns the first look-alike character in a line. Lines are counted from 1.
-pub fn odd_in_line(text: &str, line: usize) -> Option<LookAlike> {
-    text.lines().nth(line.checked_sub(1)?)?.chars().find_map(look_alike)
+pub fn odd_in_line(text: &str, line: usize) -> Option<Confusable> {
+    text.lines().nth(line.checked_sub(1)?)?.chars().find_map(confusable)
 }
 
 /// Returns the candidate that `word` was probably meant to be, if one is close enough.
@@ -179,10 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn look_alikes_are_named() {
-        assert_eq!(look_alike('“').unwrap().instead, "a plain \"");
-        assert_eq!(look_alike('\u{a0}').unwrap().to_string(), "a non-breaking space (U+00A0)");
-        assert_eq!(look_alike('ö').or(look_alike('"')), None);
+    fn confusable_characters_are_named() {
+        assert_eq!(confusable('“').unwrap().instead, "a plain \"");
+        assert_eq!(confusable('\u{a0}').unwrap().to_string(), "a non-breaking space (U+00A0)");
+        assert_eq!(confusable('ö').or(confusable('"')), None);
         assert_eq!(invisible('“'), None, "a password may contain it");
     }
 }

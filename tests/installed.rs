@@ -13,7 +13,7 @@ const MADE: [&str; 3] = ["node1", "node2", "witness1"];
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 const CONFIG: &str = "/etc/pgfo/pgfo.toml";
 /// A restart of PostgreSQL and all that follows, on a loaded machine.
-const WHOLE_WITHIN: Duration = Duration::from_secs(240);
+const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
 const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
                   passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
@@ -73,13 +73,13 @@ fn primary(hosts: &Hosts, among: &[&'static str]) -> &'static str {
     leaders[0]
 }
 
-fn whole(hosts: &Hosts, after: &str) {
+fn await_healthy(hosts: &Hosts, after: &str) {
     for host in NODES {
         hosts.await_run(
             host,
             &format!("healthy after {after}"),
             "pgfo acknowledge && pgfo status",
-            WHOLE_WITHIN,
+            HEALTHY_WITHIN,
         );
     }
 }
@@ -96,15 +96,15 @@ fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
         hosts.sql(standby, "select pg_reload_conf()").unwrap();
     }
     let alone = "runuser -u postgres -- psql -c 'select 1/(count(*) = 0)::int from pg_stat_replication'";
-    hosts.await_run(past, "alone", alone, WHOLE_WITHIN);
+    hosts.await_run(past, "alone", alone, HEALTHY_WITHIN);
     hosts.sql(past, "create table lost as select 1").unwrap();
     hosts.run(past, "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
-    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
     left[0]
 }
 
 #[test]
-fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure() {
+fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     if !hosts::possible() {
         return;
     }
@@ -112,13 +112,13 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
     let mut hosts = Hosts::boot(&["node1", "node2", "witness1", "node3"], &package(dir.path(), None));
     set_up(&hosts);
     for host in MADE {
-        hosts.await_run(host, "healthy", "pgfo status", WHOLE_WITHIN);
+        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
     }
     hosts.kill("node1");
-    hosts.await_run("node2", "writable", WRITES, WHOLE_WITHIN);
+    hosts.await_run("node2", "writable", WRITES, HEALTHY_WITHIN);
     hosts.boot_one("node1");
     for host in MADE {
-        hosts.await_run(host, "healthy after a host was lost", "pgfo status", WHOLE_WITHIN);
+        hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
     }
 
     // A third host takes the witness's place.
@@ -127,10 +127,10 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
     let copy = "--copy-command 'PGPASSFILE=/etc/pgfo/pgpass pg_basebackup -h 10.0.0.1 -U pgfo -c fast -D %d'";
     invite(&hosts, "node3", copy);
     hosts.run("node2", "pgfo member remove witness1");
-    whole(&hosts, "the members changed");
+    await_healthy(&hosts, "the members changed");
     assert_eq!(primary(&hosts, &NODES), "node2");
     hosts.run("node1", "pgfo switchover --to node1");
-    whole(&hosts, "node1 took over again");
+    await_healthy(&hosts, "node1 took over again");
     hosts.sql("node1", "create table kept (what text)").unwrap();
 
     hosts.run("node1", "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
@@ -138,32 +138,32 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
         "node1",
         "a standby",
         "runuser -u postgres -- psql -c 'select 1/pg_is_in_recovery()::int'",
-        WHOLE_WITHIN,
+        HEALTHY_WITHIN,
     );
-    whole(&hosts, "the postmaster was killed");
+    await_healthy(&hosts, "the postmaster was killed");
     let second = primary(&hosts, &NODES);
     assert_ne!(second, "node1");
 
     hosts.kill(second);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != second).collect();
-    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
     hosts.boot_one(second);
-    whole(&hosts, "a host lost its power");
+    await_healthy(&hosts, "a host lost its power");
 
     let third = primary(&hosts, &NODES);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != third).collect();
     hosts.cut(third);
-    hosts.await_run(left[0], "writable", WRITES, WHOLE_WITHIN);
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
     hosts.join(third);
-    whole(&hosts, "the network was gone");
+    await_healthy(&hosts, "the network was gone");
 
     // A primary that wrote what nobody received.
     let past = primary(&hosts, &NODES);
     past_the_fork(&hosts, past);
     // The `[rejoin]` of `pgfo join` lets it come back by itself.
-    whole(&hosts, "an old primary rejoined");
-    let told = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
-    assert!(told.contains("public.lost"), "{told}");
+    await_healthy(&hosts, "an old primary rejoined");
+    let reported = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
+    assert!(reported.contains("public.lost"), "{reported}");
 
     // Where it may not, the runbook's one command does it, from another host.
     let past = primary(&hosts, &NODES);
@@ -173,37 +173,40 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
     );
     let other = past_the_fork(&hosts, past);
     let named = format!("pgfo status | tr -s ' \\n' ' ' | grep 'pgfo rejoin {past}'");
-    hosts.await_run(other, "told the remedy", &named, WHOLE_WITHIN);
-    let told = hosts.run(other, &format!("pgfo rejoin {past}"));
-    assert!(told.contains("public.lost") && told.contains(&format!("{past} streams from")), "{told}");
+    hosts.await_run(other, "told the remedy", &named, HEALTHY_WITHIN);
+    let reported = hosts.run(other, &format!("pgfo rejoin {past}"));
+    assert!(
+        reported.contains("public.lost") && reported.contains(&format!("{past} streams from")),
+        "{reported}"
+    );
     hosts.run(
         past,
         &format!(r#"sed -i 's/^mode = "manual"/mode = "rewind"/' {CONFIG} && systemctl reload pgfo"#),
     );
-    whole(&hosts, "an old primary was rejoined");
+    await_healthy(&hosts, "an old primary was rejoined");
 
     // Planned work: another one leads, and the old primary is its standby.
     let gives = primary(&hosts, &NODES);
-    let told = hosts.run(gives, "pgfo switchover");
-    assert!(told.contains("is the primary of term"), "{told}");
-    whole(&hosts, "a switchover");
+    let reported = hosts.run(gives, "pgfo switchover");
+    assert!(reported.contains("is the primary of term"), "{reported}");
+    await_healthy(&hosts, "a switchover");
     assert_ne!(primary(&hosts, &NODES), gives);
     hosts.run(gives, "pgfo restart --all");
-    whole(&hosts, "all were restarted");
+    await_healthy(&hosts, "all were restarted");
     let stays = primary(&hosts, &NODES);
     let unit = "postgresql@15-main";
     hosts.run(
         stays,
         &format!("pgfo pause --for 10m --reason \"new kernel\" && systemctl restart {unit} && pgfo resume"),
     );
-    whole(&hosts, "PostgreSQL was restarted within a pause");
+    await_healthy(&hosts, "PostgreSQL was restarted within a pause");
     assert_eq!(primary(&hosts, &NODES), stays);
 
     // What the scripts of Debian's package do when `apt` upgrades it.
     let fourth = primary(&hosts, &NODES);
     hosts.run(fourth, "deb-systemd-invoke stop 'postgresql@15-*'");
     hosts.run(fourth, "systemctl daemon-reload; invoke-rc.d postgresql start");
-    whole(&hosts, "PostgreSQL was upgraded");
+    await_healthy(&hosts, "PostgreSQL was upgraded");
 
     // pgfo itself, member by member: PostgreSQL goes on, and so does its primary.
     let newer = package(dir.path(), Some("99"));
@@ -212,7 +215,7 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
         let (before, daemon) = (postmaster(&hosts, host), hosts.run(host, "systemctl show -P MainPID pgfo"));
         hosts.copy(&newer, host, "/root/newer.deb");
         let said = hosts.run(host, "apt install ./newer.deb 2>&1");
-        whole(&hosts, &format!("pgfo was upgraded on {host}"));
+        await_healthy(&hosts, &format!("pgfo was upgraded on {host}"));
         assert_eq!(postmaster(&hosts, host), before);
         assert_ne!(hosts.run(host, "systemctl show -P MainPID pgfo"), daemon, "{said}");
     }
@@ -221,10 +224,10 @@ fn a_cluster_that_is_set_up_by_the_quick_start_is_whole_again_after_each_failure
     // Whoever wants to begin anew removes all that is pgfo's own. The file of node1 names node1 alone: it would lead a cluster beside.
     if leads != "node1" {
         hosts.run(leads, "pgfo switchover --to node1");
-        whole(&hosts, "node1 leads");
+        await_healthy(&hosts, "node1 leads");
     }
     hosts.run("node1", "systemctl stop pgfo && rm -r /var/lib/pgfo/* && systemctl start pgfo");
-    whole(&hosts, "node1 forgot all");
+    await_healthy(&hosts, "node1 forgot all");
     primary(&hosts, &NODES);
 }
 
@@ -251,7 +254,7 @@ fn old_backup(hosts: &Hosts) -> String {
         "node3",
         &format!("{receive} --create-slot; systemd-run --unit=archive --uid=postgres {receive}"),
     );
-    hosts.await_run("node3", "archiving", "ls /srv/archive/*", WHOLE_WITHIN);
+    hosts.await_run("node3", "archiving", "ls /srv/archive/*", HEALTHY_WITHIN);
     let backup = "runuser -u postgres -- pg_basebackup -X none -c fast -d 'host=10.0.0.1 user=rep password=rep' -D /srv/backup";
     hosts.run("node3", backup);
     let restore = r#"cat > /srv/restore <<'END'
@@ -331,7 +334,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
                    -R -c fast -d 'host=10.0.0.1 user=rep password=rep' -D main; touch main/mine; systemctl start postgresql@15-main";
     hosts.run("node3", by_hand);
     invite(&hosts, "node3", "");
-    whole(&hosts, "all joined");
+    await_healthy(&hosts, "all joined");
     hosts.run("node3", "test -e /var/lib/postgresql/15/main/mine");
 
     // Who left may come back, also with the data that it had.
@@ -339,14 +342,14 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node2", "pgfo init --undo --yes");
     hosts.sql("node1", "insert into t select generate_series(1, 1000)").unwrap();
     invite(&hosts, "node2", "");
-    whole(&hosts, "node2 came back");
+    await_healthy(&hosts, "node2 came back");
     let first = old_backup(&hosts);
     let write =
         "runuser -u postgres -- psql -qc 'insert into t select 1; select pg_switch_wal()' -c checkpoint";
     let gone = format!("{write}; ! test -e /var/lib/postgresql/15/main/pg_wal/{first}");
-    hosts.await_run("node1", "without the backup's WAL", &gone, WHOLE_WITHIN);
+    hosts.await_run("node1", "without the backup's WAL", &gone, HEALTHY_WITHIN);
     invite(&hosts, "node3", "--copy-command '/srv/restore %d'");
-    whole(&hosts, "node3 was restored");
+    await_healthy(&hosts, "node3 was restored");
     hosts.run("node3", "systemctl stop archive");
     hosts.sql("node1", "select pg_drop_replication_slot('archive')").unwrap();
 
@@ -356,7 +359,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
         hosts.kill(host);
         hosts.run("node1", &format!("pgfo member remove {host}"));
         hosts.boot_one(host);
-        hosts.await_run(host, "no member", "pgfo init --undo --yes", WHOLE_WITHIN);
+        hosts.await_run(host, "no member", "pgfo init --undo --yes", HEALTHY_WITHIN);
         assert_eq!(
             hosts.run(host, "grep -c pgfo /etc/postgresql/15/main/*.conf || true").matches(":0").count(),
             5
@@ -510,7 +513,7 @@ fn the_package_never_stops_a_running_postgresql() {
     );
     hosts.run("node1", "systemctl daemon-reload && systemctl enable --now pgfo");
     let leads = "systemctl show -P StatusText pgfo; test -e /var/lib/postgresql/15/main/pgfo.guarded";
-    hosts.await_run("node1", "guarded", leads, WHOLE_WITHIN);
+    hosts.await_run("node1", "guarded", leads, HEALTHY_WITHIN);
     assert_eq!(hosts.run("node1", drop_ins), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
     // A host whose kernel gives no real time has a guard all the same.
     let policies =
@@ -520,17 +523,32 @@ fn the_package_never_stops_a_running_postgresql() {
 
     // The guard is killed, and stopped, and the units are read again beside a stopped one.
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-guard");
-    hosts.await_run("node1", "guarded again", "systemctl is-active pgfo-guard && pgfo status", WHOLE_WITHIN);
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
     // It is not back yet when both are told to end, and then systemd does not start it: the daemon ends without it.
     let stop = "systemctl kill --signal=KILL pgfo-guard; time timeout 15 systemctl stop pgfo pgfo-guard";
     hosts.run("node1", &format!("{stop} && systemctl daemon-reload"));
     assert_eq!(hosts.run("node1", "pgrep -u postgres -f '[p]gfo guard' || true"), "");
     assert_eq!(pids(), before);
     hosts.run("node1", "systemctl start pgfo");
-    hosts.await_run("node1", "guarded again", "systemctl is-active pgfo-guard && pgfo status", WHOLE_WITHIN);
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
 
     hosts.run("node1", "apt install --reinstall ./pgfo_*.deb");
-    hosts.await_run("node1", "guarded again", "systemctl is-active pgfo-guard && pgfo status", WHOLE_WITHIN);
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
 
     // A daemon that does not end in order is killed, beside an armed guard: nothing is removed, and it is back in time.
     let deaf = "/run/systemd/system/pgfo.service.d";
@@ -541,7 +559,12 @@ fn the_package_never_stops_a_running_postgresql() {
     );
     let refused = hosts.run("node1", "if apt remove -y pgfo 2>&1; then exit 1; fi");
     assert!(refused.contains("pgfo is not removed"), "{refused}");
-    hosts.await_run("node1", "guarded again", "systemctl is-active pgfo-guard && pgfo status", WHOLE_WITHIN);
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
     assert_eq!(pids(), before);
     assert_ne!(hosts.run("node1", drop_ins), "");
     assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("f"));
@@ -550,7 +573,7 @@ fn the_package_never_stops_a_running_postgresql() {
     // Back to the shadow, and out of it again: PostgreSQL's unit is then as if there were no pgfo.
     let mode = "pgfo status --json | grep -o '\"mode\": *\"[a-z]*\"'";
     hosts.run("node1", "pgfo pause --for 1m && systemctl start pgfo-shadow");
-    hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), WHOLE_WITHIN);
+    hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), HEALTHY_WITHIN);
     let units = "systemctl is-active pgfo pgfo-guard || true";
     assert_eq!(hosts.run("node1", &format!("{units}; {drop_ins}")), "inactive\ninactive");
     assert_eq!(pids(), before);
@@ -559,9 +582,14 @@ fn the_package_never_stops_a_running_postgresql() {
         "node1",
         "guarded again",
         &format!("{mode} | grep automatic && pgfo resume"),
-        WHOLE_WITHIN,
+        HEALTHY_WITHIN,
     );
-    hosts.await_run("node1", "in force again", "systemctl is-active pgfo-guard && pgfo status", WHOLE_WITHIN);
+    hosts.await_run(
+        "node1",
+        "in force again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
     assert_eq!(hosts.run("node1", "systemctl is-active pgfo-shadow || true"), "inactive");
 
     hosts.run("node1", "apt remove -y pgfo");

@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::Parser;
 use hash::rank;
 use judge::{Judge, Verdict};
-use places::Place;
+use places::MutationSite;
 use results::Results;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -156,13 +156,13 @@ fn target(root: &Path) -> anyhow::Result<PathBuf> {
 
 /// The numbers of the changes to judge. Each has its place in the order by itself, so that others that come or go
 /// move few.
-fn draw(places: &[Place], args: &Args) -> Vec<usize> {
+fn draw(places: &[MutationSite], args: &Args) -> Vec<usize> {
     let mut all: Vec<usize> = (1..=places.len()).collect();
     if !args.only.is_empty() {
         all.retain(|n| {
             let place = &places[n - 1];
-            let told = format!("{}:{} {} {}", place.file, place.line, place.id(), place.key());
-            args.only.iter().any(|text| told.contains(text.as_str()))
+            let description = format!("{}:{} {} {}", place.file, place.line, place.id(), place.key());
+            args.only.iter().any(|text| description.contains(text.as_str()))
         });
         return all;
     }

@@ -2,7 +2,7 @@
 //! that do not compile are left out.
 
 use crate::hash::hash;
-use crate::places::{Place, instrument};
+use crate::places::{MutationSite, instrument};
 use anyhow::{Context, bail};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,9 @@ const DECISIONS: &str = "tests/golden/decisions";
 
 /// Keep the rules: these are changed.
 fn keeps_rules(file: &str) -> bool {
-    let told = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs"];
-    let core = file.starts_with("src/core/") && !told.iter().any(|name| file.ends_with(&format!("/{name}")));
+    let reported = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs"];
+    let core =
+        file.starts_with("src/core/") && !reported.iter().any(|name| file.ends_with(&format!("/{name}")));
     let apart = file.starts_with("src/core/guard/") || file == "src/core/admission.rs";
     core && !apart || file == "src/core/promoter/mod.rs" || file == "src/core/guard/state.rs"
 }
@@ -28,7 +29,7 @@ pub(crate) struct Package {
     /// Its directory.
     pub(crate) at: PathBuf,
     /// What can be changed; a change's number is its index and one.
-    pub(crate) places: Vec<Place>,
+    pub(crate) places: Vec<MutationSite>,
     /// Another one for other sources.
     pub(crate) version: String,
 }
@@ -112,7 +113,7 @@ fn source(
     at: &Path,
     opt_level: &str,
     left_out: &[String],
-) -> anyhow::Result<(Vec<Place>, String)> {
+) -> anyhow::Result<(Vec<MutationSite>, String)> {
     let mut list = vec!["src/planted.rs".to_owned()];
     for dir in ["src/core", "src/events", "src/story", "src/simulator", "tests/scenarios", COURSES, DECISIONS]
     {

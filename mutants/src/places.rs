@@ -18,7 +18,7 @@ use syn::{BinOp, Expr, Stmt, UnOp};
 
 /// Something that can be changed.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct MutationSite {
     /// The file, from the repository's root.
     pub(crate) file: String,
     /// Its line.
@@ -33,7 +33,7 @@ pub(crate) struct Place {
     pub(crate) nth: usize,
 }
 
-impl Place {
+impl MutationSite {
     /// What it is known by, wherever its line moves.
     pub(crate) fn key(&self) -> String {
         let nth = if self.nth == 0 { String::new() } else { format!(" #{}", self.nth + 1) };
@@ -75,7 +75,7 @@ struct Finder<'a> {
     /// Local names for what is constant.
     constants: HashMap<String, bool>,
     edits: Vec<Edit>,
-    places: &'a mut Vec<Place>,
+    places: &'a mut Vec<MutationSite>,
     equal: HashMap<String, usize>,
     left_out: &'a [String],
 }
@@ -84,7 +84,7 @@ struct Finder<'a> {
 pub(crate) fn instrument(
     file: &str,
     text: &str,
-    places: &mut Vec<Place>,
+    places: &mut Vec<MutationSite>,
     left_out: &[String],
 ) -> anyhow::Result<String> {
     let tree = syn::parse_file(text).with_context(|| format!("reading {file}"))?;
@@ -186,7 +186,7 @@ impl Finder<'_> {
         if function.is_empty() {
             return None;
         }
-        let mut place = Place {
+        let mut place = MutationSite {
             file: self.file.to_owned(),
             line: span.start().line,
             function,
@@ -338,7 +338,7 @@ impl Finder<'_> {
     }
 
     fn function(&mut self, name: String, sig: &syn::Signature, attrs: &[syn::Attribute], block: &syn::Block) {
-        if is_left_out(attrs) || TOLD.contains(&name.as_str()) {
+        if is_left_out(attrs) || REPORTING_ONLY.contains(&name.as_str()) {
             return;
         }
         if let Some(c) = &sig.constness {
@@ -417,7 +417,8 @@ impl Finder<'_> {
 }
 
 /// Functions that only tell, or say what a checkpoint may leave out.
-const TOLD: &[&str] = &["name", "says", "fmt", "hash", "project", "shape", "never", "is_zero", "is_default"];
+const REPORTING_ONLY: &[&str] =
+    &["name", "says", "fmt", "hash", "project", "shape", "never", "is_zero", "is_default"];
 
 fn is_matches(e: &Expr) -> bool {
     matches!(e, Expr::Macro(m) if m.mac.path.is_ident("matches"))
@@ -485,7 +486,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
             if (assigns || matches!(e, Expr::Assign(_) | Expr::MethodCall(_) | Expr::Call(_)))
                 && !["Action::Log(", ".reserve("]
                     .iter()
-                    .any(|told| self.text[e.span().byte_range()].contains(told))
+                    .any(|reported| self.text[e.span().byte_range()].contains(reported))
                 && let Some(n) = self.place(e.span(), "left out")
             {
                 let range = e.span().byte_range().start..semi.span.byte_range().end;

@@ -1,7 +1,7 @@
 //! Keeps what was judged, so that an interrupted run goes on.
 
 use crate::judge::Verdict;
-use crate::places::Place;
+use crate::places::MutationSite;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -27,18 +27,18 @@ impl Results {
         Ok(Self { kept: Mutex::new((file, known)) })
     }
 
-    pub(crate) fn get(&self, place: &Place) -> Option<Verdict> {
+    pub(crate) fn get(&self, place: &MutationSite) -> Option<Verdict> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).1.get(&place.id()).cloned()
     }
 
-    pub(crate) fn add(&self, place: &Place, verdict: &Verdict) -> anyhow::Result<()> {
+    pub(crate) fn add(&self, place: &MutationSite, verdict: &Verdict) -> anyhow::Result<()> {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let said = match verdict {
             Verdict::Caught { kind, by } => format!("caught\t{kind}\t{by}"),
             Verdict::Survived { tests, plays } => format!("survived\t{tests}\t{plays}"),
         };
-        let told = format!("{}\t{said}\t{}:{} {}\n", place.id(), place.file, place.line, place.key());
-        kept.0.write_all(told.as_bytes())?;
+        let description = format!("{}\t{said}\t{}:{} {}\n", place.id(), place.file, place.line, place.key());
+        kept.0.write_all(description.as_bytes())?;
         kept.1.insert(place.id(), verdict.clone());
         Ok(())
     }

@@ -17,19 +17,19 @@ fn judged(changes: &[&str]) -> Output {
 }
 
 #[test]
-fn a_handful_of_changes_is_noticed_and_what_is_not_is_told() {
+fn a_handful_of_changes_is_noticed_and_what_is_not_is_reported() {
     let noticed = [
         "Promoter::count_grant | !of_tenure -> false",
         "Voter::is_first | ask.duration > self.view.voting.promise_longest -> false",
-        "Promoter::take_over_guard | self.view.is_unshown() -> false",
+        "Promoter::take_over_guard | self.view.is_unidentified() -> false",
         "Voter::agree_to_pause | r >= pause -> true",
         "Machine::postmaster_ended | self.postmaster == Some(postmaster) -> false",
         "kth_largest | below_k < above + equal -> true",
     ];
     let made = judged(&noticed);
     let text = String::from_utf8_lossy(&made.stdout);
-    let told = String::from_utf8_lossy(&made.stderr);
-    assert!(made.status.success(), "{text}\n{told}");
+    let reported = String::from_utf8_lossy(&made.stderr);
+    assert!(made.status.success(), "{text}\n{reported}");
     assert!(text.starts_with("6 drawn: 6 caught (6 by the core's tests)"), "{text}");
 
     // Who lost its log would never vote again: kept scenarios notice that, and none of these tests.

@@ -70,13 +70,13 @@ where
             for seat in self.ensemble.seats_mut() {
                 if failures.contains(&(seat.actor, record.seq)) {
                     let actor = seat.actor;
-                    let told = batch.iter().find(|r| {
+                    let reported = batch.iter().find(|r| {
                         r.cause == Some(record.seq)
                             && r.actor == actor
                             && r.event.failed_actor() == Some(actor)
                     });
-                    if let Some(told) = told {
-                        self.expected.push_back((actor, record.seq, told.event.clone()));
+                    if let Some(reported) = reported {
+                        self.expected.push_back((actor, record.seq, reported.event.clone()));
                     }
                     // A recorded decision is a fact even if the machine failed on it. Only the machine's response is missing.
                     if record.cause.is_some() {

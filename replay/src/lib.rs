@@ -31,4 +31,4 @@ pub use machine::Machine;
 pub use record::{Record, RecordKind};
 pub use recover::{Recovery, fold_batch};
 pub use stamp::{BootNanos, Nanos, Seq, WallNanos};
-pub use what_if::{Difference, Instead, Terms, Told, WhatIf};
+pub use what_if::{Difference, Instead, Terms, TimedDecision, WhatIf};

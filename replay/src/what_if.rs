@@ -12,7 +12,7 @@ use alloc::collections::VecDeque;
 
 /// A significant decision, with the time at which it was made or would have been made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told<E> {
+pub struct TimedDecision<E> {
     /// The instant by the member's boot-time clock.
     pub at: BootNanos,
     /// The wall clock at that instant.
@@ -31,21 +31,22 @@ pub struct Told<E> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference<E> {
     /// The recorded decision that the altered machines make differently, later, or not at all.
-    pub recorded: Option<Told<E>>,
+    pub recorded: Option<TimedDecision<E>>,
     /// The decision that the altered machines make instead.
-    pub altered: Option<Told<E>>,
+    pub altered: Option<TimedDecision<E>>,
     /// The recorded counterpart of the altered decision.
-    pub recorded_counterpart: Option<Told<E>>,
+    pub recorded_counterpart: Option<TimedDecision<E>>,
     /// The altered machines' counterpart of the recorded decision, assuming that all their observations had stayed the same.
-    pub altered_counterpart: Option<Told<E>>,
+    pub altered_counterpart: Option<TimedDecision<E>>,
 }
 
 impl<E> Difference<E> {
     /// Returns the time from the altered decision to the recorded one, in nanoseconds. It is positive if the altered machines
     /// decide earlier, and `None` if there is no counterpart.
     pub fn earlier_by_nanos(&self) -> Option<i128> {
-        let apart =
-            |recorded: &Told<E>, altered: &Told<E>| i128::from(recorded.at.0) - i128::from(altered.at.0);
+        let apart = |recorded: &TimedDecision<E>, altered: &TimedDecision<E>| {
+            i128::from(recorded.at.0) - i128::from(altered.at.0)
+        };
         match (&self.altered, &self.recorded_counterpart) {
             (Some(altered), Some(recorded)) => Some(apart(recorded, altered)),
             _ => Some(apart(self.recorded.as_ref()?, self.altered_counterpart.as_ref()?)),
@@ -86,8 +87,8 @@ pub struct WhatIf<M: Machine + ?Sized> {
     /// Observations that reach the altered machines later.
     late: Vec<(BootNanos, u8, M::Event)>,
     fired: Vec<(M::Deadline, BootNanos)>,
-    was: VecDeque<Told<M::Event>>,
-    would: VecDeque<Told<M::Event>>,
+    was: VecDeque<TimedDecision<M::Event>>,
+    would: VecDeque<TimedDecision<M::Event>>,
     difference: Option<Difference<M::Event>>,
 }
 
@@ -137,7 +138,7 @@ where
             self.recorded.evolve(record, failed);
             if record.cause.is_some() && (self.terms.is_of_substance)(&record.event) {
                 let Record { seq, boot, wall, actor, .. } = *record;
-                self.was.push_back(Told { at: boot, wall, seq, actor, event: record.event.clone() });
+                self.was.push_back(TimedDecision { at: boot, wall, seq, actor, event: record.event.clone() });
             }
         }
         self.compare(boot);
@@ -183,14 +184,14 @@ where
         for record in self.altered.step(batch) {
             if record.cause.is_some() && (self.terms.is_of_substance)(&record.event) {
                 let Record { actor, event, .. } = record;
-                self.would.push_back(Told { at: boot, wall, seq, actor, event });
+                self.would.push_back(TimedDecision { at: boot, wall, seq, actor, event });
             }
         }
     }
 
     fn compare(&mut self, now: BootNanos) {
         let tolerance = self.terms.tolerance_nanos;
-        let old = |told: &Told<M::Event>| now.nanos_since(told.at) > tolerance;
+        let old = |decision: &TimedDecision<M::Event>| now.nanos_since(decision.at) > tolerance;
         while self.difference.is_none() {
             let (recorded, altered) = match (self.was.front(), self.would.front()) {
                 (Some(a), Some(b)) if (self.terms.same)(&a.event, &b.event) => {
@@ -212,9 +213,9 @@ where
         }
         let Some(found) = &mut self.difference else { return };
         let counterpart = self.terms.counterpart;
-        let among = |told: &VecDeque<Told<M::Event>>, of: &Option<Told<M::Event>>| {
+        let among = |decision: &VecDeque<TimedDecision<M::Event>>, of: &Option<TimedDecision<M::Event>>| {
             let of = of.as_ref()?;
-            told.iter().find(|t| counterpart(&t.event, &of.event)).cloned()
+            decision.iter().find(|t| counterpart(&t.event, &of.event)).cloned()
         };
         found.recorded_counterpart =
             found.recorded_counterpart.take().or_else(|| among(&self.was, &found.altered));

@@ -63,12 +63,12 @@ impl Appender {
         ordered: Vec<Effect>,
         doom: Doom,
     ) {
-        if durability == Durability::Buffered && ordered.is_empty() && !doom.is_wished() {
+        if durability == Durability::Buffered && ordered.is_empty() && !doom.is_requested() {
             self.hold(batch);
             return;
         }
         self.release();
-        let receipt = self.hand_over(batch, durability);
+        let receipt = self.submit(batch, durability);
         self.wait_for(Waiting { receipt, effects: ordered, doom });
     }
 
@@ -105,11 +105,11 @@ impl Appender {
             return;
         }
         // The batches are concatenated, so that the log's thread wakes only once.
-        let receipt = self.hand_over(batches.concat(), Durability::Buffered);
+        let receipt = self.submit(batches.concat(), Durability::Buffered);
         self.wait_for(Waiting { receipt, effects: Vec::new(), doom: Doom::of(&[]) });
     }
 
-    fn hand_over(&self, batch: Vec<Record>, durability: Durability) -> Receipt {
+    fn submit(&self, batch: Vec<Record>, durability: Durability) -> Receipt {
         match self.log.append(batch, durability) {
             Ok(receipt) => receipt,
             Err(refused) => {
@@ -139,7 +139,7 @@ mod tests {
     async fn what_is_held_back_fits_into_one_batch() {
         let dir = tempfile::tempdir().unwrap();
         let log = Arc::new(EventLog::<Event>::open(dir.path(), LogOptions::default()).unwrap().log);
-        let (waiting, mut handed_over) = mpsc::channel(HELD_MAX);
+        let (waiting, mut submitted) = mpsc::channel(HELD_MAX);
         let appender = Appender::new(log, waiting, Logger::root(slog::Discard, slog::o!()));
         let roster = Roster { number: 1, incarnations: vec![None; 12_000], vote_floor: vec![Term(0); 3] };
         let last = 12;
@@ -153,7 +153,7 @@ mod tests {
         appender.release();
         let mut stored = Seq(0);
         while stored < Seq(last) {
-            stored = handed_over.recv().await.unwrap().receipt.await.unwrap();
+            stored = submitted.recv().await.unwrap().receipt.await.unwrap();
         }
     }
 }

@@ -83,7 +83,7 @@ impl Clock {
             let left = Duration::from_nanos(due.nanos_since(now));
             if left.is_zero() {
                 fired.insert((deadline, at), now);
-                observer.tell(Observation::DeadlinePassed(deadline)).await;
+                observer.report(Observation::DeadlinePassed(deadline)).await;
                 continue;
             }
             tokio::select! {
@@ -106,7 +106,7 @@ pub async fn beat(
         let begun = tokio::time::Instant::now();
         // A full mailbox means that the prober is behind. The prober reports that itself (D4).
         let _ = prober.try_send(Beat);
-        observer.tell(Observation::HeartbeatDue { flushed: log.flushed() }).await;
+        observer.report(Observation::HeartbeatDue { flushed: log.flushed() }).await;
         let period = Duration::from_nanos(interval.borrow().0);
         tokio::time::sleep_until(begun + period).await;
     }
@@ -116,25 +116,25 @@ pub async fn beat(
 mod tests {
     use super::*;
 
-    const STAND: (Deadline, BootNanos) = (Deadline::StandDue, BootNanos(5));
+    const CANDIDACY: (Deadline, BootNanos) = (Deadline::CandidacyDue, BootNanos(5));
 
     #[test]
     fn what_a_role_failed_on_is_fired_again_a_while_later() {
         let mut fired = Fired::default();
-        assert_eq!(fired.next(&[STAND]), Some((STAND, BootNanos(5))));
-        fired.insert(STAND, BootNanos(7));
+        assert_eq!(fired.next(&[CANDIDACY]), Some((CANDIDACY, BootNanos(5))));
+        fired.insert(CANDIDACY, BootNanos(7));
         // Any other pending deadline fires first.
         let lease = (Deadline::LeaseEnds, BootNanos(900));
-        assert_eq!(fired.next(&[STAND, lease]), Some((lease, BootNanos(900))));
-        assert_eq!(fired.next(&[STAND]), Some((STAND, BootNanos(7 + DEADLINE_AGAIN.0))));
+        assert_eq!(fired.next(&[CANDIDACY, lease]), Some((lease, BootNanos(900))));
+        assert_eq!(fired.next(&[CANDIDACY]), Some((CANDIDACY, BootNanos(7 + DEADLINE_AGAIN.0))));
     }
 
     #[test]
-    fn what_nobody_waits_for_any_more_is_fired_once() {
+    fn what_no_member_waits_for_any_more_is_fired_once() {
         let mut fired = Fired::default();
-        fired.insert(STAND, BootNanos(7));
+        fired.insert(CANDIDACY, BootNanos(7));
         assert_eq!(fired.next(&[]), None);
-        let later = (STAND.0, BootNanos(8));
+        let later = (CANDIDACY.0, BootNanos(8));
         assert_eq!(
             fired.next(&[later]),
             Some((later, BootNanos(8))),

@@ -31,8 +31,8 @@ impl WholeRecords {
         };
         let dir = self.data_dir.clone();
         // A hung disk must not block the caller.
-        let looked = tokio::task::spawn_blocking(move || last_whole_record(&dir, replayed, end));
-        let why = match timeout_at(deadline, looked).await {
+        let checked = tokio::task::spawn_blocking(move || last_whole_record(&dir, replayed, end));
+        let why = match timeout_at(deadline, checked).await {
             Ok(Ok(Ok(Some(whole)))) => {
                 self.complaint.clear();
                 return Some(whole);

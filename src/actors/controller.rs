@@ -38,7 +38,7 @@ use crate::peer::PeerHandle;
 use crate::postgres::Session;
 use crate::story::fence_reason;
 use actix::prelude::*;
-use config::OperatorConfig;
+use config::ControllerConfig;
 use fence::{Fence, judged};
 use guard_link::{GUARD_ANSWER_MAX, ask, stand_down};
 use operations::{Notes, Tools};
@@ -65,10 +65,10 @@ pub struct GuardReached(pub GuardClient, pub GuardEvents);
 /// New commands and timeouts after a configuration reload.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Reconfigure(pub OperatorConfig);
+pub struct Reconfigure(pub ControllerConfig);
 
 /// The state that the controller shares with the rest of the daemon.
-pub struct Shared {
+pub struct ControllerShared {
     pub process: crate::events::Incarnation,
     /// Notified whenever a guard is needed and none is connected.
     pub lost_guard: tokio::sync::mpsc::Sender<()>,
@@ -105,22 +105,30 @@ pub struct PostgresController {
     seen: Rc<watch::Sender<GuardSeen>>,
     /// The PostgreSQL processes that are known to be running.
     postmaster: Held,
-    /// In shadow mode the controller only observes and changes nothing; see [`Shared::shadow`].
+    /// In shadow mode the controller only observes and changes nothing; see [`ControllerShared::shadow`].
     shadow: Option<watch::Receiver<bool>>,
 }
 
 impl PostgresController {
     /// Starts the controller.
     pub fn start(
-        config: OperatorConfig,
+        config: ControllerConfig,
         winner: Option<Announcement>,
-        shared: Shared,
+        shared: ControllerShared,
         observer: Observer,
         peers: PeerHandle<Envelope>,
         logger: Logger,
     ) -> Addr<Self> {
-        let Shared { process, lost_guard, postmaster, promotion_ordered, notes, guard, poolers, shadow } =
-            shared;
+        let ControllerShared {
+            process,
+            lost_guard,
+            postmaster,
+            promotion_ordered,
+            notes,
+            guard,
+            poolers,
+            shadow,
+        } = shared;
         Self::create(move |_| {
             let session = Session::new(config.local.clone(), &config.data_dir);
             if let Some(winner) = winner {
@@ -215,7 +223,7 @@ impl PostgresController {
         actix::spawn(async move {
             let answer = ask(guard, request, within, &lost).await;
             if let Some(observation) = then(answer) {
-                observer.tell(observation).await;
+                observer.report(observation).await;
             }
         });
     }
@@ -300,7 +308,7 @@ impl PostgresController {
         actix::spawn(async move {
             let answer = stand_down(guard, &config.run_dir, &why, &lost).await;
             observer
-                .tell(Observation::GuardReported(match answer {
+                .report(Observation::GuardReported(match answer {
                     Ok(Reply::Ok) => GuardReport::StoodDown,
                     other => {
                         error!(logger, "the guard did not cancel its deadline"; "answer" => ?other);
@@ -329,7 +337,7 @@ impl PostgresController {
             logger: self.tools.logger.clone(),
         };
         let tools = self.tools.clone();
-        actix::spawn(async move { tools.tell_fence(fence.make(fence_reason(&why)).await).await });
+        actix::spawn(async move { tools.report_fence(fence.make(fence_reason(&why)).await).await });
     }
 }
 
@@ -384,14 +392,14 @@ impl Handler<GuardReached> for PostgresController {
                         GuardState::Armed { term, deadline, .. } => Some((term, deadline)),
                         _ => None,
                     };
-                    observer.tell(Observation::GuardReported(GuardReport::Present { armed })).await;
+                    observer.report(Observation::GuardReported(GuardReport::Present { armed })).await;
                     if let GuardState::Fenced { term, outcome: Some(outcome), .. } = status.state
                         && outcome.is_complete()
                     {
                         let (began, took) = (outcome.started, outcome.took);
                         let date = FenceDate { began, took, complete: true };
-                        observer.tell(Observation::FenceDated(date)).await;
-                        observer.tell(Observation::GuardReported(GuardReport::Fenced { term })).await;
+                        observer.report(Observation::FenceDated(date)).await;
+                        observer.report(Observation::GuardReported(GuardReport::Fenced { term })).await;
                     }
                 }
                 (hello, status) => {
@@ -413,14 +421,14 @@ impl Handler<GuardReached> for PostgresController {
                         // The daemon's own fence may wait for a disk. It runs in a separate task, so that further notices from
                         // the guard are still received.
                         actix::spawn(async move {
-                            tools.tell_fence(judged(&outcome, dir, &held, &logger).await).await;
+                            tools.report_fence(judged(&outcome, dir, &held, &logger).await).await;
                         });
                     }
                     GuardEvent::Notice(crate::guard::protocol::Notice::FenceStarted { why }) => {
                         warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => ?why);
                         let lease_over = matches!(why, crate::guard::protocol::FenceReason::Deadline { .. });
                         let begun = GuardReport::FenceBegun { lease_over };
-                        observer.tell(Observation::GuardReported(begun)).await;
+                        observer.report(Observation::GuardReported(begun)).await;
                     }
                     GuardEvent::Notice(notice) => info!(logger, "{}", notice; "what" => ?notice),
                     GuardEvent::Lagged { missed } => {
@@ -429,7 +437,7 @@ impl Handler<GuardReached> for PostgresController {
                     GuardEvent::Disconnected { why } => {
                         warn!(logger, "lost the connection to the guard"; "why" => why);
                         seen.send_replace(GuardSeen::Gone { since: Instant::now() });
-                        observer.tell(Observation::GuardReported(GuardReport::Lost)).await;
+                        observer.report(Observation::GuardReported(GuardReport::Lost)).await;
                         let _ = lost.try_send(());
                         return;
                     }
@@ -446,14 +454,14 @@ impl Handler<Perform> for PostgresController {
         if let Some(taken) = &self.shadow
             && !matches!(effect, Effect::WatchPrimary(_))
         {
-            return self.look_instead(effect, taken.clone());
+            return self.observe_instead(effect, taken.clone());
         }
         let tools = self.tools.clone();
         match effect {
             Effect::WatchPrimary(winner) => {
                 self.tools.watch.borrow_mut().turn_to(winner);
                 self.postmaster.answering.led_by(winner, self.tools.config.me);
-                self.tools.poolers.look();
+                self.tools.poolers.check_primary();
             }
             Effect::Freeze { term } => self.begin(async move { tools.freeze(term).await }),
             Effect::Promote { term, postmaster_started } => {
@@ -494,7 +502,7 @@ impl Handler<Perform> for PostgresController {
             | Effect::Massage { .. }
             | Effect::Stop
             | Effect::StayRunning
-            | Effect::StartAnew
+            | Effect::RestartWithNewLog
             | Effect::Rejoin(_)
             | Effect::AnswerRejoin { .. }
             | Effect::ChangeMembers(_) => {}

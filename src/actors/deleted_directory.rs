@@ -14,26 +14,26 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The postmaster stops its backends first. If it has not exited after this many checks, it is killed.
-const PATIENCE_LOOKS: u32 = 10;
+const CHECKS_BEFORE_KILL: u32 = 10;
 
 /// Polls for as long as the held postmaster is running.
 pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
-    let mut told = 0;
+    let mut reported = 0;
     loop {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         let Some(watched) = held.living() else { continue };
         let pid = watched.postmaster.pid;
         if !is_homeless(pid) || held.may_lead() {
             continue;
         }
-        if told == 0 {
+        if reported == 0 {
             warn!(logger, "stopping PostgreSQL because its data directory was deleted"; "pid" => pid.0);
         }
         // An immediate shutdown, which is also what PostgreSQL does when it finds that `postmaster.pid` is gone.
-        watched.signal(if told < PATIENCE_LOOKS { Signal::QUIT } else { Signal::KILL });
-        told += 1;
+        watched.signal(if reported < CHECKS_BEFORE_KILL { Signal::QUIT } else { Signal::KILL });
+        reported += 1;
     }
 }
 

@@ -20,7 +20,7 @@ pub enum DaemonOrder {
     Stop,
     StayRunning,
     /// Restart with a new incarnation.
-    StartAnew,
+    RestartWithNewLog,
     /// Connect to these members from now on (M6).
     ChangeMembers(Option<Arc<ListedRoster>>),
 }
@@ -34,7 +34,7 @@ pub struct EffectDispatcher {
     pub operator: Option<Addr<PostgresController>>,
     pub daemon: mpsc::Sender<DaemonOrder>,
     /// The task that runs `pgfo rejoin`.
-    pub rejoins: mpsc::Sender<rejoin::Wish>,
+    pub rejoins: mpsc::Sender<rejoin::RejoinRequest>,
     /// The automatic rejoins that wait for a verdict.
     pub verdicts: tokio::sync::broadcast::Sender<(rejoin::RunId, DiscardVerdict)>,
     pub logger: Logger,
@@ -55,15 +55,15 @@ impl EffectDispatcher {
             }
             Effect::Massage { target, attempt } => self.prober.try_send(Massage { target, attempt }).is_ok(),
             Effect::WatchPrimary(winner) => {
-                let told = self.prober.try_send(WatchPrimary(winner)).is_ok();
-                told && self.operate(Effect::WatchPrimary(winner))
+                let reported = self.prober.try_send(WatchPrimary(winner)).is_ok();
+                reported && self.operate(Effect::WatchPrimary(winner))
             }
             Effect::Stop => self.daemon.try_send(DaemonOrder::Stop).is_ok(),
-            Effect::StartAnew => self.daemon.try_send(DaemonOrder::StartAnew).is_ok(),
+            Effect::RestartWithNewLog => self.daemon.try_send(DaemonOrder::RestartWithNewLog).is_ok(),
             Effect::ChangeMembers(listed) => self.daemon.try_send(DaemonOrder::ChangeMembers(listed)).is_ok(),
-            Effect::Rejoin(wish) => {
+            Effect::Rejoin(request) => {
                 // This is treated like a lost message: the operator gets no confirmation that the rejoin started.
-                if let Err(why) = self.rejoins.try_send(wish) {
+                if let Err(why) = self.rejoins.try_send(request) {
                     debug!(self.logger, "a rejoin request was dropped"; "why" => %why);
                 }
                 true

@@ -38,7 +38,7 @@ pub fn end_at_once(logger: &Logger, what: &str, why: &dyn Display) -> ! {
     // A single write keeps the line intact while the log's thread also writes. If standard error is closed, the error cannot
     // be reported anywhere.
     let line = format!("pgfo: exiting, to be restarted and recover from the event log: {what}: {why}\n");
-    let _unheard = std::io::stderr().write_all(line.as_bytes());
+    let _ignored = std::io::stderr().write_all(line.as_bytes());
     std::process::exit(EXIT_INTERNAL);
 }
 

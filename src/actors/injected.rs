@@ -34,8 +34,8 @@ impl Doom {
     /// Reads the fault that was requested for this batch.
     pub(super) fn of(batch: &[Record]) -> Self {
         static SEEN: AtomicU32 = AtomicU32::new(0);
-        let Some(wish) = wish("PGFO_DIE") else { return Self(None) };
-        let mut parts = wish.trim().split(':');
+        let Some(request) = requested_fault("PGFO_DIE") else { return Self(None) };
+        let mut parts = request.trim().split(':');
         let step = match parts.next() {
             Some("BEFORE") => Step::Before,
             Some("APPENDED") => Step::Appended,
@@ -50,7 +50,7 @@ impl Doom {
     }
 
     /// Returns whether this batch kills the process at some step.
-    pub(super) const fn is_wished(self) -> bool {
+    pub(super) const fn is_requested(self) -> bool {
         self.0.is_some()
     }
 
@@ -71,10 +71,10 @@ impl Doom {
 }
 
 /// Makes a role panic if that was requested for this record.
-pub(super) fn panic_if_wished(role: Actor, record: &Record) {
+pub(super) fn panic_if_requested(role: Actor, record: &Record) {
     static DONE: Mutex<(String, u32)> = Mutex::new((String::new(), 0));
-    let Some(wish) = wish("PGFO_PANIC") else { return };
-    let mut parts = wish.trim().split(':');
+    let Some(request) = requested_fault("PGFO_PANIC") else { return };
+    let mut parts = request.trim().split(':');
     let (who, word) = (parts.next().unwrap_or(""), parts.next().unwrap_or(""));
     let times: u32 = parts.next().and_then(|n| n.parse().ok()).unwrap_or(1);
     let wanted = role.name().replace(' ', "-") == who && format!("{:?}", record.event).contains(word);
@@ -83,8 +83,8 @@ pub(super) fn panic_if_wished(role: Actor, record: &Record) {
     }
     // A different request restarts the count.
     let mut done = DONE.lock().unwrap_or_else(PoisonError::into_inner);
-    if done.0 != wish {
-        *done = (wish.clone(), 0);
+    if done.0 != request {
+        *done = (request.clone(), 0);
     }
     done.1 += 1;
     if done.1 <= times {
@@ -93,7 +93,7 @@ pub(super) fn panic_if_wished(role: Actor, record: &Record) {
     }
 }
 
-fn wish(variable: &str) -> Option<String> {
+fn requested_fault(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok()?;
     match value.strip_prefix('@') {
         None => Some(value),

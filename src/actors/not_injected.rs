@@ -17,7 +17,7 @@ impl Doom {
         Self
     }
 
-    pub(super) const fn is_wished(self) -> bool {
+    pub(super) const fn is_requested(self) -> bool {
         false
     }
 

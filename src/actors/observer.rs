@@ -26,7 +26,7 @@ impl Observer {
 
     /// Sends an observation and waits until the roles have processed it. Every actor waits for its own observations, which
     /// bounds the queue.
-    pub async fn tell(&self, observation: Observation) {
+    pub async fn report(&self, observation: Observation) {
         let message = Observe { actor: self.actor, observation };
         if self.sequencer.send(message).await.is_err() {
             // The sequencer has stopped, so the watchdog exits the process.

@@ -37,7 +37,7 @@ pub async fn listen_to_peers(
     while let Some(event) = events.recv().await {
         match event {
             PeerEvent::Connected { member, hello } => {
-                observer.tell(Observation::PeerConnected { member, process: identity(&hello) }).await;
+                observer.report(Observation::PeerConnected { member, process: identity(&hello) }).await;
             }
             PeerEvent::Disconnected { member, why } => {
                 if let DisconnectReason::Frame(_) = why {
@@ -46,17 +46,17 @@ pub async fn listen_to_peers(
                 } else {
                     info!(logger, "lost the connection to a peer"; "peer" => name(member), "why" => %why);
                 }
-                observer.tell(Observation::PeerDisconnected { member, refused: false }).await;
+                observer.report(Observation::PeerDisconnected { member, refused: false }).await;
             }
             PeerEvent::Received { member, message } => {
                 let Envelope { sent_by, message } = message;
-                observer.tell(Observation::MessageReceived { from: member, sent_by, message }).await;
+                observer.report(Observation::MessageReceived { from: member, sent_by, message }).await;
             }
             PeerEvent::Refused { remote, reason, suppressed } => {
                 warn!(logger, "a connection was refused"; "remote" => %remote, "why" => %reason,
                     "untold" => suppressed);
                 if let RefusedReason::ByPeer(Refusal::Duplicate { address, .. }) = reason {
-                    observer.tell(Observation::RefusedAsDuplicate { original: address }).await;
+                    observer.report(Observation::RefusedAsDuplicate { original: address }).await;
                 }
             }
         }
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn the_longest_report_of_a_rejoin_fits_into_a_frame() {
-        use crate::events::rejoin::{Loss, News, Outcome, Report, RunId, TABLES_TOLD_MAX, Table};
+        use crate::events::rejoin::{Loss, News, Outcome, RejoinReport, RunId, TABLES_REPORTED_MAX, Table};
         let (long, most) = (|| "ü".repeat(9000), u64::MAX);
         let table = Table { database: long(), name: long(), inserted: most, updated: most, deleted: most };
         let loss = Loss {
@@ -83,7 +83,7 @@ mod tests {
             first_commit: Some(long()),
             last_commit: Some(long()),
             missing: Some(long()),
-            tables: vec![table; TABLES_TOLD_MAX + 5],
+            tables: vec![table; TABLES_REPORTED_MAX + 5],
             ..Loss::default()
         };
         let end = Outcome {
@@ -95,7 +95,7 @@ mod tests {
             why: Some(long()),
             ..Outcome::default()
         };
-        let report = Report::new(RunId(most), News::Result(end));
+        let report = RejoinReport::new(RunId(most), News::Result(end));
         assert!(
             matches!(&report.news, News::Result(Outcome { loss: Some(loss), .. }) if loss.tables_left_out == 5)
         );

@@ -3,9 +3,9 @@
 
 use super::observer::Observer;
 use super::poolers::{Order, Poolers};
-use super::sequencer::{GetLedger, Sequencer};
+use super::sequencer::{GetView, Sequencer};
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{Observation, PoolerDeed, PoolerReport};
+use crate::events::{Observation, PoolerAction, PoolerReport};
 use crate::pooler::{
     Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle,
 };
@@ -18,10 +18,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The interval at which a pooler is checked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while a pooler has a problem or another member is the primary. It is shorter because any delay here also delays
 /// clients.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay before the first retry. It is short because clients may be waiting.
 const TRY_AGAIN: Duration = Duration::from_millis(300);
 /// The longest time between checking that a pooler responds and the order to pause it.
@@ -66,7 +66,7 @@ impl PoolerDrivers {
                 Some(ended) = drivers.join_next() => {
                     // This failure must not cause PostgreSQL to be stopped.
                     error!(self.logger, "a pooler driver failed; restarting all pooler drivers"; "why" => ?ended.err());
-                    sleep(LOOK_INTERVAL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
         }
@@ -84,13 +84,13 @@ struct Driver {
     waiting: Option<Instant>,
     /// The last problem that was reported.
     trouble: Option<Trouble>,
-    next_look: Instant,
+    next_check: Instant,
 }
 
 impl Driver {
     fn new(pooler: Pooler, shared: PoolerDrivers) -> Self {
-        let next_look = Instant::now();
-        Self { pooler, shared, console: None, moved: None, waiting: None, trouble: None, next_look }
+        let next_check = Instant::now();
+        Self { pooler, shared, console: None, moved: None, waiting: None, trouble: None, next_check }
     }
 
     async fn drive(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
@@ -98,13 +98,13 @@ impl Driver {
             tokio::select! {
                 order = orders.recv() => match order {
                     None => return,
-                    Some(Order::Look) => self.next_look = Instant::now(),
+                    Some(Order::CheckPrimary) => self.next_check = Instant::now(),
                     Some(Order::Prepare(done)) => self.prepare(done).await,
                     Some(Order::Pause(until, done)) => self.pause(until, done).await,
                 },
-                () = sleep_until(self.next_look) => {
-                    let pause = self.look().await;
-                    self.next_look = Instant::now() + pause;
+                () = sleep_until(self.next_check) => {
+                    let pause = self.check().await;
+                    self.next_check = Instant::now() + pause;
                 }
             }
         }
@@ -115,29 +115,29 @@ impl Driver {
         // Fetched first, because the view may be out of date by the time it arrives.
         let revoked = self.shared.poolers.revoked();
         // No response means that the sequencer has stopped, and the watchdog exits the process.
-        let until = leads_until(&self.shared.sequencer.send(GetLedger).await.ok()?)?;
+        let until = leads_until(&self.shared.sequencer.send(GetView).await.ok()?)?;
         Some(Mandate { until, revoked })
     }
 
-    async fn look(&mut self) -> Duration {
+    async fn check(&mut self) -> Duration {
         let Some(mandate) = self.mandate().await else {
             (self.console, self.moved, self.waiting, self.trouble) = (None, None, None, None);
             self.shared.seen.send_if_modified(|seen| seen.remove(&self.pooler.address).is_some());
-            return LOOK_AGAIN;
+            return RECHECK_INTERVAL;
         };
         let begun = Instant::now();
         match self.lead(&mandate).await {
             Ok(resumed) => {
-                let deed = match resumed {
-                    Some(resumed) => Some(PoolerDeed::Led { resumed }),
-                    None => self.trouble.is_some().then_some(PoolerDeed::Found),
+                let action = match resumed {
+                    Some(resumed) => Some(PoolerAction::Led { resumed }),
+                    None => self.trouble.is_some().then_some(PoolerAction::Found),
                 };
                 self.trouble = None;
                 self.show();
-                if let Some(deed) = deed {
-                    self.tell(deed, begun).await;
+                if let Some(action) = action {
+                    self.report(action, begun).await;
                 }
-                LOOK_INTERVAL
+                POLL_INTERVAL
             }
             Err(Trouble::NotLeading) => Duration::ZERO,
             Err(trouble) => {
@@ -147,10 +147,10 @@ impl Driver {
                 self.trouble = Some(trouble);
                 self.show();
                 if is_new {
-                    self.tell(PoolerDeed::Lost { why }, begun).await;
+                    self.report(PoolerAction::Lost { why }, begun).await;
                     return TRY_AGAIN;
                 }
-                LOOK_AGAIN
+                RECHECK_INTERVAL
             }
         }
     }
@@ -200,14 +200,14 @@ impl Driver {
                 self.trouble = Some(trouble);
             }
         }
-        self.next_look = Instant::now() + PREPARED_MAX;
+        self.next_check = Instant::now() + PREPARED_MAX;
         // The requester may have stopped waiting.
         let _late = done.send(());
     }
 
     async fn pause(&mut self, until: Instant, done: oneshot::Sender<()>) {
         let begun = Instant::now();
-        self.next_look = begun + LOOK_AGAIN;
+        self.next_check = begun + RECHECK_INTERVAL;
         let mandate = self.mandate().await;
         // A delayed order would take effect when PostgreSQL is already stopping.
         if done.is_closed() || begun >= until {
@@ -220,21 +220,21 @@ impl Driver {
                 Err(self.trouble.clone().unwrap_or_else(|| Trouble::TimedOut("no response".to_owned())))
             }
         };
-        let deed = match paused {
+        let action = match paused {
             Ok(done @ (Paused::All | Paused::ButSome)) => {
-                self.next_look = begun + PAUSED_MAX;
-                PoolerDeed::Paused { all: done == Paused::All }
+                self.next_check = begun + PAUSED_MAX;
+                PoolerAction::Paused { all: done == Paused::All }
             }
             Ok(Paused::ByOthers) => {
-                PoolerDeed::NotPaused { why: "an administrator had already paused it".to_owned() }
+                PoolerAction::NotPaused { why: "an administrator had already paused it".to_owned() }
             }
             Err(trouble) => {
                 self.part_after(&trouble);
-                PoolerDeed::NotPaused { why: trouble.to_string() }
+                PoolerAction::NotPaused { why: trouble.to_string() }
             }
         };
         let _late = done.send(());
-        self.tell(deed, begun).await;
+        self.report(action, begun).await;
     }
 
     fn show(&self) {
@@ -244,10 +244,10 @@ impl Driver {
         });
     }
 
-    async fn tell(&self, deed: PoolerDeed, begun: Instant) {
+    async fn report(&self, action: PoolerAction, begun: Instant) {
         let took = Nanos(u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX));
-        let report = PoolerReport::new(&self.pooler.address, deed, took);
-        self.shared.observer.tell(Observation::PoolerReported(report)).await;
+        let report = PoolerReport::new(&self.pooler.address, action, took);
+        self.shared.observer.report(Observation::PoolerReported(report)).await;
     }
 }
 
@@ -264,9 +264,9 @@ async fn open<'c>(held: &'c mut Option<Console>, pooler: &Pooler) -> Result<&'c 
 fn leads_until(view: &MemberView) -> Option<BootNanos> {
     let leads = view.leadership.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
     // Without leases, an isolated former primary does not learn about its successor.
-    let is_bound = if view.leases() { view.lease_stands() } else { view.hears_quorum() };
-    let stands = leads && is_bound && view.is_writable() && !view.is_unshown();
+    let is_bound = if view.leases() { view.lease_is_valid() } else { view.hears_quorum() };
+    let is_valid = leads && is_bound && view.is_writable() && !view.is_unidentified();
     let until =
         view.leadership.lease.filter(|_| view.leases()).map_or(BootNanos(u64::MAX), |lease| lease.until);
-    stands.then_some(until)
+    is_valid.then_some(until)
 }

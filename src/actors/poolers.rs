@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// An order to a pooler's driver.
 pub(super) enum Order {
     /// The primary may have changed.
-    Look,
+    CheckPrimary,
     /// Reply once it is known whether the pooler responds. A pause follows, and must not wait for a dead pooler.
     Prepare(oneshot::Sender<()>),
     /// Make the pooler's clients wait. Reply once no transaction is left, or at the given time.
@@ -45,15 +45,15 @@ impl Poolers {
     }
 
     /// Makes each driver check immediately which member is the primary, and point its pooler here if it is this member.
-    pub(super) fn look(&self) {
+    pub(super) fn check_primary(&self) {
         self.revoke();
         for driver in self.drivers.borrow().iter() {
             // A driver that has stopped is replaced, and its replacement runs the check.
-            let _gone = driver.send(Order::Look);
+            let _gone = driver.send(Order::CheckPrimary);
         }
     }
 
-    /// Makes clients wait instead of failing while PostgreSQL stops. [`Poolers::look`] ends the pause, here or on the next
+    /// Makes clients wait instead of failing while PostgreSQL stops. [`Poolers::check_primary`] ends the pause, here or on the next
     /// primary.
     pub(super) async fn pause(&self) {
         self.all(Instant::now() + ANSWERS_MAX, Order::Prepare).await;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The interval for searching for a postmaster while none is running.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs for as long as the process does. Reports when each postmaster appears and exits, the systemd unit that runs it if that
 /// differs from `unit`, and the state that it left on disk.
@@ -28,7 +28,7 @@ pub async fn watch_postmaster(
 ) {
     let sealed = || seal::is_sealed(&data_dir).unwrap_or(false);
     let (complaint, unseen) = (Complaint::new(logger.clone()), Complaint::new(logger.clone()));
-    let (mut told_gone, mut told_left) = (false, false);
+    let (mut reported_gone, mut reported_remains) = (false, false);
     let mut watched_any = false;
     loop {
         if let Some((watch, watched)) = find(&data_dir, &complaint) {
@@ -36,11 +36,11 @@ pub async fn watch_postmaster(
             watched_any = true;
             let pid = u32::try_from(watch.pid()).unwrap_or(0);
             held.left.take();
-            observer.tell(Observation::PostmasterSeen { pid, sealed: sealed() }).await;
+            observer.report(Observation::PostmasterSeen { pid, sealed: sealed() }).await;
             match unit_of(watch.pid()) {
                 Ok(found) if found != unit => {
                     unit.clone_from(&found);
-                    observer.tell(Observation::PostmasterUnit { unit: found }).await;
+                    observer.report(Observation::PostmasterUnit { unit: found }).await;
                 }
                 Ok(_) => unseen.clear(),
                 Err(why) => unseen.say("could not determine which systemd unit runs PostgreSQL", &why),
@@ -52,35 +52,35 @@ pub async fn watch_postmaster(
             if let Err(why) = died {
                 complaint.say("could not wait for the postmaster to exit", &why);
             }
-            (told_gone, told_left) = (false, false);
+            (reported_gone, reported_remains) = (false, false);
             held.take(None);
         }
         // A failed check is not evidence.
         let gone = matches!(Postmaster::open(&data_dir), Err(PostmasterError::NotRunning { .. }));
         // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
         // identified first.
-        let known = watched_any || held.answering.is_nobody();
-        if !told_gone && gone && known {
-            observer.tell(Observation::PostmasterGone { sealed: sealed() }).await;
-            told_gone = true;
-        } else if told_gone && gone && !told_left {
-            told_left = tell_left(&data_dir, &observer, &held, &unseen).await;
+        let known = watched_any || held.answering.is_absent();
+        if !reported_gone && gone && known {
+            observer.report(Observation::PostmasterGone { sealed: sealed() }).await;
+            reported_gone = true;
+        } else if reported_gone && gone && !reported_remains {
+            reported_remains = report_remains(&data_dir, &observer, &held, &unseen).await;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Reports the state that PostgreSQL left on disk, once two checks agree: processes that outlive a postmaster may still write
 /// for a moment. Returns whether it has been reported. If there is no data, the operator who creates it also starts PostgreSQL.
-async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint: &Complaint) -> bool {
+async fn report_remains(data_dir: &Path, observer: &Observer, held: &Held, complaint: &Complaint) -> bool {
     let dir = data_dir.to_path_buf();
     // The disk may hang.
-    let looked = tokio::task::spawn_blocking(move || Remains::look(&dir)).await;
-    let found = match looked.map_err(io::Error::other).and_then(|looked| looked) {
+    let checked = tokio::task::spawn_blocking(move || Remains::inspect(&dir)).await;
+    let found = match checked.map_err(io::Error::other).and_then(|checked| checked) {
         Ok(Some(found)) => found,
         Ok(None) => {
             held.left.take();
-            observer.tell(Observation::WalEndRead { end: None }).await;
+            observer.report(Observation::WalEndRead { end: None }).await;
             return true;
         }
         Err(why) => {
@@ -88,7 +88,7 @@ async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint:
             return false;
         }
     };
-    let (in_order, checkpoint) = (found.was_stopped_in_order(), found.checkpoint());
+    let (clean_shutdown, checkpoint) = (found.was_stopped_cleanly(), found.checkpoint());
     let before = held.left.replace(Some(found));
     if before != *held.left.borrow() {
         return false;
@@ -99,7 +99,7 @@ async fn tell_left(data_dir: &Path, observer: &Observer, held: &Held, complaint:
         complaint.say("could not determine where the local WAL ends", &why);
         None
     });
-    observer.tell(Observation::PostgresLeft { in_order, end }).await;
+    observer.report(Observation::PostgresLeft { clean_shutdown, end }).await;
     true
 }
 
@@ -149,22 +149,22 @@ mod tests {
         let said = Arc::new(AtomicUsize::new(0));
         let complaint = Complaint::new(Logger::root(Count(said.clone()), o!()));
         let dir = tempfile::tempdir().unwrap();
-        let look = |times: usize| {
+        let check = |times: usize| {
             for _ in 0..times {
                 assert!(find(dir.path(), &complaint).is_none());
             }
             said.load(Ordering::Relaxed)
         };
         let file = dir.path().join("postmaster.pid");
-        assert_eq!(look(3), 0, "no postmaster is not an error");
+        assert_eq!(check(3), 0, "no postmaster is not an error");
         std::fs::write(&file, "\n").unwrap();
-        assert_eq!(look(5), 1);
+        assert_eq!(check(5), 1);
         std::fs::remove_file(&file).unwrap();
         std::fs::create_dir(&file).unwrap();
-        assert_eq!(look(5), 2, "the problem is a different one");
+        assert_eq!(check(5), 2, "the problem is a different one");
         std::fs::remove_dir(&file).unwrap();
-        assert_eq!(look(5), 2);
+        assert_eq!(check(5), 2);
         std::fs::write(&file, "\n").unwrap();
-        assert_eq!(look(5), 3, "the problem was resolved in between");
+        assert_eq!(check(5), 3, "the problem was resolved in between");
     }
 }

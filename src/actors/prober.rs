@@ -84,7 +84,7 @@ pub struct HeartbeatProber {
     massages: usize,
     due: Instant,
     /// The last sender that was reported.
-    sender_told: Rc<Cell<Option<Sender>>>,
+    reported_sender: Rc<Cell<Option<Sender>>>,
     /// `None` if there is no local PostgreSQL instance.
     receivers: Option<Rc<ReceiverWatch>>,
     service: Option<Rc<ServiceWatch>>,
@@ -114,7 +114,7 @@ impl HeartbeatProber {
             kept: BTreeMap::new(),
             massages: 0,
             due: Instant::now(),
-            sender_told: Rc::default(),
+            reported_sender: Rc::default(),
             receivers,
             identities,
             logger,
@@ -153,7 +153,7 @@ impl HeartbeatProber {
         let complaint = self.complaint(target);
         let me = ctx.address();
         let own = target == self.targets.me;
-        let local = own.then(|| (self.targets.clone(), self.sender_told.clone()));
+        let local = own.then(|| (self.targets.clone(), self.reported_sender.clone()));
         let receivers = self.receivers.clone().filter(|_| own);
         let service = self.service.clone().filter(|_| own);
         let held = prober.clone();
@@ -176,7 +176,7 @@ impl HeartbeatProber {
             // open.
             if let (Some(identities), ProbeOutcome::Answered(answer)) = (&identities, &probe.outcome) {
                 match own {
-                    true => identities.look(&mut prober, answer).await,
+                    true => identities.identify_instance(&mut prober, answer).await,
                     false => identities.heard(target, answer),
                 }
             }
@@ -184,15 +184,15 @@ impl HeartbeatProber {
                 identities.asked();
             }
             drop(prober);
-            if let Some((targets, told)) = local
+            if let Some((targets, reported_value)) = local
                 && let Some(sender @ (.., from)) = Self::sender_of(&targets, &probe.outcome)
-                && told.replace(Some(sender)) != Some(sender)
+                && reported_value.replace(Some(sender)) != Some(sender)
             {
-                observer.tell(Observation::ReceiverSeen { from }).await;
+                observer.report(Observation::ReceiverSeen { from }).await;
             }
             let took = probe.latency;
             let kind = ProbeKind::Heartbeat;
-            observer.tell(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
+            observer.report(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
             if let Some(service) = service {
                 service.seen(&probe, &held);
             }
@@ -256,7 +256,7 @@ impl Handler<Massage> for HeartbeatProber {
             let mut prober = Prober::new(connector, Duration::MAX);
             let probe = prober.probe(true, deadline).await;
             if let (Some(identities), ProbeOutcome::Answered(answer)) = (identities, &probe.outcome) {
-                identities.look(&mut prober, answer).await;
+                identities.identify_instance(&mut prober, answer).await;
             }
             let report = reported(&probe, &asked, &complaint);
             if is_evidence(&report) {
@@ -266,7 +266,7 @@ impl Handler<Massage> for HeartbeatProber {
             let took = Nanos(u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX));
             let stalled = Nanos(u64::try_from(late.as_nanos()).unwrap_or(u64::MAX));
             let kind = ProbeKind::Massage(attempt);
-            observer.tell(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
+            observer.report(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
         };
         ctx.spawn(probing.into_actor(self).map(|(), this, _| this.massages -= 1));
     }

@@ -6,13 +6,15 @@ mod passing;
 
 pub use others::LOWER_SETTING;
 
-use super::controller::config::OperatorConfig;
+use super::controller::config::ControllerConfig;
 use super::observer::Observer;
 use super::prober::ProbeTargets;
-use super::sequencer::{GetLedger, Sequencer};
+use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
-use crate::events::{Foreseen, Foresight, MemberId, Observation, PostgresState, ProbeReport, Verdict};
-use crate::postgres::{self, Connector, Look, Looker, Needs, Quorum, Refused};
+use crate::events::{
+    MemberId, Observation, PostgresState, ProbeReport, Readiness, ReadinessFinding, Verdict,
+};
+use crate::postgres::{self, Connector, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused};
 use actix::Addr;
 use others::Others;
 use passing::Passing;
@@ -33,43 +35,43 @@ const FIRST: Duration = Duration::from_secs(1);
 /// The minimum interval between rounds that clients request.
 const ASKED: Duration = Duration::from_secs(2);
 /// The timeout for checking the local PostgreSQL instance.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which instances to check, and how.
 #[derive(Clone)]
-pub struct ForesightConfig {
+pub struct ReadinessConfig {
     pub names: Vec<String>,
     /// How to connect to each member's PostgreSQL instance.
     pub targets: ProbeTargets,
     /// How the local PostgreSQL is operated; `None` on a witness.
-    pub operator: Option<OperatorConfig>,
+    pub operator: Option<ControllerConfig>,
 }
 
 /// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
 /// changes. The findings about the daemon's `own` components are reported together with the results, also during a failover.
-pub async fn look_ahead(
-    mut config: watch::Receiver<ForesightConfig>,
-    mut own: watch::Receiver<Vec<Foreseen>>,
+pub async fn run_readiness_checks(
+    mut config: watch::Receiver<ReadinessConfig>,
+    mut own: watch::Receiver<Vec<ReadinessFinding>>,
     asked: Arc<Notify>,
     sequencer: Addr<Sequencer>,
     observer: Observer,
 ) {
-    let mut told: Option<Foresight> = None;
-    let mut seen = Foresight::default();
+    let mut reported: Option<Readiness> = None;
+    let mut seen = Readiness::default();
     let mut everything = true;
     loop {
         let mut ahead = Ahead::new(config.borrow_and_update().clone());
         loop {
             // The sequencer has stopped, so the watchdog exits the process.
-            let Ok(view) = sequencer.send(GetLedger).await else { return };
+            let Ok(view) = sequencer.send(GetView).await else { return };
             if is_calm(&view) {
                 seen = ahead.round(&view, everything).await;
             }
             let found = own.borrow_and_update().iter().chain(&seen.found).cloned().collect();
-            let foresight = Foresight::new(seen.loaded, &seen.streams_as, found);
-            if told.as_ref() != Some(&foresight) {
-                told = Some(foresight.clone());
-                observer.tell(Observation::Foreseen(Arc::new(foresight))).await;
+            let readiness = Readiness::new(seen.loaded, &seen.streams_as, found);
+            if reported.as_ref() != Some(&readiness) {
+                reported = Some(readiness.clone());
+                observer.report(Observation::ReadinessChecked(Arc::new(readiness))).await;
             }
             everything = false;
             let pause = ahead.pause();
@@ -103,27 +105,27 @@ pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState>
 }
 
 /// Creates a finding of the given check.
-fn foreseen(check: &str, hint: bool, what: String, remedy: impl Into<String>) -> Foreseen {
-    Foreseen { hint, check: check.to_owned(), what, remedy: remedy.into() }
+fn new_finding(check: &str, hint: bool, what: String, remedy: impl Into<String>) -> ReadinessFinding {
+    ReadinessFinding { hint, check: check.to_owned(), what, remedy: remedy.into() }
 }
 
 /// The state of the readiness checks under one configuration.
 struct Ahead {
-    config: ForesightConfig,
-    local: Option<Looker>,
+    config: ReadinessConfig,
+    local: Option<ReadinessChecker>,
     /// The last result from the local PostgreSQL instance, and the time of that full check.
-    own: Option<(Look, Instant)>,
+    own: Option<(InstanceReadiness, Instant)>,
     /// When the local PostgreSQL instance refused pgfo's login, and whether it was still answering the prober over an older
     /// session at that time.
     refused: Option<(Instant, bool)>,
-    found: Vec<Foreseen>,
+    found: Vec<ReadinessFinding>,
     passing: Passing,
     others: Others,
 }
 
 impl Ahead {
-    fn new(config: ForesightConfig) -> Self {
-        let local = config.operator.as_ref().map(|o| Looker::new(o.local.clone()));
+    fn new(config: ReadinessConfig) -> Self {
+        let local = config.operator.as_ref().map(|o| ReadinessChecker::new(o.local.clone()));
         let others = Others::new(&config);
         Self {
             config,
@@ -145,16 +147,16 @@ impl Ahead {
         }
     }
 
-    async fn round(&mut self, view: &MemberView, everything: bool) -> Foresight {
-        self.look_here(view, everything).await;
+    async fn round(&mut self, view: &MemberView, everything: bool) -> Readiness {
+        self.check_local(view, everything).await;
         // An instance that belongs to another cluster is no basis for checking the other members.
-        let own = self.own.as_ref().map(|(look, _)| look).filter(|_| view.instance.stranger.is_none());
+        let own = self.own.as_ref().map(|(check, _)| check).filter(|_| view.instance.unidentified.is_none());
         let elsewhere = self.others.round(view, own).await;
-        let commits = own.and_then(|look| self.commits(view, look));
+        let commits = own.and_then(|check| self.commits(view, check));
         let found = self.found.iter().cloned().chain(elsewhere).chain(commits).collect();
         let name =
-            own.map_or("", |look| if look.streams_as.is_empty() { self.me() } else { &look.streams_as });
-        Foresight::new(own.map_or(0, |look| look.loaded), name, found)
+            own.map_or("", |check| if check.streams_as.is_empty() { self.me() } else { &check.streams_as });
+        Readiness::new(own.map_or(0, |check| check.loaded), name, found)
     }
 
     fn me(&self) -> &str {
@@ -164,9 +166,9 @@ impl Ahead {
 
     /// Checks whether commits would complete if this member were the primary. The check runs only when all other members have
     /// reported the names under which they stream.
-    fn commits(&self, view: &MemberView, own: &Look) -> Option<Foreseen> {
+    fn commits(&self, view: &MemberView, own: &InstanceReadiness) -> Option<ReadinessFinding> {
         let others = view.settings.others().filter(|m| !view.settings.is_witness(*m));
-        let name = |m| view.foreseen_by(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
+        let name = |m| view.readiness_of(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
         let names: Vec<&str> = others.map(name).collect::<Option<_>>()?;
         let Quorum { needed, listed } = postgres::quorum(&own.synchronous_standby_names, &names)?;
         let setting = &own.synchronous_standby_names;
@@ -190,17 +192,17 @@ impl Ahead {
         );
         let remedy = "list these names in synchronous_standby_names and require fewer standbys than there are; or give the \
              standbys the listed names, with application_name in primary_conninfo or with cluster_name";
-        Some(foreseen("synchronous", hint, what, remedy))
+        Some(new_finding("synchronous", hint, what, remedy))
     }
 
-    async fn look_here(&mut self, view: &MemberView, everything: bool) {
+    async fn check_local(&mut self, view: &MemberView, everything: bool) {
         let (Some(local), Some(operator)) = (&mut self.local, &self.config.operator) else { return };
         if view.local.runs == Some(false) {
             local.close();
             (self.own, self.found) = (None, no_room(&operator.data_dir).await.into_iter().collect());
             return;
         }
-        let until = || Instant::now() + LOOK_TIMEOUT;
+        let until = || Instant::now() + QUERY_TIMEOUT;
         // The heartbeat prober shows when logins succeed again. More refused logins would only fill PostgreSQL's log.
         let answers = matches!(view.local.report, Some(ProbeReport::Answered(_)));
         if let Some((at, answered)) = self.refused
@@ -225,19 +227,19 @@ impl Ahead {
         {
             return;
         }
-        match local.look(needs(view), until()).await {
-            Ok(look) => {
-                let mut found = look.found.clone();
-                found.extend(self.passing.lasting(look.passing.clone(), Instant::now()));
+        match local.check_readiness(needs(view), until()).await {
+            Ok(check) => {
+                let mut found = check.found.clone();
+                found.extend(self.passing.lasting(check.passing.clone(), Instant::now()));
                 let unarchived = || postgres::unarchived(&operator.data_dir);
                 // A timeline history that was never announced is never used for recovery.
-                found.extend((look.archives_no_more && !view.diverged()).then(unarchived).flatten());
+                found.extend((check.archives_no_more && !view.diverged()).then(unarchived).flatten());
                 found.extend(postgres::ArchiveGap::finding(&operator.data_dir));
                 found.extend(no_room(&operator.data_dir).await);
                 found.extend(postgres::fixed_settings(&operator.data_dir));
-                found.extend(certificates(&self.config.targets, &operator.data_dir, &look.certificate));
+                found.extend(certificates(&self.config.targets, &operator.data_dir, &check.certificate));
                 self.found = found;
-                self.own = Some((look, Instant::now()));
+                self.own = Some((check, Instant::now()));
             }
             Err(error) => {
                 self.own = None;
@@ -246,21 +248,21 @@ impl Ahead {
                     Refused::ForGood { words, remedy } => {
                         self.refused = Some((Instant::now(), answers));
                         let what = format!("pgfo cannot log in to PostgreSQL: {words}");
-                        vec![foreseen("login", false, what, remedy)]
+                        vec![new_finding("login", false, what, remedy)]
                     }
                     Refused::NotReached(words) if view.local.runs == Some(true) => {
                         let what = format!(
                             "PostgreSQL is running, but cannot be reached with \"{conninfo}\": {words}"
                         );
                         let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
-                        self.passing.lasting(vec![foreseen("login", false, what, remedy)], Instant::now())
+                        self.passing.lasting(vec![new_finding("login", false, what, remedy)], Instant::now())
                     }
                     Refused::NotReached(_) => Vec::new(),
                     Refused::NotReady(words) => {
                         let what = format!("could not run the readiness checks on PostgreSQL: {words}");
                         let remedy =
                             "failover readiness is unknown until PostgreSQL accepts connections from pgfo";
-                        self.passing.lasting(vec![foreseen("unseen", true, what, remedy)], Instant::now())
+                        self.passing.lasting(vec![new_finding("unseen", true, what, remedy)], Instant::now())
                     }
                 };
             }
@@ -269,7 +271,7 @@ impl Ahead {
 }
 
 /// Checks the certificates of the local PostgreSQL instance and of this member's connections.
-fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Foreseen> {
+fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<ReadinessFinding> {
     let conninfos = || targets.connectors.values().map(Connector::conninfo);
     let verified = conninfos().any(|c| c.get("sslmode").is_some_and(|mode| mode.starts_with("verify-")));
     let server = Some(server).filter(|file| !file.is_empty()).map(|file| data_dir.join(file));
@@ -281,10 +283,10 @@ fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Fo
 }
 
 /// Checks the free disk space. A hung disk yields no finding, and must not block the other checks.
-async fn no_room(data_dir: &Path) -> Option<Foreseen> {
+async fn no_room(data_dir: &Path) -> Option<ReadinessFinding> {
     let dir = data_dir.to_path_buf();
-    let look = tokio::task::spawn_blocking(move || postgres::no_room(&dir));
-    tokio::time::timeout(LOOK_TIMEOUT, look).await.ok()?.ok()?
+    let check = tokio::task::spawn_blocking(move || postgres::no_room(&dir));
+    tokio::time::timeout(QUERY_TIMEOUT, check).await.ok()?.ok()?
 }
 
 fn needs(view: &MemberView) -> Needs {

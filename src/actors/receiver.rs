@@ -82,7 +82,7 @@ impl ReceiverWatch {
             Ok(lost) => {
                 self.complaint.clear();
                 if lost {
-                    self.observer.tell(Observation::ReceiverEnded).await;
+                    self.observer.report(Observation::ReceiverEnded).await;
                 }
             }
             Err(why) => self.complaint.say("could not watch the WAL receiver", &why),

@@ -132,7 +132,7 @@ impl Handler<Ping> for RoleShell {
 }
 
 #[cfg(feature = "fault-injection")]
-use super::injected::panic_if_wished as inject_fault;
+use super::injected::panic_if_requested as inject_fault;
 
 #[cfg(not(feature = "fault-injection"))]
 const fn inject_fault(_: ActorName, _: &Record) {}

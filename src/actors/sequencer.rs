@@ -26,12 +26,12 @@ use tokio::sync::{mpsc, watch};
 const WAITING_MAX: usize = crate::log::QUEUE_BATCHES_MAX;
 
 /// Writes records to the text log.
-pub type Teller = Box<dyn FnMut(&Record, &Settings)>;
+pub type RecordLogger = Box<dyn FnMut(&Record, &Settings)>;
 
 /// Requests this member's current view.
 #[derive(Message)]
 #[rtype(result = "MemberView")]
-pub struct GetLedger;
+pub struct GetView;
 
 /// Requests the event log, for reading.
 #[derive(Message)]
@@ -50,7 +50,7 @@ pub struct SequencerConfig {
     pub clock: ClockHandle,
     pub logger: Logger,
     /// Writes each record to the text log.
-    pub teller: Teller,
+    pub record_logger: RecordLogger,
 }
 
 /// The actor that orders all records.
@@ -96,7 +96,7 @@ impl Sequencer {
             self.assert_allowed(record);
             self.with.view.evolve(record);
             let settings = &self.with.view.settings;
-            (self.with.teller)(record, settings);
+            (self.with.record_logger)(record, settings);
             let nonce = self.with.view.process.nonce;
             let how = urgency(&record.event);
             let overtakes = how == Urgency::Overtakes && !self.held_back(record);
@@ -272,10 +272,10 @@ async fn rebuild(
     }
 }
 
-impl Handler<GetLedger> for Sequencer {
-    type Result = MessageResult<GetLedger>;
+impl Handler<GetView> for Sequencer {
+    type Result = MessageResult<GetView>;
 
-    fn handle(&mut self, _: GetLedger, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: GetView, _: &mut Context<Self>) -> Self::Result {
         let mut view = self.with.view.clone();
         view.now = os::boot_now();
         MessageResult(view)

@@ -31,9 +31,9 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 const STALL_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long the storage has already been hanging when a heartbeat detects it.
 const HANG_NOTICED_AFTER: Nanos = Nanos::from_millis(2_000);
-/// The interval for checking whether a shutdown has finished. `LOOKS` is the number of checks in one round.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-const LOOKS: usize = 8;
+/// The interval for checking whether a shutdown has finished. `CHECKS_PER_ROUND` is the number of checks in one round.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CHECKS_PER_ROUND: usize = 8;
 /// WAL senders that do less work than this, in bytes and clock ticks, are only keeping a connection open and send nothing.
 const SENT_LEAST: u64 = 256 * 1024;
 /// How long an instance that has shut down may keep WAL senders that send nothing. Without this limit, a lost standby would
@@ -63,11 +63,11 @@ pub(super) struct ServiceWatch {
     observer: Observer,
     complaint: Complaint,
     /// Whether a check is in progress. One hanging commit is enough.
-    looks: Cell<bool>,
+    is_checking: Cell<bool>,
     standby: Cell<bool>,
     next: Cell<Option<Instant>>,
     proven: Cell<Proven>,
-    told: Cell<Option<Service>>,
+    last_reported: Cell<Option<Service>>,
     /// When the current failure was first reported.
     failing_since: Cell<Option<Instant>>,
     /// Since when PostgreSQL is known to have shut down or to send no more WAL, and how much work its WAL senders had done at
@@ -94,11 +94,11 @@ impl ServiceWatch {
             connector,
             observer,
             complaint: Complaint::new(logger),
-            looks: Cell::default(),
+            is_checking: Cell::default(),
             standby: Cell::default(),
             next: Cell::default(),
             proven: Cell::default(),
-            told: Cell::default(),
+            last_reported: Cell::default(),
             failing_since: Cell::default(),
             shut_down: Cell::default(),
             recovery: Cell::default(),
@@ -115,7 +115,7 @@ impl ServiceWatch {
             ProbeOutcome::Answered(answer) => {
                 self.standby.set(answer.in_recovery);
                 self.shut_down.set(None);
-                probe.latency > SLOW || self.told.get().is_some_and(|s| s != Service::Given)
+                probe.latency > SLOW || self.last_reported.get().is_some_and(|s| s != Service::Given)
             }
             ProbeOutcome::TooManyClients
             | ProbeOutcome::StartingUp
@@ -128,7 +128,7 @@ impl ServiceWatch {
         };
         let is_due = |at: &Cell<Option<Instant>>| at.get().is_none_or(|at| Instant::now() >= at);
         let (due, stall_due) = (is_due(&self.next), is_due(&self.stall_due));
-        if self.standby.get() || !(odd || due || stall_due) || self.looks.replace(true) {
+        if self.standby.get() || !(odd || due || stall_due) || self.is_checking.replace(true) {
             return;
         }
         if odd || due {
@@ -138,9 +138,9 @@ impl ServiceWatch {
         let (this, kept) = (self.clone(), kept.clone());
         actix::spawn(async move {
             if odd || due && this.is_written_to(&kept).await || this.is_wal_stalled(&kept).await {
-                this.look(&kept).await;
+                this.check(&kept).await;
             }
-            this.looks.set(false);
+            this.is_checking.set(false);
         });
     }
 
@@ -153,7 +153,7 @@ impl ServiceWatch {
         };
         if is_primary && self.storage.poll(&self.limits.data_dir).is_some() {
             let this = self.clone();
-            actix::spawn(async move { this.tell(Service::NoCommit).await });
+            actix::spawn(async move { this.report(Service::NoCommit).await });
         }
     }
 
@@ -167,15 +167,15 @@ impl ServiceWatch {
         kept.lock().await.has_written_since(self.proven.get(), Instant::now() + SESSION_MAX).await
     }
 
-    async fn look(&self, kept: &Mutex<Prober>) {
+    async fn check(&self, kept: &Mutex<Prober>) {
         let seen = match self.connector.open(None, Instant::now() + SESSION_MAX).await {
             Ok(link) => self.committed(link.commit()).await,
             // Clients hold all other connections, so PostgreSQL is serving the clients that it has.
             Err(e) if e.outcome == ProbeOutcome::TooManyClients => {
                 let kept = kept.lock().await;
                 let commit = async {
-                    let nobody = || LinkError::unasked("no connection is available for the check");
-                    kept.commit_kept().await.unwrap_or_else(|| Err(nobody()))
+                    let no_connection = || LinkError::unasked("no connection is available for the check");
+                    kept.commit_kept().await.unwrap_or_else(|| Err(no_connection()))
                 };
                 self.committed(commit).await
             }
@@ -184,7 +184,7 @@ impl ServiceWatch {
             Err(e) => self.failure(&e).await,
         };
         if let Some(service) = seen {
-            self.tell(service).await;
+            self.report(service).await;
         }
     }
 
@@ -193,13 +193,13 @@ impl ServiceWatch {
         let mut commit = std::pin::pin!(commit);
         let begun = Instant::now();
         let bound = Duration::from_nanos(self.limits.not_serving_max.0);
-        let recovered = self.told.get() == Some(Service::Refused(SignOfLife::StartingUp));
+        let recovered = self.last_reported.get() == Some(Service::Refused(SignOfLife::StartingUp));
         let done = loop {
             match timeout(COMMIT_PATIENCE, &mut commit).await {
                 Ok(done) => break done,
                 // After a recovery, all clients reconnect at once. The recovery time is not counted against this commit.
                 Err(_) if recovered && begun.elapsed() < bound => {}
-                Err(_) => self.tell(Service::NoCommit).await,
+                Err(_) => self.report(Service::NoCommit).await,
             }
         };
         match done {
@@ -231,8 +231,8 @@ impl ServiceWatch {
     /// PostgreSQL terminates its sessions, writes a checkpoint, sends the remaining WAL to the standbys, archives, and exits.
     /// Once the checkpoint is written, no remaining process can write. PostgreSQL is then given the time that it usually needs.
     async fn stopping(&self) -> Service {
-        for _ in 0..LOOKS {
-            match Stopping::look(&self.limits.data_dir).await {
+        for _ in 0..CHECKS_PER_ROUND {
+            match Stopping::inspect(&self.limits.data_dir).await {
                 Ok(Stopping::Writes(_)) => self.shut_down.set(None),
                 Ok(seen) => {
                     let now = Instant::now();
@@ -247,12 +247,12 @@ impl ServiceWatch {
                     self.complaint.say("could not determine the progress of PostgreSQL's shutdown", &why)
                 }
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Service::Refused(SignOfLife::ShuttingDown)
     }
 
-    async fn tell(&self, service: Service) {
+    async fn report(&self, service: Service) {
         let hung_for = self.storage.hung_for();
         let is_hung = hung_for.is_some();
         // A commit does not refute a storage probe that has been hanging since before the report. If the hanging probe began
@@ -264,7 +264,7 @@ impl ServiceWatch {
             return;
         }
         self.failing_since.set((service != Service::Given).then(|| since.unwrap_or_else(Instant::now)));
-        let before = self.told.replace(Some(service));
+        let before = self.last_reported.replace(Some(service));
         // A watch that has just started always reports, because the previous watch's report may still be in effect.
         if service == Service::Given && before == Some(Service::Given) {
             return;
@@ -280,7 +280,7 @@ impl ServiceWatch {
             }
             Service::Refused(_) | Service::NoCommit => self.limits.not_serving_max,
         };
-        self.observer.tell(Observation::ServiceSeen { service, allowed }).await;
+        self.observer.report(Observation::ServiceSeen { service, allowed }).await;
     }
 
     /// Whether recovery has made progress recently. A recovery that cannot be checked is not considered stalled.

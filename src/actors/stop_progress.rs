@@ -20,16 +20,16 @@ pub(super) enum Stopping {
 }
 
 impl Stopping {
-    pub(super) async fn look(data_dir: &Path) -> Result<Self, String> {
+    pub(super) async fn inspect(data_dir: &Path) -> Result<Self, String> {
         let dir = data_dir.to_owned();
-        let looked = tokio::task::spawn_blocking(move || {
+        let checked = tokio::task::spawn_blocking(move || {
             if !ControlFile::read(&dir).map_err(|e| e.to_string())?.is_shut_down() {
                 return recovery_work(&dir).map(Self::Writes).map_err(|e| e.to_string());
             }
             let sent = sending_work(&dir).map_err(|e| e.to_string())?;
             Ok(sent.map_or(Self::Archives, Self::Sends))
         });
-        looked.await.map_err(|e| e.to_string())?
+        checked.await.map_err(|e| e.to_string())?
     }
 }
 
@@ -50,7 +50,7 @@ impl Pace {
     /// Returns for how long the shutdown has made no progress. A lagging standby is given as much time as it needs while it
     /// still receives WAL.
     pub(super) fn idle(&mut self, seen: Stopping, now: Instant) -> Duration {
-        let gets_on = match (self.seen, seen) {
+        let makes_progress = match (self.seen, seen) {
             (None, _) => {
                 self.seen = Some(seen);
                 false
@@ -63,7 +63,7 @@ impl Pace {
             }
             (before, seen) => before != Some(seen),
         };
-        if gets_on {
+        if makes_progress {
             (self.since, self.seen) = (now, Some(seen));
         }
         now - self.since
@@ -75,11 +75,11 @@ mod tests {
     use super::*;
 
     /// Returns the idle time after each check, with one check per second.
-    fn idle(looks: &[Stopping]) -> Vec<u64> {
+    fn idle(samples: &[Stopping]) -> Vec<u64> {
         let begun = Instant::now();
         let mut pace = Pace::begin(begun, 64 * 1024);
         let at = |second: usize| begun + Duration::from_secs(second as u64);
-        looks.iter().enumerate().map(|(n, seen)| pace.idle(*seen, at(n)).as_secs()).collect()
+        samples.iter().enumerate().map(|(n, seen)| pace.idle(*seen, at(n)).as_secs()).collect()
     }
 
     #[test]
@@ -95,8 +95,8 @@ mod tests {
     fn each_step_has_its_own_time() {
         let writes = Stopping::Writes(900 << 20);
         let sends = Stopping::Sends(1 << 20);
-        let looks =
+        let samples =
             [writes, writes, sends, sends, Stopping::Archives, Stopping::Archives, Stopping::Archives];
-        assert_eq!(idle(&looks), [0, 1, 0, 1, 0, 1, 2]);
+        assert_eq!(idle(&samples), [0, 1, 0, 1, 0, 1, 2]);
     }
 }

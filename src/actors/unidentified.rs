@@ -18,7 +18,7 @@ struct State {
     another: bool,
     /// Whether this process has probed the local connection yet.
     asked: bool,
-    stranger: Option<Stranger>,
+    unidentified: Option<UnidentifiedInstance>,
     winner: Option<Announcement>,
     mine: bool,
     /// The start time of the announced primary's postmaster, as seen over that member's connection string.
@@ -26,7 +26,7 @@ struct State {
 }
 
 /// A postmaster that runs in another directory.
-struct Stranger {
+struct UnidentifiedInstance {
     postmaster: Watched,
     started: i64,
     system_id: SystemId,
@@ -43,7 +43,7 @@ impl Answering {
     }
 
     /// Whether PostgreSQL has been probed, and no instance other than the one in the data directory answers.
-    pub(super) fn is_nobody(&self) -> bool {
+    pub(super) fn is_absent(&self) -> bool {
         let state = self.0.borrow();
         state.asked && !state.another
     }
@@ -55,14 +55,15 @@ impl Answering {
     pub(super) fn own(&self) {
         let mut state = self.0.borrow_mut();
         (state.shown, state.another) = (true, false);
-        state.stranger = None;
+        state.unidentified = None;
     }
 
     /// Records an unidentified instance. `postmaster` is `None` if it cannot or must not be stopped.
     pub(super) fn another(&self, postmaster: Option<Watched>, started: i64, system_id: SystemId) {
         let mut state = self.0.borrow_mut();
         (state.shown, state.another) = (false, true);
-        state.stranger = postmaster.map(|postmaster| Stranger { postmaster, started, system_id });
+        state.unidentified =
+            postmaster.map(|postmaster| UnidentifiedInstance { postmaster, started, system_id });
     }
 
     /// Records the newest winner, and whether it is this member.
@@ -93,7 +94,7 @@ impl Answering {
 
     /// Returns the unidentified instance that a fence has to stop, if it is running.
     pub(super) fn lives(&self) -> Option<Postmaster> {
-        self.0.borrow().fenceable().map(|stranger| stranger.postmaster)
+        self.0.borrow().fenceable().map(|unidentified| unidentified.postmaster)
     }
 }
 
@@ -101,11 +102,11 @@ impl State {
     /// Returns the instance if it belongs to this cluster, is running, and is known not to be another member's announced
     /// primary.
     fn fenceable(&self) -> Option<&Watched> {
-        let (stranger, winner) = (self.stranger.as_ref()?, self.winner?);
-        let another = |(member, started)| member == winner.primary && started != stranger.started;
+        let (unidentified, winner) = (self.unidentified.as_ref()?, self.winner?);
+        let another = |(member, started)| member == winner.primary && started != unidentified.started;
         let nobodys = self.mine || self.primary_started.is_some_and(another);
-        let ours = winner.system_id == stranger.system_id && nobodys;
-        Some(&stranger.postmaster).filter(|postmaster| ours && !postmaster.has_ended())
+        let ours = winner.system_id == unidentified.system_id && nobodys;
+        Some(&unidentified.postmaster).filter(|postmaster| ours && !postmaster.has_ended())
     }
 }
 

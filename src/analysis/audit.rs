@@ -8,7 +8,7 @@ use crate::events::{
 };
 use crate::log::{Checkpoint, Damage};
 use crate::retention::open_state;
-use crate::story::{Folded, Line, StoryMemory, describe, tell};
+use crate::story::{Folded, Line, StoryMemory, describe, describe_record};
 use pgfo_replay::{Auditor, BootNanos, Divergence, Ensemble, Seq, WallNanos};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -203,7 +203,7 @@ struct Auditing<F> {
 
 impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
     fn new(options: AuditOptions, machines: F) -> Self {
-        let memory = if options.all { StoryMemory::telling_all() } else { StoryMemory::new() };
+        let memory = if options.all { StoryMemory::keeping_all() } else { StoryMemory::new() };
         Self {
             options,
             machines,
@@ -295,7 +295,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
             }
         }
         self.check(&batch, whole);
-        self.tell(&batch);
+        self.note_batch(&batch);
         if self.options.receipts {
             self.keep_receipts(&batch);
         }
@@ -373,10 +373,10 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         Deviation { seq, cause, recorded, derived, revision: self.revision }
     }
 
-    fn tell(&mut self, batch: &[Record]) {
+    fn note_batch(&mut self, batch: &[Record]) {
         let (true, Some(settings)) = (self.options.story, &self.audit.settings) else { return };
         for record in batch {
-            if let Some(line) = tell(record, settings, &mut self.memory) {
+            if let Some(line) = describe_record(record, settings, &mut self.memory) {
                 let folded = self.memory.take_folded();
                 add(&mut self.audit.folded, folded);
                 let Record { seq, wall, boot, cause, .. } = *record;

@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 /// A reference to a text line of one of the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct TimelineEntry {
     pub log: usize,
     /// The index into that log's `story`.
     pub line: usize,
@@ -18,7 +18,7 @@ pub struct Place {
 /// All text lines, in an order that is consistent with causality.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
-    pub places: Vec<Place>,
+    pub places: Vec<TimelineEntry>,
     /// The number of received messages that fit no order. They show that the logs do not belong together.
     pub contradictions: u64,
     /// The received messages whose sending record is in no log.
@@ -111,11 +111,11 @@ impl Merging<'_> {
         let receipt = self.receipt(log)?;
         match self.senders.find(log, &receipt) {
             Sent::Here(sender) if receipt.sent_by >= self.next_seq(sender) => Some((sender, receipt.sent_by)),
-            Sent::Here(_) | Sent::Lost(_) | Sent::Stranger(_) | Sent::Away => None,
+            Sent::Here(_) | Sent::Lost(_) | Sent::UnknownSender(_) | Sent::Away => None,
         }
     }
 
-    fn is_told_by_sender(&self, log: usize, receipt: &Receipt) -> bool {
+    fn is_logged_by_sender(&self, log: usize, receipt: &Receipt) -> bool {
         matches!(self.senders.find(log, receipt), Sent::Here(_))
     }
 
@@ -124,13 +124,13 @@ impl Merging<'_> {
         let seq = self.next_seq(log);
         let story = &self.audits[log].story;
         let heard = self.receipt(log);
-        let twice = heard.is_some_and(|receipt| !self.keep_echoes && self.is_told_by_sender(log, &receipt));
+        let twice = heard.is_some_and(|receipt| !self.keep_echoes && self.is_logged_by_sender(log, &receipt));
         let cursor = &mut self.cursors[log];
         cursor.receipt += usize::from(heard.is_some());
         cursor.record += 1;
         if story.get(cursor.line).is_some_and(|line| line.seq == seq) {
             if !twice {
-                self.timeline.places.push(Place { log, line: cursor.line });
+                self.timeline.places.push(TimelineEntry { log, line: cursor.line });
             }
             cursor.line += 1;
         }

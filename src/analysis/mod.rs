@@ -17,7 +17,7 @@ pub use audit::{
     Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, StoryLine, Verdict, audit_from,
     audit_reader, audit_with,
 };
-pub use merge::{Place, Timeline, merge};
+pub use merge::{Timeline, TimelineEntry, merge};
 pub use moment::time;
 pub use moment::{Bound, Moment, span};
 pub use parts::{Part, part, parted};

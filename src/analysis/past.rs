@@ -78,16 +78,16 @@ pub fn same_past(logs: &[&Log]) -> Result<(), Mixed> {
     let audits: Vec<&Audit> = logs.iter().map(|log| &log.audit).collect();
     let senders = Senders::of(&audits);
     for (at, log) in logs.iter().enumerate() {
-        let (mut known, mut strangers) = (0_u64, 0_u64);
+        let (mut known, mut unknown_senders) = (0_u64, 0_u64);
         for receipt in &log.audit.receipts {
             match senders.find(at, receipt) {
                 Sent::Here(_) | Sent::Lost(_) => known += 1,
-                Sent::Stranger(_) => strangers += 1,
+                Sent::UnknownSender(_) => unknown_senders += 1,
                 Sent::Away => {}
             }
         }
-        if known == 0 && strangers > 0 {
-            return Err(Mixed::OtherPast { path: log.path.clone(), messages: strangers });
+        if known == 0 && unknown_senders > 0 {
+            return Err(Mixed::OtherPast { path: log.path.clone(), messages: unknown_senders });
         }
     }
     share_messages(logs, &heard)
@@ -99,10 +99,10 @@ type Heard<'a> = (&'a str, Incarnation);
 /// Returns an error that names two logs which exchanged no message, directly or through other logs.
 fn share_messages(logs: &[&Log], heard: &[BTreeSet<Heard<'_>>]) -> Result<(), Mixed> {
     let own = |at: usize| own(logs[at]);
-    let tells_of = |one: usize, other: usize| own(other).any(|log| heard[one].contains(&log));
+    let mentions = |one: usize, other: usize| own(other).any(|log| heard[one].contains(&log));
     let is_same = |one: usize, other: usize| own(one).any(|log| own(other).any(|o| o == log));
     let belongs =
-        |one: usize, other: usize| is_same(one, other) || tells_of(one, other) || tells_of(other, one);
+        |one: usize, other: usize| is_same(one, other) || mentions(one, other) || mentions(other, one);
     let mut group: Vec<usize> = (0..logs.len()).collect();
     for other in 0..logs.len() {
         for one in (0..other).filter(|one| belongs(*one, other)) {

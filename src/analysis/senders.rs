@@ -13,7 +13,7 @@ pub enum Sent {
     /// This log lost the record, because its process crashed before the record was flushed.
     Lost(usize),
     /// The sending process does not appear in this log of the sender.
-    Stranger(usize),
+    UnknownSender(usize),
     /// The record is in no available log, or lies before or after the records of an available log.
     Away,
 }
@@ -52,10 +52,13 @@ impl<'a> Senders<'a> {
             return Sent::Lost(*log);
         }
         // A log that lacks its oldest records may also lack the start of that process.
-        let is_whole = |other: &usize| self.audits[*other].first.is_some_and(|(first, _)| first == Seq(1));
+        let has_rejoined =
+            |other: &usize| self.audits[*other].first.is_some_and(|(first, _)| first == Seq(1));
         match candidates.first() {
-            Some(log) if !candidates.iter().any(|other| knows(&other)) && candidates.iter().all(is_whole) => {
-                Sent::Stranger(*log)
+            Some(log)
+                if !candidates.iter().any(|other| knows(&other)) && candidates.iter().all(has_rejoined) =>
+            {
+                Sent::UnknownSender(*log)
             }
             _ => Sent::Away,
         }
@@ -112,7 +115,7 @@ pub fn missing(audits: &[&Audit]) -> Missing {
         for receipt in &audit.receipts {
             match senders.find(log, receipt) {
                 Sent::Lost(_) => missing.lost += 1,
-                Sent::Stranger(_) => missing.of_strangers += 1,
+                Sent::UnknownSender(_) => missing.of_unknown_senders += 1,
                 Sent::Here(_) | Sent::Away => {}
             }
         }
@@ -126,5 +129,5 @@ pub struct Missing {
     /// The sending record was lost in a crash.
     pub lost: u64,
     /// The sending process appears in none of its member's logs.
-    pub of_strangers: u64,
+    pub of_unknown_senders: u64,
 }

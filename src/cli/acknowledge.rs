@@ -28,7 +28,7 @@ pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     let answer = match ask(&config, &Request::AcknowledgeLosses { dry_run: args.dry_run }) {
         Ok(answer) => answer,
-        Err(why) => return Ok(Refusal::from(&why).told()),
+        Err(why) => return Ok(Refusal::from(&why).report()),
     };
     let losses: Vec<LossSeen> = serde_json::from_value(answer)
         .context("the daemon runs a different pgfo version than this command")?;

@@ -67,12 +67,12 @@ impl AdoptArgs {
     }
 
     fn request(&self, dry_run: bool) -> Request {
-        let (name, vouched) = (self.name.clone(), self.paused_primary_is_gone);
+        let (name, confirmed) = (self.name.clone(), self.paused_primary_is_gone);
         if !dry_run && !self.is_forced() {
-            return Request::Adopt { name, vouched };
+            return Request::Adopt { name, confirmed };
         }
         let (others_gone, replace_history) = (self.others_are_gone, self.replace_history);
-        Request::Adoption(Adoption { name, vouched, others_gone, replace_history, dry_run })
+        Request::Adoption(Adoption { name, confirmed, others_gone, replace_history, dry_run })
     }
 
     fn deadline(&self) -> Instant {
@@ -88,7 +88,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     }
     let answer = match preview(args, &config) {
         Ok(answer) => answer,
-        Err(refusal) => return Ok(refusal.told()),
+        Err(refusal) => return Ok(refusal.report()),
     };
     if answer["primary"] == true {
         return done(args, &answer, None);
@@ -111,7 +111,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
         anstream::eprintln!("{} will become the primary{at}.", args.name);
         warn(plan);
         if let Err(refusal) = confirm(args) {
-            return Ok(refusal.told());
+            return Ok(refusal.report());
         }
     }
     adopt(args, &config, plan)

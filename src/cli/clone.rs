@@ -1,14 +1,14 @@
 //! `pgfo clone`: copies the cluster's data into this member's empty data directory and prepares it as a standby, without
 //! starting it.
 
-use super::rejoin::output::Teller;
+use super::rejoin::output::ProgressPrinter;
 use super::{Target, load, owner, pipe, rejoin};
 use crate::config::{Config, Conninfo, Postgres, read_duration};
 use crate::core::Nanos;
 use crate::daemon::local_postgres;
 use crate::events::rejoin::{Method, News, Outcome};
 use crate::exit::{Exit, Refusal};
-use crate::rejoin::{Lock, hold_wal, look, run as copy, set_settings, slot_name};
+use crate::rejoin::{Lock, hold_wal, inspect, run as copy, set_settings, slot_name};
 use crate::set_up::sources::{self, Sources};
 use anyhow::Context as _;
 use std::io::Write as _;
@@ -78,9 +78,9 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
         return Err(command.exec())
             .context("could not run this command as the owner of the data directory with setpriv");
     }
-    let (mut teller, mut outcome) = (Teller::new(args.json, &config.node.name), Outcome::default());
-    let ended = clone(args, &config, postgres, &mut teller, &mut outcome);
-    let exit = teller.end(outcome, ended);
+    let (mut printer, mut outcome) = (ProgressPrinter::new(args.json, &config.node.name), Outcome::default());
+    let ended = clone(args, &config, postgres, &mut printer, &mut outcome);
+    let exit = printer.end(outcome, ended);
     if exit == Exit::Ok && !args.json && !args.dry_run {
         writeln!(pipe::stdout(), "the data was copied; PostgreSQL can now be started")?;
     }
@@ -91,7 +91,7 @@ fn clone(
     args: &CloneArgs,
     config: &Config,
     postgres: &Postgres,
-    teller: &mut Teller,
+    printer: &mut ProgressPrinter,
     outcome: &mut Outcome,
 ) -> Result<(), Refusal> {
     let sources = sources(config)?;
@@ -102,9 +102,9 @@ fn clone(
     let mut job = local_postgres::job(config, postgres, &primary.name, true)?;
     job.source = Some(source.connector.clone());
     job.copy_command.clone_from(&args.copy.copy_command);
-    let begun = rejoin::begun(&job, teller)?;
-    let looked = if begun { None } else { Some(look(&job)?) };
-    if let Some(plan) = looked.as_ref().map(|looked| &looked.plan) {
+    let begun = rejoin::begun(&job, printer)?;
+    let inspection = if begun { None } else { Some(inspect(&job)?) };
+    if let Some(plan) = inspection.as_ref().map(|inspection| &inspection.plan) {
         if plan.method != Method::BaseBackup || job.data_dir.join("PG_VERSION").exists() {
             let why = format!(
                 "{} already contains data: move it away, or run `pgfo rejoin`",
@@ -112,7 +112,7 @@ fn clone(
             );
             return Err(Refusal::refused(why));
         }
-        teller.tell(&News::Plan(plan.clone()));
+        printer.report(&News::Plan(plan.clone()));
     }
     if args.dry_run {
         return Ok(());
@@ -126,7 +126,7 @@ fn clone(
     // The standby needs the WAL that is written during the copy when it starts.
     let held = hold_wal(&job);
     if let Err(why) = &held {
-        teller.tell(&News::Note(format!(
+        printer.report(&News::Note(format!(
             "could not create a replication slot to retain WAL during the copy: {why}"
         )));
     }
@@ -135,8 +135,8 @@ fn clone(
     } else {
         &format!("from {}", source.name)
     };
-    teller.tell(&News::Note(format!("copying {from}")));
-    let done = copy(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news))?;
+    printer.report(&News::Note(format!("copying {from}")));
+    let done = copy(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news))?;
     super::rejoin::record_result(outcome, &done);
     Ok(())
 }
@@ -146,5 +146,5 @@ fn sources(config: &Config) -> anyhow::Result<Sources> {
     let members = config.membership.members().iter().filter(|member| !member.removed);
     let with_postgres =
         members.filter_map(|m| Some((m.name.clone(), m.conninfo.as_ref().map(Conninfo::expose)?.to_owned())));
-    sources::look(&with_postgres.collect::<Vec<_>>(), &config.node.name)
+    sources::inspect(&with_postgres.collect::<Vec<_>>(), &config.node.name)
 }

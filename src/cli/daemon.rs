@@ -44,7 +44,7 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
     {
         return Ok(exit);
     }
-    let listen = match preflight::look(&config, &args.config) {
+    let listen = match preflight::check_host(&config, &args.config) {
         Ok((more, listen)) => {
             warnings.extend(more);
             listen

@@ -65,7 +65,7 @@ pub fn settings_of(logs: &[Gathered]) -> Result<&Settings, Refusal> {
 }
 
 #[derive(Serialize)]
-struct Report<'a> {
+struct ExplainReport<'a> {
     exit: u8,
     logs: Vec<LogReport<'a>>,
     incidents: &'a [Page],
@@ -175,7 +175,8 @@ fn json(logs: &[Gathered], pages: &[Page], exit: Exit, out: &mut impl Write) -> 
             clock_set: log.stretches.iter().filter_map(clock_set).collect(),
         })
         .collect();
-    let report = Report { exit: exit.code(), logs: reports, incidents: pages, both_wrote: both_wrote(logs) };
+    let report =
+        ExplainReport { exit: exit.code(), logs: reports, incidents: pages, both_wrote: both_wrote(logs) };
     serde_json::to_writer_pretty(&mut *out, &report).map_err(io::Error::from)?;
     writeln!(out)
 }

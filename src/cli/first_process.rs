@@ -40,9 +40,9 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
     };
     // Register the handlers before starting the child, so that no signal is lost during its start.
     let ended = caught(SIGCHLD).context("could not install the SIGCHLD handler")?;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (number, signal) in PASSED_ON {
-        told.push((caught(number).context("could not install a signal handler")?, signal));
+        reported.push((caught(number).context("could not install a signal handler")?, signal));
     }
     // The child gets its own process group, so that Ctrl-C in a terminal reaches it only once, through this process.
     let child = command.process_group(0).spawn().context("could not start the child process")?;
@@ -53,12 +53,12 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
     loop {
         let mut fds: Vec<PollFd<'_>> = [&ended]
             .into_iter()
-            .chain(told.iter().map(|(reader, _)| reader))
+            .chain(reported.iter().map(|(reader, _)| reader))
             .map(|reader| PollFd::new(reader, PollFlags::IN))
             .collect();
         rustix::io::retry_on_intr(|| poll(&mut fds, None)).context("could not wait for a signal")?;
         drop(fds);
-        for (reader, signal) in &told {
+        for (reader, signal) in &reported {
             if drained(reader)? {
                 // A child that has just exited is reaped below.
                 let _gone = kill_process(child, *signal);

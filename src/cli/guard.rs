@@ -7,7 +7,7 @@ use crate::daemon::start_guard::decided;
 use crate::daemon::unit::{self, Installed, Units, monitor};
 use crate::exit::Exit;
 use crate::guard::{self, GuardError, ServeOptions};
-use crate::rejoin::{self, Standing};
+use crate::rejoin::{self, RejoinState};
 use crate::set_up::systemd;
 use anyhow::Context as _;
 use std::io::Write as _;
@@ -107,10 +107,10 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
 /// Waits for a running rejoin, so that a start through this command proceeds as soon as the rejoin ends.
 fn await_rejoin(config: &Config) -> anyhow::Result<()> {
     let state_dir = &config.log.directory;
-    let looking = || format!("could not read the rejoin state in {}", state_dir.display());
-    if rejoin::standing(state_dir).with_context(looking)? == Standing::UnderWay {
+    let read_failed = || format!("could not read the rejoin state in {}", state_dir.display());
+    if rejoin::rejoin_state(state_dir).with_context(read_failed)? == RejoinState::UnderWay {
         anstream::eprintln!("pgfo: a rejoin is in progress: PostgreSQL starts when it ends");
-        rejoin::wait_for_end(state_dir).with_context(looking)?;
+        rejoin::wait_for_end(state_dir).with_context(read_failed)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::{ask, load};
 use crate::config::{Config, ConfigWriter, PeerAddress};
 use crate::control::Request;
-use crate::daemon::api::status::Report;
+use crate::daemon::api::status::StatusReport;
 use crate::events::ListedMember;
 use crate::exit::Refusal;
 use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// The first line of a generated configuration. It shows readers who wrote the file, and shows `--undo` that the file may be
 /// removed.
 const FIRST_LINE: &str = "Written by pgfo. `pgfo init --undo` removes it.";
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Refuses unless this process runs as root.
 pub(super) fn only_root(command: &str) -> Result<(), Refusal> {
@@ -166,12 +166,13 @@ pub(super) fn start_pgfo() -> anyhow::Result<()> {
 pub(super) fn await_report(
     config: &Config,
     within: Duration,
-    mut is_done: impl FnMut(&Report) -> Result<(), String>,
+    mut is_done: impl FnMut(&StatusReport) -> Result<(), String>,
 ) -> Result<(), Refusal> {
     let until = Instant::now() + within;
     loop {
         let answer = ask(config, &Request::Status).map_err(|why| why.to_string());
-        let report = answer.and_then(|value| Report::deserialize(&value).map_err(|why| why.to_string()));
+        let report =
+            answer.and_then(|value| StatusReport::deserialize(&value).map_err(|why| why.to_string()));
         let why = match report.and_then(|report| is_done(&report)) {
             Ok(()) => return Ok(()),
             Err(why) => why,
@@ -182,6 +183,6 @@ pub(super) fn await_report(
             );
             return Err(Refusal { exit: crate::exit::Exit::Unknown, why });
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -47,14 +47,14 @@ pub struct ImportArgs {
 /// Runs the command.
 pub fn run(args: &ImportArgs) -> anyhow::Result<Exit> {
     match imported(args) {
-        Ok(imported) => tell(args, &imported).map(|()| Exit::Ok),
-        Err(refusal) => Ok(refusal.told()),
+        Ok(imported) => print_result(args, &imported).map(|()| Exit::Ok),
+        Err(refusal) => Ok(refusal.report()),
     }
 }
 
 fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
     let text = read(&args.file)?;
-    let unfit = |unfit: Unfit| Refusal::from(format!("{}: {}", unfit.place.told(&args.file), unfit.why));
+    let unfit = |unfit: Unfit| Refusal::from(format!("{}: {}", unfit.place.describe(&args.file), unfit.why));
     let host = Host { programs: &programs, port: member::PORT };
     match Format::of(&text) {
         Format::Pgfo => Err(format!("{} is already a pgfo configuration", args.file.display()).into()),
@@ -73,7 +73,7 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
                 return file.import(&ask(file.conninfo().map_err(unfit)?)?, host).map_err(unfit);
             };
             let nodes = nodes_of_text(&read(path)?);
-            let nodes = nodes.map_err(|unfit| format!("{}: {}", unfit.place.told(path), unfit.why))?;
+            let nodes = nodes.map_err(|unfit| format!("{}: {}", unfit.place.describe(path), unfit.why))?;
             let mut imported = file.import(&nodes, host).map_err(unfit)?;
             let what = format!("the nodes were read from {}; the database was not queried", path.display());
             imported.notes.push(Note::overall("--nodes", what));
@@ -101,19 +101,19 @@ fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
 
 /// Reads a text file of bounded size.
 fn read(path: &Path) -> Result<String, String> {
-    let told = |why: String| format!("{}: {why}", path.display());
+    let reported = |why: String| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(|error| told(format!("could not read the file: {error}")))?;
+    let file = File::open(path).map_err(|error| reported(format!("could not read the file: {error}")))?;
     file.take(FILE_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
-        .map_err(|error| told(format!("could not read the file: {error}")))?;
+        .map_err(|error| reported(format!("could not read the file: {error}")))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(told(format!(
+        return Err(reported(format!(
             "the file is larger than {} MB, which is too large for a configuration",
             FILE_BYTES_MAX >> 20
         )));
     }
-    decode(&bytes).map_err(|error| told(error.to_string()))
+    decode(&bytes).map_err(|error| reported(error.to_string()))
 }
 
 /// Reads the files that a repmgr.conf includes.
@@ -156,7 +156,7 @@ fn programs(data: &Path) -> Option<PathBuf> {
     all.find(|dir| dir.is_absolute() && dir.join("pg_ctl").is_file())
 }
 
-fn tell(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
+fn print_result(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
     if let Some(out) = &args.out {
         write_new(out, &imported.config)?;
     }
@@ -168,14 +168,14 @@ fn tell(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
         write!(stdout, "{}", imported.config)?;
         stdout.flush()?;
     }
-    let mut told: BTreeMap<&str, String> = BTreeMap::new();
+    let mut reported: BTreeMap<&str, String> = BTreeMap::new();
     for Note { place, key, what } in &imported.notes {
-        let place = place.told(&args.file);
-        match told.get(what.as_str()) {
+        let place = place.describe(&args.file);
+        match reported.get(what.as_str()) {
             Some(before) => anstream::eprintln!("{place}: {key}: same as {before}"),
             None => anstream::eprintln!("{place}: {key}: {what}"),
         }
-        told.entry(what).or_insert_with(|| key.clone());
+        reported.entry(what).or_insert_with(|| key.clone());
     }
     Ok(())
 }

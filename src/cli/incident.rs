@@ -41,7 +41,7 @@ enum Command {
 }
 
 #[derive(Args, Debug)]
-struct Place {
+struct IncidentSource {
     /// Configuration file of the member whose incidents to read.
     #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
     config: PathBuf,
@@ -53,7 +53,7 @@ struct Place {
 #[derive(Args, Debug)]
 struct ListArgs {
     #[command(flatten)]
-    place: Place,
+    place: IncidentSource,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -64,7 +64,7 @@ struct ShowArgs {
     /// Path of an incident file, or the name of one that the daemon wrote.
     incident: PathBuf,
     #[command(flatten)]
-    place: Place,
+    place: IncidentSource,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -107,7 +107,7 @@ pub fn run(args: &IncidentArgs) -> anyhow::Result<Exit> {
     }
 }
 
-fn directory(place: &Place) -> anyhow::Result<PathBuf> {
+fn directory(place: &IncidentSource) -> anyhow::Result<PathBuf> {
     let log = match &place.log {
         Some(log) => log.clone(),
         None => {

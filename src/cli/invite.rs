@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo invite`.
 #[derive(clap::Args, Debug)]
@@ -61,7 +61,7 @@ pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
             );
             Exit::Ok
         }
-        Err(refusal) => refusal.told(),
+        Err(refusal) => refusal.report(),
     })
 }
 
@@ -129,14 +129,15 @@ fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitat
     else {
         return Ok(invitation);
     };
-    let hba_file = settings::look(&instance)?.hba_file;
+    let hba_file = settings::inspect(&instance)?.hba_file;
     let clients =
         std::fs::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
     let own = marked::lines(&clients).into_iter();
     let networks: Vec<String> =
         own.filter_map(|line| line.split_whitespace().nth(3).map(str::to_owned)).collect();
     let networks = if networks.is_empty() { invitation.networks.clone() } else { networks };
-    let clients = String::from_utf8_lossy(&marked::renewed(&clients, &[], marked::Place::Top)).into_owned();
+    let clients =
+        String::from_utf8_lossy(&marked::renewed(&clients, &[], marked::BlockPosition::Top)).into_owned();
     Ok(Invitation { clients, networks, settings: settings::set_in_files(&instance)?, ..invitation })
 }
 
@@ -175,6 +176,6 @@ fn written_list(config: &Config, edition: u32) -> Result<MemberList, Refusal> {
             let why = format!("the daemon did not write the member list to {}", directory.display());
             return Err(Refusal { exit: Exit::Unknown, why });
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

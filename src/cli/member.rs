@@ -12,7 +12,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 /// How often to check whether the change is complete.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to repeat the request. The primary may have been busy with another change, or may have been replaced.
 const ASK_INTERVAL: Duration = Duration::from_millis(1_000);
 /// The default port on which members listen.
@@ -87,7 +87,7 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<Exit> {
             }
             Ok(Exit::Ok)
         }
-        Err(refusal) => Ok(refusal.told()),
+        Err(refusal) => Ok(refusal.report()),
     }
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn change(
             Ok(now) => pending = now.pending_with_remedy(),
             Err(why) => last = Some(why.to_string()),
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     let why = last.map_or_else(String::new, |why| format!(": {why}"));
     let state = pending.unwrap_or_else(|| {
@@ -179,7 +179,7 @@ fn withdraw(config: &Config, seen: &Members, timeout: Duration) -> Result<Member
     let (until, mut asked_at) = (Instant::now() + timeout, Instant::now());
     let mut last = "the primary has not answered".to_owned();
     while Instant::now() < until {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         match members(config) {
             Ok(now) if now.pending.is_none() => {
                 if !now.members.iter().map(|m| &m.member).eq(seen.members.iter().map(|m| &m.member)) {

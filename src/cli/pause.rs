@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 /// How often to check whether the operation is complete.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The reason has to fit into one line of `pgfo status`.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -97,12 +97,12 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
         Request::Pause { lasts_ms: args.lasts.as_millis(), by: operator(), reason: args.reason.clone() };
     let last = match ask(&config, &request) {
         Ok(answer) => answer["last"].as_i64(),
-        Err(why) => return Ok(Refusal::from(&why).told()),
+        Err(why) => return Ok(Refusal::from(&why).report()),
     };
     let mut planned = false;
     let until = Instant::now() + Duration::from_nanos(args.timeout.0);
     while Instant::now() < until {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         let Ok(status) = ask(&config, &Request::Status) else { continue };
         let seen: Option<PauseSeen> = serde_json::from_value(status["pause"].clone())?;
         match seen.filter(|seen| Some(seen.id) != last) {
@@ -135,17 +135,17 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
 /// Ends a pause and waits until there is a primary. If the paused primary is down, a standby takes over.
 pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    match ask(&config, &Request::Resume { vouched: args.paused_primary_is_gone }) {
+    match ask(&config, &Request::Resume { confirmed: args.paused_primary_is_gone }) {
         Ok(answer) if answer["paused"] == false => {
             anstream::eprintln!("the cluster is not paused");
             return Ok(Exit::Ok);
         }
         Ok(_) => {}
-        Err(why) => return Ok(Refusal::from(&why).told()),
+        Err(why) => return Ok(Refusal::from(&why).report()),
     }
     let until = Instant::now() + Duration::from_nanos(args.timeout.0);
     while Instant::now() < until {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         let Ok(status) = ask(&config, &Request::Status) else { continue };
         let paused = !status["paused"].is_null() || !status["pause"].is_null();
         if let Some(primary) = status["primary"].as_str().filter(|_| !paused) {

@@ -14,7 +14,7 @@ pub fn stdout() -> Pipe<Stdout> {
 /// Prints a line and ignores errors. Neither a closed pipe nor a full disk may abort the command's work.
 pub(crate) fn say(line: &str) {
     let mut out = stdout();
-    let _untold = writeln!(out, "{line}").and_then(|()| out.flush());
+    let _ignored = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
 /// Returns buffered standard output for large amounts of text. Nothing is visible until it is flushed.

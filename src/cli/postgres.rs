@@ -63,7 +63,7 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
             What::Reload => control.reload(Instant::now() + STOP_MAX).await,
         }
     })?;
-    let done = tell(&report);
+    let done = print_result(&report);
     if args.what == What::Start && postgres.start_command.is_none() && matches!(done, Ok(Exit::Ok)) {
         hint_at_unit(&runtime, postgres);
     }
@@ -80,9 +80,9 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
     if !Path::new("/run/systemd/system").exists() {
         return;
     }
-    let look =
+    let check =
         StartOptions::find(&postgres.bin_directory, &postgres.data_directory, Instant::now() + STOP_MAX);
-    if let Some(unit) = runtime.block_on(look).ok().and_then(|options| options.debian_unit()) {
+    if let Some(unit) = runtime.block_on(check).ok().and_then(|options| options.debian_unit()) {
         anstream::eprintln!(
             "pgfo: PostgreSQL was started with pg_ctl, so its unit {unit} does not manage it; set start_command = \
              \"sudo systemctl start {unit}\" in [postgres]"
@@ -90,7 +90,7 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
     }
 }
 
-fn tell(report: &CommandReport) -> anyhow::Result<Exit> {
+fn print_result(report: &CommandReport) -> anyhow::Result<Exit> {
     if !report.output_tail.trim().is_empty() {
         anstream::eprintln!("{}", report.output_tail.trim_end());
     }

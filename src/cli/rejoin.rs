@@ -10,7 +10,7 @@ use super::{Target, connect, load, owner};
 use crate::config::{Config, Postgres, read_duration};
 use crate::control::{Request, StreamPart};
 use crate::core::Nanos;
-use crate::daemon::api::status::Report;
+use crate::daemon::api::status::StatusReport;
 use crate::daemon::local_postgres::{control, job};
 use crate::daemon::start_guard;
 use crate::events::loss::Limit;
@@ -18,9 +18,9 @@ use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use crate::exit::{Exit, Refusal};
 use crate::os::names_postgres;
 use crate::postgres::{CommandEnd, Postmaster, PostmasterError, StopMode, scan, unit_of};
-use crate::rejoin::{self, Done, Job, Lock, RejoinError, Standing};
+use crate::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
 use anyhow::Context as _;
-use output::Teller;
+use output::ProgressPrinter;
 use reporter::Reporter;
 use serde::Deserialize as _;
 use std::os::unix::process::CommandExt as _;
@@ -35,7 +35,7 @@ const START_MAX: Duration = Duration::from_secs(600);
 const UNIT_MAX: Duration = Duration::from_secs(20);
 /// The exit code that a shell reports for a process that SIGINT terminated.
 const INTERRUPTED: i32 = 130;
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo rejoin`.
 #[derive(clap::Args, Debug)]
@@ -111,7 +111,7 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
             .context("could not run this command as the owner of the data directory with setpriv");
     }
     if args.count_loss {
-        return Ok(count_loss(&config, postgres).map_or_else(|refusal| refusal.told(), |()| Exit::Ok));
+        return Ok(count_loss(&config, postgres).map_or_else(|refusal| refusal.report(), |()| Exit::Ok));
     }
     if !args.dry_run {
         say_if_interrupted("PostgreSQL may stay stopped: run `pgfo rejoin` again to continue".to_owned())?;
@@ -119,10 +119,10 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     // A local dry run is not reported to the daemon.
     let run = args.run.or_else(|| (!args.dry_run).then(rand::random));
     let reporter = run.map(|run| Reporter::start(&config, RunId(run)));
-    let mut teller = Teller::new(args.json, &config.node.name).reporting(reporter);
+    let mut printer = ProgressPrinter::new(args.json, &config.node.name).reporting(reporter);
     let mut outcome = Outcome::default();
-    let ended = rejoin(args, &config, postgres, &mut teller, &mut outcome);
-    Ok(teller.end(outcome, ended))
+    let ended = rejoin(args, &config, postgres, &mut printer, &mut outcome);
+    Ok(printer.end(outcome, ended))
 }
 
 fn count_loss(config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
@@ -139,21 +139,21 @@ fn control_socket(config: &Config) -> std::path::PathBuf {
 fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
     let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
     let request = Request::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
-    let (mut teller, mut exit) = (Teller::new(args.json, name), Exit::Unknown);
-    let told = connect(config).and_then(|mut client| {
+    let (mut printer, mut exit) = (ProgressPrinter::new(args.json, name), Exit::Unknown);
+    let reported = connect(config).and_then(|mut client| {
         client.stream(&request, |part| {
             let StreamPart::Item(item) = part else { return Ok(()) };
             let news = News::deserialize(&item)?;
             if let News::Result(outcome) = &news {
                 exit = Exit::of_code(outcome.exit);
             }
-            teller.tell(&news);
+            printer.report(&news);
             Ok(())
         })
     });
-    match told {
+    match reported {
         Ok(_) => exit,
-        Err(why) => teller.end(Outcome::default(), Err(Refusal::from(&why))),
+        Err(why) => printer.end(Outcome::default(), Err(Refusal::from(&why))),
     }
 }
 
@@ -161,7 +161,7 @@ fn rejoin(
     args: &RejoinArgs,
     config: &Config,
     postgres: &Postgres,
-    teller: &mut Teller,
+    printer: &mut ProgressPrinter,
     outcome: &mut Outcome,
 ) -> Result<(), Refusal> {
     let primary = primary(config)?;
@@ -169,7 +169,7 @@ fn rejoin(
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
     if args.dry_run {
-        return foresee(&job, teller, outcome);
+        return print_dry_run(&job, printer, outcome);
     }
     job.daemon = Some(control_socket(config));
     if args.in_turn || args.implicit {
@@ -177,14 +177,14 @@ fn rejoin(
             Some(Limit { bytes: config.rejoin.loss_max.0, span: config.rejoin.loss_span_max });
         job.allowed.copy_protected = job.allowed.keep_copy || args.implicit;
     }
-    let looked = match begun(&job, teller)? {
+    let inspection = match begun(&job, printer)? {
         true => None,
-        false if args.in_turn => Some(rejoin::look(&job)?),
-        false => Some(turn::look_in_turn(config, &job, teller)?),
+        false if args.in_turn => Some(rejoin::inspect(&job)?),
+        false => Some(turn::inspect_in_turn(config, &job, printer)?),
     };
-    let plan = looked.as_ref().map(|looked| &looked.plan);
+    let plan = inspection.as_ref().map(|inspection| &inspection.plan);
     if let Some(plan) = plan {
-        teller.tell(&News::Plan(plan.clone()));
+        printer.report(&News::Plan(plan.clone()));
         record_plan(outcome, plan);
     }
     if plan.is_some_and(|plan| plan.method == Method::Nothing) {
@@ -200,37 +200,37 @@ fn rejoin(
             rejoin::noted_in(&job.state_dir).display()
         ));
     }
-    nobody_else_works_there(&job)?;
+    require_unused_data_dir(&job)?;
     let held = rejoin::hold_wal(&job);
     if let Err(why) = &held {
         // The primary may retain enough WAL anyway.
-        teller.tell(&News::Note(format!(
+        printer.report(&News::Note(format!(
             "could not create a replication slot to retain WAL during the rejoin: {why}"
         )));
     }
     let unit = unit(&job)?;
     // R1: the primary may have failed during the queries above, and this member may have been elected since.
-    let stop_standby = |teller: &mut Teller| match self::primary(config)? {
-        now if now == primary => stop(&job, postgres, teller),
+    let stop_standby = |printer: &mut ProgressPrinter| match self::primary(config)? {
+        now if now == primary => stop(&job, postgres, printer),
         now => refused(format!("{now} has taken over from {primary} in the meantime: run the command again")),
     };
-    stop_standby(teller)?;
-    let mut done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
+    stop_standby(printer)?;
+    let mut done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
     // A start that was allowed just before the lock was taken may have happened only now. Nothing was changed, so retry.
     if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {
-        stop_standby(teller)?;
-        done = rejoin::run(&job, looked.as_ref(), &lock, &mut |news| teller.tell(&news));
+        stop_standby(printer)?;
+        done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
     }
     drop(lock);
     // Start PostgreSQL if the data is consistent, whether or not it was changed.
-    let whole =
-        rejoin::standing(&job.state_dir).context("could not read the rejoin state")? == Standing::Free;
-    if done.is_err() && whole {
+    let rejoined =
+        rejoin::rejoin_state(&job.state_dir).context("could not read the rejoin state")? == RejoinState::Free;
+    if done.is_err() && rejoined {
         let note = "the data is unchanged: starting PostgreSQL again, read-only";
-        teller.tell(&News::Note(note.to_owned()));
+        printer.report(&News::Note(note.to_owned()));
     }
-    let started = if whole {
-        teller.tell(&News::Step(Step::Start));
+    let started = if rejoined {
+        printer.report(&News::Step(Step::Start));
         start(config, postgres, &job, unit.as_deref())
     } else {
         Ok(())
@@ -253,19 +253,21 @@ fn rejoin(
 }
 
 /// Prints what a rejoin would do.
-fn foresee(job: &Job, teller: &mut Teller, outcome: &mut Outcome) -> Result<(), Refusal> {
-    let news = match rejoin::standing(&job.state_dir).context("could not read the rejoin state")? {
-        Standing::UnderWay => return refused("a rejoin is in progress: `pgfo status` shows how far it is"),
-        Standing::Interrupted { doing } => News::Note(format!(
+fn print_dry_run(job: &Job, printer: &mut ProgressPrinter, outcome: &mut Outcome) -> Result<(), Refusal> {
+    let news = match rejoin::rejoin_state(&job.state_dir).context("could not read the rejoin state")? {
+        RejoinState::UnderWay => {
+            return refused("a rejoin is in progress: `pgfo status` shows how far it is");
+        }
+        RejoinState::Interrupted { doing } => News::Note(format!(
             "an earlier rejoin was interrupted while {doing}: this rejoin would continue from there"
         )),
-        Standing::Free => {
-            let plan = rejoin::look(job)?.plan;
+        RejoinState::Free => {
+            let plan = rejoin::inspect(job)?.plan;
             record_plan(outcome, &plan);
             News::Plan(plan)
         }
     };
-    teller.tell(&news);
+    printer.report(&news);
     Ok(())
 }
 
@@ -284,23 +286,24 @@ fn say_if_interrupted(leaves: String) -> anyhow::Result<()> {
 }
 
 /// Returns whether an earlier rejoin has started. Its work can only be continued.
-pub(super) fn begun(job: &Job, teller: &mut Teller) -> Result<bool, Refusal> {
-    let standing = rejoin::standing(&job.state_dir).context("could not read the rejoin state")?;
-    if let Standing::Interrupted { doing } = standing {
+pub(super) fn begun(job: &Job, printer: &mut ProgressPrinter) -> Result<bool, Refusal> {
+    let state = rejoin::rejoin_state(&job.state_dir).context("could not read the rejoin state")?;
+    if let RejoinState::Interrupted { doing } = state {
         let note = format!("an earlier rejoin was interrupted while {doing}: continuing from there");
-        teller.tell(&News::Note(note));
+        printer.report(&News::Note(note));
     }
-    Ok(standing != Standing::Free)
+    Ok(state != RejoinState::Free)
 }
 
-fn status(config: &Config) -> Result<Report, Refusal> {
+fn status(config: &Config) -> Result<StatusReport, Refusal> {
     let me = &config.node.name;
     let answer = connect(config).and_then(|mut client| client.call(&Request::Status));
     let answer = answer.map_err(|why| Refusal {
         exit: Exit::Unreachable,
         why: format!("could not query the daemon of {me}: {why}"),
     })?;
-    Ok(Report::deserialize(&answer).context("the daemon runs a different pgfo version than this command")?)
+    Ok(StatusReport::deserialize(&answer)
+        .context("the daemon runs a different pgfo version than this command")?)
 }
 
 /// Asks the daemon for the primary, which must be another member.
@@ -319,7 +322,7 @@ fn primary(config: &Config) -> Result<String, Refusal> {
 
 /// Refuses if another process, such as a shell or a backup, uses the data directory. The rejoin would move the data away under
 /// that process.
-fn nobody_else_works_there(job: &Job) -> Result<(), Refusal> {
+fn require_unused_data_dir(job: &Job) -> Result<(), Refusal> {
     let others = scan(&job.data_dir).context("could not list the processes that use the data directory")?;
     match others.iter().find(|process| !names_postgres(&process.name)) {
         None => Ok(()),
@@ -353,11 +356,11 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-fn stop(job: &Job, postgres: &Postgres, teller: &mut Teller) -> Result<(), Refusal> {
+fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result<(), Refusal> {
     if !runs(job)? {
         return Ok(());
     }
-    teller.tell(&News::Step(Step::Stop));
+    printer.report(&News::Step(Step::Stop));
     let control = control(postgres)?;
     let report = runtime()?
         .block_on(async { control.stop(StopMode::Fast, tokio::time::Instant::now() + STOP_MAX).await });
@@ -381,7 +384,7 @@ fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) ->
                     format!("{unit} did not restart PostgreSQL automatically: run `systemctl start {unit}`");
                 return Err(Refusal { exit: Exit::Unknown, why });
             }
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         return Ok(());
     }

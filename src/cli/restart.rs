@@ -7,7 +7,7 @@ use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
 use crate::control::{ClientError, Request};
 use crate::core::Nanos;
-use crate::daemon::api::status::{Report, Role};
+use crate::daemon::api::status::{Role, StatusReport};
 use crate::events::PlannedPause;
 use crate::exit::{Exit, Refusal};
 use serde::Deserialize;
@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the restart request is repeated. A request that arrives takes effect sooner than this.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
@@ -85,7 +85,7 @@ pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
 }
 
 fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
-    let status: Report = serde_json::from_value(told(config, &Request::Status)?)?;
+    let status: StatusReport = serde_json::from_value(send_request(config, &Request::Status)?)?;
     let named = args.name.as_ref().unwrap_or(&status.member);
     let (mut standbys, mut primary) = (Vec::new(), None);
     for member in status.members.iter().filter(|m| m.role != Role::Witness && (args.all || m.name == *named))
@@ -97,18 +97,18 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     if standbys.is_empty() && primary.is_none() {
         // The daemon reports whether the member does not exist or has no PostgreSQL.
-        look(config, named, true)?;
+        query_run(config, named, true)?;
     }
     if !args.no_check {
         // M8: all members are checked before the first one is stopped.
         standbys.iter().copied().chain(primary).try_for_each(|name| check(config, name))?;
     }
     // An operator who paused the cluster wants the primary to stay where it is.
-    let hands_over = args.all && !standbys.is_empty() && status.pause.is_none();
+    let switches_over = args.all && !standbys.is_empty() && status.pause.is_none();
     let mut out = pipe::stdout();
     if args.dry_run {
         for name in standbys.iter().copied().chain(primary) {
-            let run = look(config, name, true)?;
+            let run = query_run(config, name, true)?;
             if args.json {
                 writeln!(
                     out,
@@ -117,7 +117,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
                 )?;
                 continue;
             }
-            let how = match (Some(name) == primary, hands_over) {
+            let how = match (Some(name) == primary, switches_over) {
                 (false, _) => "would be restarted",
                 (true, true) => "would be restarted by a switchover",
                 (true, false) => "would be restarted in place, with writes unavailable meanwhile",
@@ -128,19 +128,19 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         return Ok(());
     }
     for name in standbys {
-        let before = look(config, name, false)?;
+        let before = query_run(config, name, false)?;
         back(args, config, name, &before, true)?;
     }
     let Some(name) = primary else { return Ok(()) };
-    let now: Report = serde_json::from_value(told(config, &Request::Status)?)?;
+    let now: StatusReport = serde_json::from_value(send_request(config, &Request::Status)?)?;
     if now.primary.as_ref() != Some(name) {
         anstream::eprintln!(
             "pgfo: {name} is no longer the primary, and was not restarted; see `pgfo status`"
         );
         return Err(End::As(Exit::Refused));
     }
-    if hands_over {
-        let before = look(config, name, true)?;
+    if switches_over {
+        let before = query_run(config, name, true)?;
         let given = switchover::run(&SwitchoverArgs::of(args.target.clone(), args.json))?;
         match given {
             Exit::Ok => back(args, config, name, &before, false)?,
@@ -171,14 +171,14 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
 
 /// Asks a member to check whether its PostgreSQL would start.
 fn check(config: &Config, name: &str) -> Result<(), End> {
-    if told(config, &Request::CheckStart { name: name.to_owned() })?["checked"] == false {
+    if send_request(config, &Request::CheckStart { name: name.to_owned() })?["checked"] == false {
         anstream::eprintln!("pgfo: {name} runs an earlier release, which cannot check its configuration");
     }
     Ok(())
 }
 
 fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> {
-    let before = look(config, name, false)?;
+    let before = query_run(config, name, false)?;
     back(args, config, name, &before, true)
 }
 
@@ -186,12 +186,12 @@ fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> 
 /// old run still answers, because its daemon may have been busy or the request may have been lost.
 fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: bool) -> Result<(), End> {
     let begun = Instant::now();
-    let (mut told_at, mut answers, mut back_at) = (begun, false, None);
+    let (mut announced_at, mut answers, mut back_at) = (begun, false, None);
     loop {
-        std::thread::sleep(LOOK_INTERVAL);
-        let again = ordered && answers && told_at.elapsed() >= TELL_INTERVAL;
+        std::thread::sleep(POLL_INTERVAL);
+        let again = ordered && answers && announced_at.elapsed() >= RESEND_INTERVAL;
         if again {
-            told_at = Instant::now();
+            announced_at = Instant::now();
         }
         // The instance does not answer while it is down.
         let request = Request::Restart { name: name.to_owned(), dry_run: !again };
@@ -236,11 +236,11 @@ fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: 
 }
 
 /// Returns the current run of a member's PostgreSQL, and requests its restart unless `dry_run` is set.
-fn look(config: &Config, name: &str, dry_run: bool) -> Result<Run, End> {
-    let told = told(config, &Request::Restart { name: name.to_owned(), dry_run })?;
-    Ok(serde_json::from_value(told)?)
+fn query_run(config: &Config, name: &str, dry_run: bool) -> Result<Run, End> {
+    let reported = send_request(config, &Request::Restart { name: name.to_owned(), dry_run })?;
+    Ok(serde_json::from_value(reported)?)
 }
 
-fn told(config: &Config, request: &Request) -> Result<Value, End> {
-    ask(config, request).map_err(|why| End::As(Refusal::from(&why).told()))
+fn send_request(config: &Config, request: &Request) -> Result<Value, End> {
+    ask(config, request).map_err(|why| End::As(Refusal::from(&why).report()))
 }

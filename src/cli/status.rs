@@ -6,7 +6,7 @@ use super::width::width;
 use super::{Target, connect, load, pipe};
 use crate::config::Config;
 use crate::control::Request;
-use crate::daemon::api::status::{Health, Report};
+use crate::daemon::api::status::{Health, StatusReport};
 use crate::exit::Exit;
 use serde::Deserialize as _;
 use std::io::Write;
@@ -58,7 +58,7 @@ fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Res
             return Ok(Exit::Unreachable);
         }
     };
-    let report = if args.json { None } else { Some(Report::deserialize(&answer)) };
+    let report = if args.json { None } else { Some(StatusReport::deserialize(&answer)) };
     match report {
         Some(Ok(report)) => page::print(&report, width(), out)?,
         Some(Err(why)) => {

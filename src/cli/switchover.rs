@@ -12,7 +12,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often to check whether the switchover is complete.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `pgfo switchover`.
@@ -107,7 +107,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     let begun = Instant::now();
     let until = begun + Duration::from_nanos(args.drain.0.saturating_add(args.timeout.0));
     loop {
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         // The former primary's daemon keeps answering during the switchover.
         if let Ok(status) = ask(&config, &Request::Status)
             && let Some(exit) = ended(args, &answer, &status, to, begun)?
@@ -163,7 +163,7 @@ fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Resul
     let request = Request::Switchover { to: args.to.clone(), drain_ms: args.drain.as_millis(), dry_run };
     let answer = match ask(config, &request) {
         Ok(answer) => serde_json::from_value::<Answer>(answer)?,
-        Err(why) => return Ok(Err(Refusal::from(&why).told())),
+        Err(why) => return Ok(Err(Refusal::from(&why).report())),
     };
     if args.json {
         writeln!(pipe::stdout(), "{}", serde_json::to_string(&answer)?)?;

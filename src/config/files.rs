@@ -16,21 +16,21 @@ const PROGRAMS: [&str; 4] = ["pg_ctl", "pg_controldata", "pg_rewind", "pg_baseba
 impl Config {
     /// Checks the files and directories that the configuration in `file` refers to.
     pub fn check_files(&self, file: &Path) -> Result<Vec<Warning>, ConfigErrors> {
-        let mut look = Look::new(file);
-        look.tls(self);
-        look.postgres(self);
-        look.finish()
+        let mut check = HostCheck::new(file);
+        check.tls(self);
+        check.postgres(self);
+        check.finish()
     }
 }
 
 /// Collects the problems found on this host with the keys of one configuration file.
-pub struct Look {
+pub struct HostCheck {
     file: PathBuf,
     errors: Vec<ConfigError>,
     warnings: Vec<Warning>,
 }
 
-impl Look {
+impl HostCheck {
     pub fn new(file: &Path) -> Self {
         Self { file: file.to_path_buf(), errors: Vec::new(), warnings: Vec::new() }
     }

@@ -97,14 +97,14 @@ impl fmt::Display for ConfigErrors {
 
 /// A problem that a value parser reports. The reader adds the position and the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct ConfigFault {
     /// The problem, without a final period.
     pub problem: String,
     /// The remedy, as an imperative.
     pub remedy: String,
 }
 
-impl Fault {
+impl ConfigFault {
     pub(super) fn new(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { problem: problem.into(), remedy: remedy.into() }
     }
@@ -153,26 +153,26 @@ impl<'a> Findings<'a> {
     }
 
     /// Reports an error at the position of `key`, and marks the key as invalid.
-    pub(super) fn error(&mut self, key: &str, fault: Fault) {
+    pub(super) fn error(&mut self, key: &str, fault: ConfigFault) {
         let span = self.span_of(key);
         self.place(key, span.clone(), false);
         self.error_at(&span, key, fault);
     }
 
     /// Reports an error about the missing `key` at the position of `neighbour`.
-    pub(super) fn error_near(&mut self, neighbour: &str, key: &str, fault: Fault) {
+    pub(super) fn error_near(&mut self, neighbour: &str, key: &str, fault: ConfigFault) {
         let span = self.span_of(neighbour);
         self.error_at(&span, key, fault);
     }
 
     /// Reports an error at a position in the text.
-    pub(super) fn error_at(&mut self, span: &Span, key: &str, fault: Fault) {
+    pub(super) fn error_at(&mut self, span: &Span, key: &str, fault: ConfigFault) {
         let finding = self.finding(span, key.to_owned(), fault);
         self.errors.push(ConfigError(finding));
     }
 
     /// Reports a warning at the position of `key`.
-    pub(super) fn warn(&mut self, key: &str, fault: Fault) {
+    pub(super) fn warn(&mut self, key: &str, fault: ConfigFault) {
         let finding = self.finding(&self.span_of(key), key.to_owned(), fault);
         self.warnings.push(Warning(finding));
     }
@@ -181,7 +181,7 @@ impl<'a> Findings<'a> {
         self.places.get(key).map_or(0..0, |place| place.span.clone())
     }
 
-    fn finding(&self, span: &Span, key: String, fault: Fault) -> Finding {
+    fn finding(&self, span: &Span, key: String, fault: ConfigFault) -> Finding {
         let at = Some(locate(self.text, span.start));
         Finding { file: self.file.to_path_buf(), at, key, problem: fault.problem, remedy: fault.remedy }
     }

@@ -28,8 +28,8 @@ pub use command_line::CommandLine;
 pub use conninfo::{Conninfo, ConninfoError, MASK};
 pub use diff::{Change, ReloadRefused, diff, reload_changes};
 pub use effective::{Applies, Effective};
-pub use files::Look;
-pub use finding::Fault as Trouble;
+pub use files::HostCheck;
+pub use finding::ConfigFault as Trouble;
 pub use finding::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Finding, LineColumn, Warning};
 pub use listed::{copy_members, keep_members, members_file, read_members};
 pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
@@ -49,7 +49,7 @@ pub use writer::ConfigWriter;
 
 use crate::events::MemberId;
 use crate::text::{decode, odd_in_line};
-use finding::{Fault, Findings, locate};
+use finding::{ConfigFault, Findings, locate};
 use std::io::Read as _;
 use std::path::Path;
 use toml::de::DeTable;
@@ -72,13 +72,13 @@ impl Config {
             return Err(about_file(
                 path,
                 "",
-                Fault::new(format!("could not read the file: {error}"), remedy),
+                ConfigFault::new(format!("could not read the file: {error}"), remedy),
             )
             .into());
         }
         if bytes.len() as u64 > FILE_BYTES_MAX {
             let problem = format!("the file is larger than {}", ByteCount(FILE_BYTES_MAX));
-            let fault = Fault::new(problem, "specify the configuration file with --config");
+            let fault = ConfigFault::new(problem, "specify the configuration file with --config");
             return Err(about_file(path, "", fault).into());
         }
         match decode(&bytes) {
@@ -86,7 +86,7 @@ impl Config {
             Err(error) => {
                 let end = error.before.len();
                 let mut findings = Findings::new(path, &error.before);
-                findings.error_at(&(end..end), "", Fault::new(error.problem(), error.remedy()));
+                findings.error_at(&(end..end), "", ConfigFault::new(error.problem(), error.remedy()));
                 Err(findings.into_errors())
             }
         }
@@ -107,7 +107,7 @@ impl Config {
                 Some(found) => format!("this line contains {found}: write {} instead", found.instead),
                 None => "correct the line; the syntax is key = value, with strings in quotes".to_owned(),
             };
-            findings.error_at(&span, "", Fault::new(problem, remedy));
+            findings.error_at(&span, "", ConfigFault::new(problem, remedy));
         }
         Err(findings.into_errors())
     }
@@ -151,7 +151,7 @@ fn in_force(
                 let what = membership.contradictions().join(", ");
                 let problem =
                     format!("the members were changed with commands, which override this file: {what}");
-                let fault = Fault::new(problem, "change members with `pgfo member`, not in this file");
+                let fault = ConfigFault::new(problem, "change members with `pgfo member`, not in this file");
                 warnings.push(Warning(about_file(path, "member", fault)));
             }
             config.membership = membership;
@@ -160,7 +160,7 @@ fn in_force(
         Err(why) => {
             let remedy = "run this command as the daemon's user; if the member list file is damaged, copy it from another member";
             let problem = format!("could not read the current member list: {why}");
-            return Err(about_file(path, "member", Fault::new(problem, remedy)).into());
+            return Err(about_file(path, "member", ConfigFault::new(problem, remedy)).into());
         }
     }
     Ok((config, warnings))
@@ -176,7 +176,7 @@ pub fn read_size(text: &str) -> Result<ByteCount, String> {
     units::parse_size(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 
-fn about_file(path: &Path, key: &str, fault: Fault) -> Finding {
-    let Fault { problem, remedy } = fault;
+fn about_file(path: &Path, key: &str, fault: ConfigFault) -> Finding {
+    let ConfigFault { problem, remedy } = fault;
     Finding { file: path.to_path_buf(), at: None, key: key.to_owned(), problem, remedy }
 }

@@ -2,7 +2,7 @@
 //! not control the poolers.
 
 use super::conninfo::Conninfo;
-use super::finding::{Fault, Findings};
+use super::finding::{ConfigFault, Findings};
 use super::membership::PeerAddress;
 use super::reader::Section;
 use super::values;
@@ -70,7 +70,7 @@ pub(super) fn validate(poolers: &[Pooler], findings: &mut Findings<'_>) {
                 let line = findings.line_of(&key(*first, "address"));
                 let problem = format!("{address:?} is already used by the pooler at line {line}");
                 let remedy = "list each pooler once, with all of its databases";
-                findings.error(&key(index, "address"), Fault::new(problem, remedy));
+                findings.error(&key(index, "address"), ConfigFault::new(problem, remedy));
             }
             None => {
                 first_places.insert(address, index);
@@ -79,19 +79,19 @@ pub(super) fn validate(poolers: &[Pooler], findings: &mut Findings<'_>) {
     }
 }
 
-fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, Fault> {
+fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     let conninfo = values::conninfo(value)?;
     // The server is arbitrary: this only checks that the string does not specify a server itself.
     match ConnInfo::at(conninfo.expose(), "localhost", 1, "x") {
         Ok(_) => Ok(conninfo),
-        Err(error) => Err(Fault::new(
+        Err(error) => Err(ConfigFault::new(
             error.to_string(),
             "remove it: the address key specifies the console's host and port",
         )),
     }
 }
 
-fn config_file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
+fn config_file(value: &DeValue<'_>) -> Result<PathBuf, ConfigFault> {
     let remedy =
         format!("use a path such as {CONFIG_FILE:?}, where %a is replaced with the name of the primary");
     let path = values::path(value)?;
@@ -105,10 +105,10 @@ fn config_file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
         _ if Path::new(&*text).file_name().is_none() => "the path has no file name".to_owned(),
         _ => return Ok(path),
     };
-    Err(Fault::new(problem, remedy))
+    Err(ConfigFault::new(problem, remedy))
 }
 
-fn databases(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+fn databases(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
     let remedy = "use a list of names, such as [\"app\"], or omit the key to select all databases";
     let refused = |name: &str| {
         let is_name =
@@ -117,7 +117,7 @@ fn databases(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
     };
     let names = values::list(value, "names", remedy, refused)?;
     if names.is_empty() {
-        return Err(Fault::new("the list is empty", remedy));
+        return Err(ConfigFault::new("the list is empty", remedy));
     }
     Ok(names)
 }

@@ -3,13 +3,13 @@
 //! The reader must never stop at the first error. An invalid key yields a placeholder value and is marked as invalid. The rest
 //! of the file is still read, and checks that depend on the key are skipped.
 
-use super::finding::{Fault, Findings, Span};
+use super::finding::{ConfigFault, Findings, Span};
 use std::cell::RefCell;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// Reads one value.
-pub(super) type Parse<T> = fn(&DeValue<'_>) -> Result<T, Fault>;
+pub(super) type Parse<T> = fn(&DeValue<'_>) -> Result<T, ConfigFault>;
 
 /// One table of the file that is being read.
 pub(super) struct Section<'r, 'f> {
@@ -83,7 +83,7 @@ impl<'r, 'f> Section<'r, 'f> {
                 Some((array, _)) => format!("this [[{array}]]"),
                 None => format!("[{}]", self.path),
             };
-            let fault = Fault::new("the key is missing", format!("add `{key} = …` to {section}"));
+            let fault = ConfigFault::new("the key is missing", format!("add `{key} = …` to {section}"));
             let path = self.key_path(key);
             let mut findings = self.findings.borrow_mut();
             findings.place(&path, self.span.clone(), false);
@@ -131,7 +131,7 @@ impl<'r, 'f> Section<'r, 'f> {
                 None => format!("remove it; valid keys here: {}", self.known.join(", ")),
             };
             let path = self.key_path(name);
-            self.findings.borrow_mut().error_at(&key.span(), &path, Fault::new("unknown key", remedy));
+            self.findings.borrow_mut().error_at(&key.span(), &path, ConfigFault::new("unknown key", remedy));
         }
     }
 
@@ -160,7 +160,7 @@ impl<'r, 'f> Section<'r, 'f> {
         let path = self.key_path(key);
         let mut findings = self.findings.borrow_mut();
         findings.place(&path, value.span(), false);
-        findings.error(&path, Fault::new(problem, remedy));
+        findings.error(&path, ConfigFault::new(problem, remedy));
     }
 }
 

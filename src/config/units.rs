@@ -2,7 +2,7 @@
 //!
 //! This module must never guess a unit. A number without a unit is an error that lists the units.
 
-use super::finding::{Fault, quote};
+use super::finding::{ConfigFault, quote};
 use crate::core::Nanos;
 use std::fmt;
 use std::time::Duration;
@@ -50,24 +50,33 @@ fn in_largest_unit(amount: u64, units: &[(&str, u64)]) -> String {
 }
 
 /// Parses a duration such as `300ms`, `5s` or `1m 30s`. It must be greater than zero and at most [`DURATION_MAX`].
-pub(super) fn parse_duration(text: &str) -> Result<Nanos, Fault> {
+pub(super) fn parse_duration(text: &str) -> Result<Nanos, ConfigFault> {
     let remedy = "write a number and a unit, such as \"300ms\", \"5s\" or \"1m 30s\"";
     let length = parse_span(text, bare_number, "a duration", remedy)?;
     if length.is_zero() {
-        return Err(Fault::new("the duration is zero", "write a duration greater than zero, such as \"1s\""));
+        return Err(ConfigFault::new(
+            "the duration is zero",
+            "write a duration greater than zero, such as \"1s\"",
+        ));
     }
     match u64::try_from(length.as_nanos()) {
         Ok(nanos) if nanos <= DURATION_MAX.0 => Ok(Nanos(nanos)),
-        _ => Err(Fault::new(format!("{} is longer than a day", quote(text)), "write at most \"24h\"")),
+        _ => Err(ConfigFault::new(format!("{} is longer than a day", quote(text)), "write at most \"24h\"")),
     }
 }
 
 /// Parses a time span that messages call `what`. `bare` builds the error for a number without a unit.
-fn parse_span(text: &str, bare: fn(&str) -> Fault, what: &str, remedy: &str) -> Result<Duration, Fault> {
+fn parse_span(
+    text: &str,
+    bare: fn(&str) -> ConfigFault,
+    what: &str,
+    remedy: &str,
+) -> Result<Duration, ConfigFault> {
     if text.trim().parse::<f64>().is_ok() {
         return Err(bare(text.trim()));
     }
-    humantime::parse_duration(text).map_err(|_| Fault::new(format!("{} is not {what}", quote(text)), remedy))
+    humantime::parse_duration(text)
+        .map_err(|_| ConfigFault::new(format!("{} is not {what}", quote(text)), remedy))
 }
 
 /// Returns the canonical form of an age, such as `30d`, which [`parse_age`] accepts.
@@ -76,40 +85,40 @@ pub(super) fn age_text(age: Nanos) -> String {
 }
 
 /// Parses an age such as `30d` or `12h`. It must be at most [`AGE_MAX`].
-pub(super) fn parse_age(text: &str) -> Result<Nanos, Fault> {
+pub(super) fn parse_age(text: &str) -> Result<Nanos, ConfigFault> {
     let remedy = "write a number and a unit, such as \"30d\" or \"12h\"";
     let age = parse_span(text, bare_age, "an age", remedy)?;
     match u64::try_from(age.as_nanos()) {
         Ok(nanos) if nanos <= AGE_MAX.0 => Ok(Nanos(nanos)),
-        _ => Err(Fault::new(format!("{} is longer than a hundred years", quote(text)), remedy)),
+        _ => Err(ConfigFault::new(format!("{} is longer than a hundred years", quote(text)), remedy)),
     }
 }
 
 /// Returns the error for an age without a unit.
-pub(super) fn bare_age(number: &str) -> Fault {
-    Fault::new(
+pub(super) fn bare_age(number: &str) -> ConfigFault {
+    ConfigFault::new(
         format!("an age needs a unit, and {number} has none"),
         format!("write \"{number}d\" for days or \"{number}h\" for hours"),
     )
 }
 
 /// Returns the error for a duration without a unit.
-pub(super) fn bare_number(number: &str) -> Fault {
-    Fault::new(
+pub(super) fn bare_number(number: &str) -> ConfigFault {
+    ConfigFault::new(
         format!("a duration needs a unit, and {number} has none"),
         format!("write \"{number}s\" for seconds or \"{number}ms\" for milliseconds"),
     )
 }
 
 /// Parses a size such as `16MB`, in PostgreSQL's units.
-pub(super) fn parse_size(text: &str) -> Result<ByteCount, Fault> {
+pub(super) fn parse_size(text: &str) -> Result<ByteCount, ConfigFault> {
     let trimmed = text.trim();
     let digits = trimmed.len() - trimmed.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = trimmed.split_at(digits);
     let unit = unit.trim_start();
     let units = "the units are B, kB, MB, GB and TB, 1024-based and case-sensitive as in PostgreSQL";
     if number.is_empty() {
-        return Err(Fault::new(
+        return Err(ConfigFault::new(
             format!("{} is not a size", quote(text)),
             format!("write a whole number and a unit, such as \"16MB\"; {units}"),
         ));
@@ -121,11 +130,11 @@ pub(super) fn parse_size(text: &str) -> Result<ByteCount, Fault> {
         let meant = SIZE_UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
         let remedy =
             meant.map_or_else(|| units.to_owned(), |(name, _)| format!("write \"{number}{name}\"; {units}"));
-        return Err(Fault::new(format!("{} is not a valid size unit", quote(unit)), remedy));
+        return Err(ConfigFault::new(format!("{} is not a valid size unit", quote(unit)), remedy));
     };
     let bytes = number.parse::<u64>().ok().and_then(|n| n.checked_mul(*factor));
     bytes.map(ByteCount).ok_or_else(|| {
-        Fault::new(
+        ConfigFault::new(
             format!("{} does not fit into 64 bits", quote(text)),
             "write a smaller size, or omit the key",
         )
@@ -133,8 +142,8 @@ pub(super) fn parse_size(text: &str) -> Result<ByteCount, Fault> {
 }
 
 /// Returns the error for a size without a unit.
-pub(super) fn bare_size(number: &str) -> Fault {
-    Fault::new(
+pub(super) fn bare_size(number: &str) -> ConfigFault {
+    ConfigFault::new(
         format!("a size needs a unit, and {number} has none"),
         format!("write \"{number}MB\", or use one of the units B, kB, GB and TB"),
     )

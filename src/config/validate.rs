@@ -3,12 +3,12 @@
 //! A check is skipped if it depends on a key that is already invalid, so that one mistake causes only one error.
 
 use super::conninfo::Conninfo;
-use super::finding::{Fault, Findings};
+use super::finding::{ConfigFault, Findings};
 use super::membership::{MEMBERS_MAX, Member};
 use super::schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 use super::words::{FencingMode, MemberRole};
 use super::{pooler, validate_times};
-use crate::text::{closest, look_alike};
+use crate::text::{closest, confusable};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -39,7 +39,7 @@ fn names_and_addresses(members: &[Member], findings: &mut Findings<'_>) {
     if members.is_empty() && findings.are_sound(&["member"]) {
         findings.error(
             "member",
-            Fault::new(
+            ConfigFault::new(
                 "no members are configured",
                 "add a [[member]] section for each member of the cluster",
             ),
@@ -47,8 +47,10 @@ fn names_and_addresses(members: &[Member], findings: &mut Findings<'_>) {
     }
     if members.len() > MEMBERS_MAX {
         let problem = format!("{} members exceed the maximum of {MEMBERS_MAX}", members.len());
-        findings
-            .error(&format!("member[{}]", MEMBERS_MAX + 1), Fault::new(problem, "configure fewer members"));
+        findings.error(
+            &format!("member[{}]", MEMBERS_MAX + 1),
+            ConfigFault::new(problem, "configure fewer members"),
+        );
     }
     let by_name = |member: &Member| member.name.to_ascii_lowercase();
     unique(
@@ -77,7 +79,8 @@ fn unique(
         let value = of(member);
         if let Some(first) = first_places.get(&value) {
             let line = findings.line_of(&key(*first, what));
-            let fault = Fault::new(format!("{value:?} is already used by the member at line {line}"), remedy);
+            let fault =
+                ConfigFault::new(format!("{value:?} is already used by the member at line {line}"), remedy);
             findings.error(&key(index, what), fault);
         } else {
             first_places.insert(value, index);
@@ -94,17 +97,17 @@ fn roles(members: &[Member], findings: &mut Findings<'_>) {
         match (member.role, &member.conninfo) {
             (MemberRole::Data, None) => {
                 let remedy = "add the conninfo that the other members use to reach its PostgreSQL instance, or set role = \"witness\"";
-                findings.error(&conninfo, Fault::new("a data member needs a conninfo", remedy));
+                findings.error(&conninfo, ConfigFault::new("a data member needs a conninfo", remedy));
             }
             (MemberRole::Witness, Some(_)) => {
                 let remedy = "remove the conninfo, or set role = \"data\"";
                 findings.error(
                     &conninfo,
-                    Fault::new("a witness has no PostgreSQL instance to connect to", remedy),
+                    ConfigFault::new("a witness has no PostgreSQL instance to connect to", remedy),
                 );
             }
             (MemberRole::Witness, None) if !member.votes => {
-                let fault = Fault::new(
+                let fault = ConfigFault::new(
                     "a witness without a vote has no effect",
                     "set votes = true, or remove the member",
                 );
@@ -125,7 +128,7 @@ fn upstreams(members: &[Member], findings: &mut Findings<'_>) {
             continue;
         };
         if let Some((problem, remedy)) = wrong_upstream(&member.name, upstream, members) {
-            findings.error(&place, Fault::new(problem, remedy));
+            findings.error(&place, ConfigFault::new(problem, remedy));
         }
     }
 }
@@ -157,8 +160,10 @@ fn this_member(config: &Config, members: &[Member], findings: &mut Findings<'_>)
             Some(meant) => format!("did you mean {meant:?}?"),
             None => format!("use one of {}, or add a [[member]] section with that name", names.join(", ")),
         };
-        findings
-            .error("node.name", Fault::new(format!("no [[member]] section has the name {name:?}"), remedy));
+        findings.error(
+            "node.name",
+            ConfigFault::new(format!("no [[member]] section has the name {name:?}"), remedy),
+        );
         return;
     };
     if !findings.are_sound(&[key(index, "role"), "postgres".to_owned()]) {
@@ -168,12 +173,12 @@ fn this_member(config: &Config, members: &[Member], findings: &mut Findings<'_>)
         (MemberRole::Data, None) => {
             let problem = format!("{name:?} is a data member, but the [postgres] section is missing");
             let remedy = "add [postgres] with conninfo, data_directory and bin_directory";
-            findings.error_near("node.name", "postgres", Fault::new(problem, remedy));
+            findings.error_near("node.name", "postgres", ConfigFault::new(problem, remedy));
         }
         (MemberRole::Witness, Some(_)) => {
             let problem = format!("{name:?} is a witness, which has no PostgreSQL instance");
             let remedy = "remove the [postgres] section, or set role = \"data\" for the member";
-            findings.error("postgres", Fault::new(problem, remedy));
+            findings.error("postgres", ConfigFault::new(problem, remedy));
         }
         _ => {}
     }
@@ -190,35 +195,41 @@ fn voters(members: &[Member], findings: &mut Findings<'_>) {
     let quorum = voters / 2 + 1;
     if data == 0 {
         let remedy = "set role = \"data\" for the members that run PostgreSQL";
-        findings.error("member[1]", Fault::new("no data member: there is nothing to promote", remedy));
+        findings.error("member[1]", ConfigFault::new("no data member: there is nothing to promote", remedy));
     } else if voting_data == 0 {
         let problem = format!(
             "no data member has a vote ({voters} of {} members vote), so no member could be elected",
             members.len()
         );
-        findings.error("member[1]", Fault::new(problem, "set votes = true for the data members"));
+        findings.error("member[1]", ConfigFault::new(problem, "set votes = true for the data members"));
     } else if data == 1 {
         let remedy = "add a second data member for failover";
         findings.warn(
             "member[1]",
-            Fault::new("there is only one data member, so no standby can take over", remedy),
+            ConfigFault::new("there is only one data member, so no standby can take over", remedy),
         );
     } else if voters == 1 {
         let remedy = "give a vote to an odd number of members, at least three";
         findings.warn(
             "member[1]",
-            Fault::new("there is only one voter: if its host is down, no standby can take over", remedy),
+            ConfigFault::new(
+                "there is only one voter: if its host is down, no standby can take over",
+                remedy,
+            ),
         );
     } else if voters == 2 {
         let problem = "there are only two voters: if one host is lost, the remaining voter has no quorum and no standby can take over";
-        findings.warn("member[1]", Fault::new(problem, "add a witness, or a third data member"));
+        findings.warn("member[1]", ConfigFault::new(problem, "add a witness, or a third data member"));
     } else if voters % 2 == 0 {
         let problem = format!(
             "{voters} voters need {quorum} for a quorum, so they tolerate the loss of {}, the same as {} voters",
             voters - quorum,
             voters - 1
         );
-        findings.warn("member[1]", Fault::new(problem, "add a witness, or set votes = false for one member"));
+        findings.warn(
+            "member[1]",
+            ConfigFault::new(problem, "add a witness, or set votes = false for one member"),
+        );
     }
 }
 
@@ -235,13 +246,13 @@ fn transport(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
             member.address
         );
         let remedy = "create certificates with `pgfo cert` and add [tls] with ca, certificate and key";
-        findings.error(&key(index, "address"), Fault::new(problem, remedy));
+        findings.error(&key(index, "address"), ConfigFault::new(problem, remedy));
     } else if let Some(listen) = config.node.listen.filter(|address| !address.ip().is_loopback()) {
         let problem = format!(
             "{listen} is not a loopback address, and without [tls] it would accept unauthenticated connections"
         );
         let remedy = "create certificates with `pgfo cert` and add [tls] with ca, certificate and key, or remove node.listen";
-        findings.error("node.listen", Fault::new(problem, remedy));
+        findings.error("node.listen", ConfigFault::new(problem, remedy));
     }
 }
 
@@ -250,7 +261,7 @@ fn directories(config: &Config, findings: &mut Findings<'_>) {
     if run > RUN_DIRECTORY_LENGTH_MAX {
         let problem = format!("the path is {run} bytes long, and socket paths are limited to 107 bytes");
         let remedy = format!("choose a path of at most {RUN_DIRECTORY_LENGTH_MAX} bytes");
-        findings.error("node.run_directory", Fault::new(problem, remedy));
+        findings.error("node.run_directory", ConfigFault::new(problem, remedy));
     }
     let Some(postgres) = &config.postgres else { return };
     if !findings.are_sound(&["postgres.data_directory"]) {
@@ -263,7 +274,7 @@ fn directories(config: &Config, findings: &mut Findings<'_>) {
             );
             findings.error(
                 key,
-                Fault::new(
+                ConfigFault::new(
                     problem,
                     "choose a directory outside the data directory, for example under /var/lib/pgfo",
                 ),
@@ -277,13 +288,14 @@ fn directories(config: &Config, findings: &mut Findings<'_>) {
 fn retention(config: &Config, findings: &mut Findings<'_>) {
     if config.log.age_max < LOG_AGE_MIN {
         let remedy = "set it to at least \"1h\"; incidents are stored separately, regardless of their age";
-        findings.error("log.age_max", Fault::new("records would be removed in less than an hour", remedy));
+        findings
+            .error("log.age_max", ConfigFault::new("records would be removed in less than an hour", remedy));
     }
     if config.log.size_max < LOG_SIZE_MIN {
         let remedy = format!("set it to at least \"{LOG_SIZE_MIN}\"");
         findings.error(
             "log.size_max",
-            Fault::new("the storage overhead would leave no room for records", remedy),
+            ConfigFault::new("the storage overhead would leave no room for records", remedy),
         );
     }
 }
@@ -302,7 +314,8 @@ fn fencing(config: &Config, findings: &mut Findings<'_>) {
              brain), and those writes are lost"
         }
     };
-    findings.warn("fencing.mode", Fault::new(problem, "set it to \"guard\" unless you accept this risk"));
+    findings
+        .warn("fencing.mode", ConfigFault::new(problem, "set it to \"guard\" unless you accept this risk"));
 }
 
 fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
@@ -310,7 +323,7 @@ fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
         if conninfo.has_secret() {
             let problem = "a password is written in the configuration file";
             let remedy = "move the password to the ~/.pgpass file (mode 0600) of the daemon's user";
-            findings.warn(key, Fault::new(problem, remedy));
+            findings.warn(key, ConfigFault::new(problem, remedy));
         }
     };
     if let Some(postgres) = &config.postgres {
@@ -325,19 +338,22 @@ fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
         check(&format!("pooler[{}].conninfo", index + 1), &pooler.conninfo, findings);
     }
     for (key, command) in config.commands() {
-        if let Some(found) = command.expose().chars().find_map(look_alike) {
+        if let Some(found) = command.expose().chars().find_map(confusable) {
             let problem =
                 format!("the command contains {found}, which the shell treats as an ordinary character");
             findings.warn(
                 key,
-                Fault::new(problem, format!("write {} instead, if that is what you meant", found.instead)),
+                ConfigFault::new(
+                    problem,
+                    format!("write {} instead, if that is what you meant", found.instead),
+                ),
             );
         }
         if command.has_secret() {
             let problem = "a password is written in the command, where `ps` shows it";
             findings.warn(
                 key,
-                Fault::new(problem, "make the command read the password from ~/.pgpass (mode 0600)"),
+                ConfigFault::new(problem, "make the command read the password from ~/.pgpass (mode 0600)"),
             );
         }
     }

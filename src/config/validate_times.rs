@@ -1,6 +1,6 @@
 //! Checks the lease timing: one lost heartbeat must not cause a fence, and fencing must fit within the lease.
 
-use super::finding::{Fault, Findings};
+use super::finding::{ConfigFault, Findings};
 use super::schema::{Config, Lease};
 use super::units::duration_text;
 use super::words::FencingMode;
@@ -49,7 +49,7 @@ fn validation(config: &Config, findings: &mut Findings<'_>) {
     );
     let remedy =
         format!("lower it to \"{}\" or less, or raise failover.promote_timeout", duration_text(most));
-    findings.error("failover.validation_timeout", Fault::new(problem, remedy));
+    findings.error("failover.validation_timeout", ConfigFault::new(problem, remedy));
 }
 
 /// The durations that the lease checks use.
@@ -89,7 +89,7 @@ impl LeaseTimes {
     }
 
     /// Checks that the time reserved for fencing is less than half of the lease.
-    pub fn reserve_fits(self) -> Result<(), Fault> {
+    pub fn reserve_fits(self) -> Result<(), ConfigFault> {
         let Self { lease, reserve, .. } = self;
         if reserve.0.saturating_mul(2) < lease.0 {
             return Ok(());
@@ -100,11 +100,11 @@ impl LeaseTimes {
             duration_text(lease)
         );
         let remedy = format!("lower it below {}, or raise lease.duration", duration_text(Nanos(lease.0 / 2)));
-        Err(Fault::new(problem, remedy))
+        Err(ConfigFault::new(problem, remedy))
     }
 
     /// Checks that the lease survives one lost heartbeat.
-    pub fn outlasts_one_lost_heartbeat(self) -> Result<(), Fault> {
+    pub fn outlasts_one_lost_heartbeat(self) -> Result<(), ConfigFault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
         let counted = Lease { duration: lease, is_default: false }.counted();
         let usable = Nanos(counted.0.saturating_sub(reserve.0));
@@ -128,7 +128,7 @@ impl LeaseTimes {
             "raise it to \"{}\" or more, or lower heartbeat.interval or heartbeat.timeout",
             duration_text(least)
         );
-        Err(Fault::new(problem, remedy))
+        Err(ConfigFault::new(problem, remedy))
     }
 }
 
@@ -153,6 +153,6 @@ fn detection(config: &Config, findings: &mut Findings<'_>) {
     );
     findings.warn(
         "escalation.attempts",
-        Fault::new(problem, "lower the attempts or the timeouts for a faster failover"),
+        ConfigFault::new(problem, "lower the attempts or the timeouts for a faster failover"),
     );
 }

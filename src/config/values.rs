@@ -4,7 +4,7 @@
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
-use super::finding::{Fault, quote};
+use super::finding::{ConfigFault, quote};
 use super::membership::PeerAddress;
 use super::reader::type_name;
 use super::units::{self, ByteCount};
@@ -28,31 +28,32 @@ pub const PRIORITY_MAX: u32 = 1_000_000;
 /// Maximum length of a member name. PostgreSQL identifiers and DNS labels have the same limit.
 const NAME_LENGTH_MAX: usize = 63;
 
-fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, Fault> {
+fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault> {
     value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))
 }
 
-fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, Fault> {
+fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault> {
     let text = any_text(value, remedy)?;
     // An invisible character is never intended in a name, number or address, and the operator cannot see it.
     match text.chars().find_map(invisible) {
-        Some(found) => {
-            Err(Fault::new(format!("the value contains {found}"), format!("write {} instead", found.instead)))
-        }
+        Some(found) => Err(ConfigFault::new(
+            format!("the value contains {found}"),
+            format!("write {} instead", found.instead),
+        )),
         None => Ok(text),
     }
 }
 
-fn wrong_type(expected: &str, value: &DeValue<'_>, remedy: &str) -> Fault {
-    Fault::new(format!("expected {expected}, found {}", type_name(value)), remedy)
+fn wrong_type(expected: &str, value: &DeValue<'_>, remedy: &str) -> ConfigFault {
+    ConfigFault::new(format!("expected {expected}, found {}", type_name(value)), remedy)
 }
 
-pub(super) fn word<W: Word>(value: &DeValue<'_>) -> Result<W, Fault> {
+pub(super) fn word<W: Word>(value: &DeValue<'_>) -> Result<W, ConfigFault> {
     let words: Vec<String> = W::WORDS.iter().map(|(word, _)| format!("{word:?}")).collect();
     parse_word(text(value, &format!("write one of {}", words.join(", ")))?)
 }
 
-pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, Fault> {
+pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     match value {
         DeValue::Integer(number) => Err(units::bare_number(number.as_str())),
         DeValue::Float(number) => Err(units::bare_number(number.as_str())),
@@ -60,7 +61,7 @@ pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, Fault> {
     }
 }
 
-pub(super) fn age(value: &DeValue<'_>) -> Result<Nanos, Fault> {
+pub(super) fn age(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     match value {
         DeValue::Integer(number) => Err(units::bare_age(number.as_str())),
         DeValue::Float(number) => Err(units::bare_age(number.as_str())),
@@ -68,40 +69,40 @@ pub(super) fn age(value: &DeValue<'_>) -> Result<Nanos, Fault> {
     }
 }
 
-pub(super) fn size(value: &DeValue<'_>) -> Result<ByteCount, Fault> {
+pub(super) fn size(value: &DeValue<'_>) -> Result<ByteCount, ConfigFault> {
     match value {
         DeValue::Integer(number) => Err(units::bare_size(number.as_str())),
         _ => units::parse_size(text(value, "write a size in quotes, such as \"16MB\"")?),
     }
 }
 
-pub(super) fn boolean(value: &DeValue<'_>) -> Result<bool, Fault> {
+pub(super) fn boolean(value: &DeValue<'_>) -> Result<bool, ConfigFault> {
     value.as_bool().ok_or_else(|| wrong_type("a boolean", value, "write true or false, without quotes"))
 }
 
-pub(super) fn priority(value: &DeValue<'_>) -> Result<u32, Fault> {
+pub(super) fn priority(value: &DeValue<'_>) -> Result<u32, ConfigFault> {
     whole(value, 0, PRIORITY_MAX)
 }
 
-pub(super) fn incidents(value: &DeValue<'_>) -> Result<u32, Fault> {
+pub(super) fn incidents(value: &DeValue<'_>) -> Result<u32, ConfigFault> {
     whole(value, 1, INCIDENTS_MAX)
 }
 
-pub(super) fn attempts(value: &DeValue<'_>) -> Result<u32, Fault> {
+pub(super) fn attempts(value: &DeValue<'_>) -> Result<u32, ConfigFault> {
     whole(value, 1, ATTEMPTS_MAX)
 }
 
-fn whole(value: &DeValue<'_>, min: u32, max: u32) -> Result<u32, Fault> {
+fn whole(value: &DeValue<'_>, min: u32, max: u32) -> Result<u32, ConfigFault> {
     let remedy = format!("write a whole number from {min} to {max}, without quotes");
     let number = value.as_integer().ok_or_else(|| wrong_type("an integer", value, &remedy))?;
     let parse = |number: &DeInteger<'_>| u32::from_str_radix(number.as_str(), number.radix()).ok();
     parse(number)
         .filter(|parsed| (min..=max).contains(parsed))
-        .ok_or_else(|| Fault::new(format!("{number} is out of range"), remedy))
+        .ok_or_else(|| ConfigFault::new(format!("{number} is out of range"), remedy))
 }
 
 /// Parses a name that is valid in a file name, a certificate, `application_name` and `synchronous_standby_names`.
-pub(super) fn name(value: &DeValue<'_>) -> Result<String, Fault> {
+pub(super) fn name(value: &DeValue<'_>) -> Result<String, ConfigFault> {
     let remedy = format!(
         "use 1 to {NAME_LENGTH_MAX} characters from a-z, A-Z, 0-9, \"-\", \"_\" and \".\", beginning with a letter or digit"
     );
@@ -109,7 +110,7 @@ pub(super) fn name(value: &DeValue<'_>) -> Result<String, Fault> {
     if is_name(name) {
         Ok(name.to_owned())
     } else {
-        Err(Fault::new(format!("{} is not a valid name", quote(name)), remedy))
+        Err(ConfigFault::new(format!("{} is not a valid name", quote(name)), remedy))
     }
 }
 
@@ -121,7 +122,7 @@ pub fn is_name(name: &str) -> bool {
 }
 
 /// Parses a list of member locations.
-pub(super) fn locations(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+pub(super) fn locations(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
     let remedy = "write a list of member locations in order of preference, such as [\"a\", \"b\"]";
     let refused = |name: &str| (!is_name(name)).then_some("is not a valid location");
     list(value, "locations", remedy, refused)
@@ -133,16 +134,16 @@ pub(super) fn list(
     what: &str,
     remedy: &str,
     refused: impl Fn(&str) -> Option<&'static str>,
-) -> Result<Vec<String>, Fault> {
+) -> Result<Vec<String>, ConfigFault> {
     let wrong = |found: &DeValue<'_>| wrong_type(&format!("a list of {what}"), found, remedy);
     let mut names: Vec<String> = Vec::new();
     for one in value.as_array().ok_or_else(|| wrong(value))? {
         let name = one.get_ref().as_str().ok_or_else(|| wrong(one.get_ref()))?;
         if let Some(why) = refused(name) {
-            return Err(Fault::new(format!("{} {why}", quote(name)), remedy));
+            return Err(ConfigFault::new(format!("{} {why}", quote(name)), remedy));
         }
         if names.iter().any(|other| other == name) {
-            return Err(Fault::new(format!("{} is listed twice", quote(name)), remedy));
+            return Err(ConfigFault::new(format!("{} is listed twice", quote(name)), remedy));
         }
         names.push(name.to_owned());
     }
@@ -150,48 +151,49 @@ pub(super) fn list(
 }
 
 /// Parses an absolute path and normalizes it.
-pub(super) fn path(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
+pub(super) fn path(value: &DeValue<'_>) -> Result<PathBuf, ConfigFault> {
     let remedy = "write a path that begins with \"/\"";
     let text = any_text(value, remedy)?;
     let written = Path::new(text);
     if !written.is_absolute() {
-        return Err(Fault::new(format!("{} is a relative path", quote(text)), remedy));
+        return Err(ConfigFault::new(format!("{} is a relative path", quote(text)), remedy));
     }
     if written.components().any(|part| part == Component::ParentDir) {
         let remedy = "write the path without \"..\"";
-        return Err(Fault::new(format!("{} contains \"..\"", quote(text)), remedy));
+        return Err(ConfigFault::new(format!("{} contains \"..\"", quote(text)), remedy));
     }
     Ok(written.components().collect())
 }
 
-pub(super) fn command(value: &DeValue<'_>) -> Result<CommandLine, Fault> {
+pub(super) fn command(value: &DeValue<'_>) -> Result<CommandLine, ConfigFault> {
     let remedy = "write a shell command, or omit the key";
     let command = any_text(value, remedy)?;
     if command.trim().is_empty() {
-        return Err(Fault::new("the command is empty", remedy));
+        return Err(ConfigFault::new("the command is empty", remedy));
     }
     Ok(CommandLine::new(command))
 }
 
-pub(super) fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, Fault> {
+pub(super) fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     let remedy =
         "write a libpq connection string, such as \"host=10.0.0.1 port=5432 dbname=postgres user=pgfo\"";
     // Connection strings have their own rules for invisible characters, because a password may contain them.
     let text = any_text(value, remedy)?;
-    let conninfo = Conninfo::new(text).map_err(|error| Fault::new(error.to_string(), remedy))?;
-    ConnInfo::check(text).map_err(|error| Fault::new(error.to_string(), error.remedy()))?;
+    let conninfo = Conninfo::new(text).map_err(|error| ConfigFault::new(error.to_string(), remedy))?;
+    ConnInfo::check(text).map_err(|error| ConfigFault::new(error.to_string(), error.remedy()))?;
     Ok(conninfo)
 }
 
-pub(super) fn listen(value: &DeValue<'_>) -> Result<SocketAddr, Fault> {
+pub(super) fn listen(value: &DeValue<'_>) -> Result<SocketAddr, ConfigFault> {
     let remedy = "write IP:port, such as \"0.0.0.0:7654\" for all of this host's addresses, or \"[::]:7654\"";
     let address = text(value, remedy)?;
     let parsed = address.parse().ok().filter(|address: &SocketAddr| address.port() > 0);
-    parsed.ok_or_else(|| Fault::new(format!("{} is not a valid listen address", quote(address)), remedy))
+    parsed
+        .ok_or_else(|| ConfigFault::new(format!("{} is not a valid listen address", quote(address)), remedy))
 }
 
-pub(super) fn address(value: &DeValue<'_>) -> Result<PeerAddress, Fault> {
+pub(super) fn address(value: &DeValue<'_>) -> Result<PeerAddress, ConfigFault> {
     let remedy = "write host:port, such as \"10.0.0.1:7654\", \"db1.example.com:7654\" or \"[::1]:7654\"";
     let address = text(value, remedy)?;
-    PeerAddress::parse(address).map_err(|why| Fault::new(format!("{} {why}", quote(address)), remedy))
+    PeerAddress::parse(address).map_err(|why| ConfigFault::new(format!("{} {why}", quote(address)), remedy))
 }

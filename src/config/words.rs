@@ -1,6 +1,6 @@
 //! The enumerated settings: keys whose value is one of a fixed set of words.
 
-use super::finding::{Fault, quote};
+use super::finding::{ConfigFault, quote};
 use crate::text::closest;
 
 /// A value that is written as one of a few words.
@@ -9,7 +9,7 @@ pub(super) trait Word: Copy + Sized + PartialEq + 'static {
     const WORDS: &'static [(&'static str, Self)];
 
     /// Returns an error for a word that is recognized but not supported.
-    fn unavailable(_word: &str) -> Option<Fault> {
+    fn unavailable(_word: &str) -> Option<ConfigFault> {
         None
     }
 }
@@ -19,7 +19,7 @@ pub(super) fn word_of<W: Word>(value: W) -> &'static str {
 }
 
 /// Reads a word.
-pub(super) fn parse_word<W: Word>(text: &str) -> Result<W, Fault> {
+pub(super) fn parse_word<W: Word>(text: &str) -> Result<W, ConfigFault> {
     if let Some((_, meaning)) = W::WORDS.iter().find(|(word, _)| *word == text) {
         return Ok(*meaning);
     }
@@ -32,7 +32,7 @@ pub(super) fn parse_word<W: Word>(text: &str) -> Result<W, Fault> {
         Some(word) => format!("did you mean {word:?}? Valid values: {all}"),
         None => format!("write one of {all}"),
     };
-    Err(Fault::new(format!("{} is not valid for this key", quote(text)), remedy))
+    Err(ConfigFault::new(format!("{} is not valid for this key", quote(text)), remedy))
 }
 
 /// Defines enumerated settings: each variant and the word that represents it.
@@ -124,9 +124,9 @@ pub enum ReplicationMode {
 impl Word for ReplicationMode {
     const WORDS: &'static [(&'static str, Self)] = &[("asynchronous", Self::Asynchronous)];
 
-    fn unavailable(word: &str) -> Option<Fault> {
+    fn unavailable(word: &str) -> Option<ConfigFault> {
         (word == "quorum").then(|| {
-            Fault::new(
+            ConfigFault::new(
                 "quorum commit is not available in this version",
                 "use \"asynchronous\", and note that a failover may lose the latest commits",
             )

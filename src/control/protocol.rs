@@ -32,7 +32,8 @@ pub enum Request {
         name: String,
         /// The operator confirms that no process of the paused primary remains (M3).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        vouched: bool,
+        #[serde(rename = "vouched")]
+        confirmed: bool,
     },
     /// A forced adoption (O1, O2), or the dry run of any adoption.
     Adoption(Adoption),
@@ -44,7 +45,8 @@ pub enum Request {
     Resume {
         /// The operator confirms that no process of the paused primary remains (M3).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        vouched: bool,
+        #[serde(rename = "vouched")]
+        confirmed: bool,
     },
     /// Restarts a member's PostgreSQL. With `dry_run`, only returns its current run.
     Restart { name: String, dry_run: bool },
@@ -53,7 +55,7 @@ pub enum Request {
     /// Asks another member to rejoin. Each item of the reply is one report of that rejoin.
     Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
     /// A report from a rejoin of the local data.
-    RejoinReport { report: Box<rejoin::Report> },
+    RejoinReport { report: Box<rejoin::RejoinReport> },
     /// Records the local WAL that the primary lacks. With a limit, the reply says whether it may be discarded (R4).
     Divergence { found: Divergence, limit: Option<Limit> },
     /// Acknowledges the lost commits that the status shows, and lists them (R5).
@@ -86,7 +88,8 @@ pub enum Request {
 pub struct Adoption {
     pub name: String,
     /// The operator confirms that no process of the paused primary remains (M3).
-    pub vouched: bool,
+    #[serde(rename = "vouched")]
+    pub confirmed: bool,
     pub others_gone: bool,
     pub replace_history: bool,
     pub dry_run: bool,
@@ -127,9 +130,9 @@ mod tests {
     fn requests_keep_their_form() {
         let forms = [
             (Request::Status, r#"{"request":"status"}"#),
-            (Request::Adopt { name: "a".to_owned(), vouched: false }, r#"{"request":"adopt","name":"a"}"#),
+            (Request::Adopt { name: "a".to_owned(), confirmed: false }, r#"{"request":"adopt","name":"a"}"#),
             (
-                Request::Adopt { name: "a".to_owned(), vouched: true },
+                Request::Adopt { name: "a".to_owned(), confirmed: true },
                 r#"{"request":"adopt","name":"a","vouched":true}"#,
             ),
             (
@@ -150,15 +153,15 @@ mod tests {
             ),
             (
                 Request::RejoinReport {
-                    report: Box::new(rejoin::Report::new(
+                    report: Box::new(rejoin::RejoinReport::new(
                         rejoin::RunId(7),
-                        rejoin::News::Step(rejoin::Step::TellLoss),
+                        rejoin::News::Step(rejoin::Step::ReportLoss),
                     )),
                 },
                 r#"{"request":"rejoin-report","report":{"run":7,"news":{"step":"tell-loss"}}}"#,
             ),
             (Request::Members, r#"{"request":"members"}"#),
-            (Request::Resume { vouched: false }, r#"{"request":"resume"}"#),
+            (Request::Resume { confirmed: false }, r#"{"request":"resume"}"#),
             (Request::MayStart, r#"{"request":"may-start"}"#),
             (Request::Export { from: Seq(1), to: None }, r#"{"request":"export","from":1,"to":null}"#),
             (Request::Version, r#"{"request":"version"}"#),

@@ -44,9 +44,9 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
             format_args!("a lease release for term 0, in which no member can have been the primary"),
         ),
         Decision::ElectionWon { term, voters, kind, until, .. } => {
-            let stands = !view.leases() || *until > view.now;
+            let is_valid = !view.leases() || *until > view.now;
             rule(
-                stands,
+                is_valid,
                 "E8",
                 format_args!("term {term} was won after the lease from its votes had expired"),
             )?;
@@ -64,7 +64,7 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
             rule(may, "S9", format_args!("term {term} was won during a pause"))
         }
         Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-            let leads = view.leadership.tenure == Some(*term) && view.lease_stands();
+            let leads = view.leadership.tenure == Some(*term) && view.lease_is_valid();
             rule(leads, "E11", format_args!("a promotion in term {term} without a valid lease for that term"))
         }
         Decision::PrimaryAnnounced(a) => {

@@ -89,11 +89,11 @@ pub enum Effect {
     /// Report to the operator that the daemon keeps running.
     StayRunning,
     /// Restart with a log of a new incarnation, because the current log was rolled back (M1).
-    StartAnew,
+    RestartWithNewLog,
     /// Connect to these members from now on (M6). `None` means the members in the configuration.
     ChangeMembers(Option<Arc<ListedRoster>>),
     /// Run `pgfo rejoin` (R1).
-    Rejoin(rejoin::Wish),
+    Rejoin(rejoin::RejoinRequest),
     /// Give an automatic rejoin the verdict that it waits for (R4).
     AnswerRejoin {
         run: rejoin::RunId,
@@ -146,7 +146,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ReceiverSeen { .. }
         | Observation::HistoryChecked(_)
         | Observation::ServiceSeen { .. }
-        | Observation::Foreseen(_)
+        | Observation::ReadinessChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
         | Observation::PostgresLeft { .. }
@@ -205,14 +205,14 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::StartOrdered { .. }
         | Decision::SwitchoverOrdered { .. }
         | Decision::SwitchoverConfirmed(_)
-        | Decision::SwitchoverTold { .. }
+        | Decision::SwitchoverNoticeSent { .. }
         | Decision::PausePlanned(_)
         | Decision::PauseBegun(_)
         | Decision::RestartOrdered { .. }
         | Decision::RejoinOrdered(_)
         | Decision::DiscardJudged { .. }
         | Decision::LossesShared { to: None, .. }
-        | Decision::PauseVouchedOver(_)
+        | Decision::PauseDeclaredOver(_)
         | Decision::OthersDeclaredGone { .. }
         | Decision::RoleFailed { .. } => Urgency::Durable,
         Decision::SuspicionRaised { .. }
@@ -226,14 +226,14 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::StopAllowed
         | Decision::StopRefused { .. }
         | Decision::RosterProposed(_)
-        | Decision::TestimonyRequested { .. }
+        | Decision::PreVoteAsked { .. }
         | Decision::ElectionPlanned { .. }
         | Decision::ElectionAbandoned { .. }
         | Decision::CandidacyWithheld { .. }
         | Decision::CandidacyOpened { .. }
         | Decision::CandidacyYielded { .. }
         | Decision::VoteRequested(_)
-        | Decision::Testified { .. }
+        | Decision::PreVoteAnswered { .. }
         | Decision::AdoptionForwarded { .. }
         | Decision::RosterShared { .. }
         | Decision::HistoryShared { .. }
@@ -241,14 +241,14 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::ForcedAdoptionRefused { .. }
         | Decision::ResumeRepeated { .. }
         | Decision::CandidacyClosed { .. }
-        | Decision::VouchForwarded { .. }
-        | Decision::ForesightTold { .. }
+        | Decision::ConfirmationForwarded { .. }
+        | Decision::ReadinessSent { .. }
         | Decision::SwitchoverForwarded { .. }
         | Decision::SwitchoverRefused { .. }
         | Decision::SwitchoverGivenUp { .. }
         | Decision::PauseForwarded { .. }
         | Decision::PauseNotAgreed { .. }
-        | Decision::PauseTold { .. }
+        | Decision::PauseNoticeSent { .. }
         | Decision::PauseOver(_)
         | Decision::ResumeForwarded { .. }
         | Decision::RestartForwarded { .. }
@@ -258,7 +258,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::MembersShared { .. }
         | Decision::RejoinForwarded { .. }
         | Decision::LossesShared { to: Some(_), .. }
-        | Decision::RejoinTold(_) => Urgency::InOrder,
+        | Decision::RejoinReportSent(_) => Urgency::InOrder,
     }
 }
 
@@ -347,14 +347,16 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::PauseConfirmed { .. } | Decision::PauseBegun(_) => out.push(Effect::StandDownGuard),
         Decision::StandDownRepeated(_) => out.push(Effect::StandDownGuard),
         Decision::RestartForwarded { to, postmaster_started } => {
-            unless_me(*to, Message::RestartWished { postmaster_started: *postmaster_started }, out);
+            unless_me(*to, Message::RestartRequestRelayed { postmaster_started: *postmaster_started }, out);
         }
         Decision::RestartNoticeSent(notice) => everybody(Message::RestartNotice(Arc::clone(notice)), out),
         Decision::RestartOrdered { postmaster_started } => {
             out.push(Effect::Restart { postmaster_started: *postmaster_started });
         }
-        Decision::RejoinForwarded { to, wish } => unless_me(*to, Message::RejoinWished(*wish), out),
-        Decision::RejoinOrdered(wish) => out.push(Effect::Rejoin(*wish)),
+        Decision::RejoinForwarded { to, request } => {
+            unless_me(*to, Message::RejoinRequestRelayed(*request), out)
+        }
+        Decision::RejoinOrdered(request) => out.push(Effect::Rejoin(*request)),
         Decision::DiscardJudged { run, verdict } => {
             out.push(Effect::AnswerRejoin { run: *run, verdict: *verdict });
         }
@@ -362,32 +364,36 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::LossesShared { to: Some(to), losses } => {
             unless_me(*to, Message::Losses(Arc::clone(losses)), out)
         }
-        Decision::RejoinTold(report) => everybody(Message::RejoinReported(Arc::clone(report)), out),
-        Decision::PauseForwarded { primary, wish, resumed } => {
-            unless_me(*primary, Message::PauseWished { wish: Arc::clone(wish), resumed: *resumed }, out);
+        Decision::RejoinReportSent(report) => everybody(Message::RejoinReported(Arc::clone(report)), out),
+        Decision::PauseForwarded { primary, request, resumed } => {
+            unless_me(
+                *primary,
+                Message::PauseRequestRelayed { request: Arc::clone(request), resumed: *resumed },
+                out,
+            );
         }
         Decision::PausePlanned(planned) if planned.pause.primary == me => {
             everybody(Message::PausePlanned(Arc::clone(planned)), out);
         }
-        Decision::PauseTold { to, planned } => {
+        Decision::PauseNoticeSent { to, planned } => {
             unless_me(*to, Message::PausePlanned(Arc::clone(planned)), out);
             unless_me(*to, Message::PauseRequested(planned.pause), out);
         }
         Decision::ResumeForwarded { primary, pause } => {
-            unless_me(*primary, Message::ResumeWished(*pause), out);
+            unless_me(*primary, Message::ResumeRequestRelayed(*pause), out);
         }
-        Decision::PauseVouchedOver(pause) => everybody(Message::PauseVouchedOver(*pause), out),
+        Decision::PauseDeclaredOver(pause) => everybody(Message::PauseDeclaredOver(*pause), out),
         Decision::StartOrdered { unit, .. } => out.push(Effect::Start { unit: unit.clone() }),
         Decision::StopAllowed => out.push(Effect::Stop),
         Decision::StopRefused { .. } => out.push(Effect::StayRunning),
-        Decision::RollbackDetected { .. } => out.push(Effect::StartAnew),
+        Decision::RollbackDetected { .. } => out.push(Effect::RestartWithNewLog),
         Decision::RosterProposed(roster) => everybody(Message::RosterProposed(roster.clone()), out),
         Decision::RosterCommitted(roster) => everybody(Message::RosterCommitted(roster.clone()), out),
         Decision::RosterShared { to, roster } => {
             unless_me(*to, Message::RosterCommitted(roster.clone()), out)
         }
         Decision::MembersForwarded { primary, list } => {
-            unless_me(*primary, Message::MembersWished(Arc::clone(list)), out);
+            unless_me(*primary, Message::MembersRequestRelayed(Arc::clone(list)), out);
         }
         Decision::MembersProposed(listed) => everybody(Message::MembersProposed(Arc::clone(listed)), out),
         Decision::MembersAccepted { to, listed, voted } => {
@@ -399,10 +405,9 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::MembersShared { to, listed } => {
             unless_me(*to, Message::MembersCommitted(Arc::clone(listed)), out);
         }
-        Decision::TestimonyRequested { number, about } => everybody(
-            Message::TestimonyRequested { nonce: process_nonce, number: *number, about: *about },
-            out,
-        ),
+        Decision::PreVoteAsked { number, about } => {
+            everybody(Message::PreVoteAsked { nonce: process_nonce, number: *number, about: *about }, out)
+        }
         // All members begin to freeze immediately. The vote requires the freeze, and any delay extends the write outage.
         Decision::CandidacyOpened { term, kind: CandidacyKind::Failover, roster_number } => everybody(
             Message::FreezeRequested { term: *term, nonce: process_nonce, roster_number: *roster_number },
@@ -441,14 +446,16 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         // E3: its current upstream may be rebuilt with another history under the same timeline number.
         Decision::FollowRefused { term, .. } => out.push(Effect::Freeze { term: *term }),
         Decision::HeartbeatSent(h) => everybody(Message::Heartbeat(h.clone()), out),
-        Decision::Testified { to, testimony } => unless_me(*to, Message::Testified(testimony.clone()), out),
+        Decision::PreVoteAnswered { to, response } => {
+            unless_me(*to, Message::PreVoteAnswered(response.clone()), out)
+        }
         Decision::ResumeRepeated { to, pause } => unless_me(*to, Message::Resumed(*pause), out),
         Decision::AdoptionForwarded { to } => unless_me(*to, Message::AdoptionRequested, out),
-        Decision::ForesightTold { to: None, foresight } => {
-            everybody(Message::Foreseen(foresight.clone()), out)
+        Decision::ReadinessSent { to: None, readiness } => {
+            everybody(Message::ReadinessChecked(readiness.clone()), out)
         }
-        Decision::ForesightTold { to: Some(to), foresight } => {
-            unless_me(*to, Message::Foreseen(foresight.clone()), out)
+        Decision::ReadinessSent { to: Some(to), readiness } => {
+            unless_me(*to, Message::ReadinessChecked(readiness.clone()), out)
         }
         Decision::HistoryRequested => everybody(Message::HistoryRequested, out),
         Decision::SwitchoverForwarded { primary, term, to, drain } => {
@@ -465,13 +472,13 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             everybody(Message::SwitchoverBegun(*switchover), out);
             out.push(Effect::SwitchOver { until: record.boot.plus_nanos(STOP_BEGINS_WITHIN.0) });
         }
-        Decision::SwitchoverTold { to, switchover } => {
+        Decision::SwitchoverNoticeSent { to, switchover } => {
             unless_me(*to, Message::SwitchoverBegun(*switchover), out);
         }
         Decision::SwitchoverGivenUp { term, why } => {
             everybody(Message::SwitchoverGivenUp { term: *term, why: why.clone() }, out);
         }
-        Decision::VouchForwarded { to } => unless_me(*to, Message::AdoptionVouched, out),
+        Decision::ConfirmationForwarded { to } => unless_me(*to, Message::AdoptionConfirmed, out),
         // These decisions change only the state of the roles.
         Decision::SuspicionRaised { .. }
         | Decision::VerdictChanged { .. }
@@ -494,7 +501,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
                 CandidacyKind::Incumbent
                 | CandidacyKind::FirstAdoption
                 | CandidacyKind::OperatorAdoption
-                | CandidacyKind::OperatorVouched
+                | CandidacyKind::OperatorConfirmed
                 | CandidacyKind::NewHistory,
             ..
         }

@@ -95,18 +95,18 @@ impl EscalationTracker {
     /// I3: a member that could not probe relies on the primary's own daemon, which knows the state. If that daemon sends no
     /// heartbeats while other members do, it is down or cut off. If no member's heartbeats arrive, the state is unknown.
     fn by_word_of_its_daemon(&self, target: MemberId, report: ProbeReport) -> Class {
-        let l = &self.view;
+        let view = &self.view;
         if planted(Plant::NotAskedIsDown) {
             return Class::Down(report);
         }
         // The kernel reports on the local postmaster process.
-        if target == l.me() {
+        if target == view.me() {
             return Class::Unseen;
         }
-        match l.heartbeat(target).and_then(|h| h.postgres) {
+        match view.heartbeat(target).and_then(|h| h.postgres) {
             Some(p) if p.alive => Class::Bearable,
             Some(_) => Class::Down(report),
-            None if l.settings.others().any(|m| l.heartbeat(m).is_some()) => Class::Down(report),
+            None if view.settings.others().any(|m| view.heartbeat(m).is_some()) => Class::Down(report),
             None => Class::Unseen,
         }
     }
@@ -118,13 +118,13 @@ impl EscalationTracker {
     }
 
     fn sign_of_life_counts(&self, target: MemberId) -> bool {
-        let vouched = target == self.view.me()
+        let confirmed = target == self.view.me()
             || self.view.heartbeat(target).is_some_and(|h| {
                 // I2: a daemon cannot confirm that an unidentified instance is alive, because it would not fence that
                 // instance.
                 h.electable != Err(Unelectable::PostgresNotShown) && h.postgres.is_some_and(|p| p.alive)
             });
-        vouched || self.sign_since.is_none_or(|since| self.view.now < self.sign_ends(since))
+        confirmed || self.sign_since.is_none_or(|since| self.view.now < self.sign_ends(since))
     }
 
     fn sign_ends(&self, since: BootNanos) -> BootNanos {

@@ -118,8 +118,8 @@ mod tests {
         let mut budget = RestartBudget::default();
         let quarantined = |d| matches!(d, Decision::RoleFailed { quarantined: true, .. });
         for second in [1, 2, 3] {
-            let told = budget.spend(Actor::Voter, BootNanos(second * 1_000_000_000), "");
-            assert!(!quarantined(told), "{second}");
+            let reported = budget.spend(Actor::Voter, BootNanos(second * 1_000_000_000), "");
+            assert!(!quarantined(reported), "{second}");
         }
         let mut later = budget.clone();
         assert!(quarantined(budget.spend(Actor::Voter, BootNanos(60_900_000_000), "")));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_told_in_its_words() {
+    fn a_panic_is_reported_in_its_words() {
         // `resume_unwind` bypasses the panic hook, so nothing is printed.
         let said =
             |words: &'static str| catch_panics(|| std::panic::resume_unwind(Box::new(words.to_owned())));

@@ -29,8 +29,8 @@ mod winners;
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Announcement, Answer, Fencing, FlushedMark, Foresight, Heartbeat, MemberId, PauseId, PostgresState,
-    ProbeReport, ProcessIdentity, Refusal, Settings, Term, Verdict,
+    Announcement, Answer, Fencing, FlushedMark, Heartbeat, MemberId, PauseId, PostgresState, ProbeReport,
+    ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
 };
 use crate::prelude::*;
 pub use adoption::Adoption;
@@ -46,7 +46,7 @@ use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
-pub(crate) use switchover::{GivingOver, NotGivenOver, Stop};
+pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, Stop};
 pub use voting::{Freeze, Promise, Vote, Voting};
 pub use winners::Winners;
 
@@ -97,7 +97,8 @@ pub struct Peer {
     pub flushed: FlushedMark,
     /// The findings of the peer's readiness checks, as reported over the current connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub foreseen: Option<Arc<Foresight>>,
+    #[serde(rename = "foreseen")]
+    pub readiness: Option<Arc<Readiness>>,
     /// When the current connection was made.
     #[serde(default, skip_serializing_if = "never")]
     pub connected_at: BootNanos,
@@ -171,12 +172,12 @@ impl MemberView {
     }
 
     /// Returns the findings of a member's readiness checks, if that member has run and reported them.
-    pub fn foreseen_by(&self, member: MemberId) -> Option<&Foresight> {
+    pub fn readiness_of(&self, member: MemberId) -> Option<&Readiness> {
         if member == self.me() {
-            return self.health.foreseen.as_deref();
+            return self.health.readiness.as_deref();
         }
         // A removed member may still run, and takes no part in a failover.
-        self.peers.get(usize::from(member.0))?.foreseen.as_deref().filter(|_| !self.has_left(member))
+        self.peers.get(usize::from(member.0))?.readiness.as_deref().filter(|_| !self.has_left(member))
     }
 
     /// Returns the newest known winner.
@@ -186,7 +187,7 @@ impl MemberView {
 
     /// Returns the newest winner that may be reported to other members. This member's own announcement is not reported while a
     /// crash could still undo it (E8).
-    pub fn told(&self) -> Option<&Announcement> {
+    pub fn reportable_winner(&self) -> Option<&Announcement> {
         let kept = |a: &&Announcement| a.primary != self.me() || self.winners.announced_at <= self.flushed;
         match self.winners.history.last() {
             Some(newest) if kept(&newest) => Some(newest),
@@ -270,7 +271,7 @@ impl MemberView {
     }
 
     /// Returns whether this member holds a lease that is valid now.
-    pub fn lease_stands(&self) -> bool {
+    pub fn lease_is_valid(&self) -> bool {
         match (self.leadership.tenure, self.leadership.lease) {
             (Some(_), _) if !self.leases() => true,
             (Some(term), Some(lease)) => lease.term == term && self.now < lease.until,
@@ -285,19 +286,19 @@ impl MemberView {
         if self.announced().is_some() {
             return Ok(());
         }
-        let told = |m: MemberId| match m == self.me() {
+        let reported = |m: MemberId| match m == self.me() {
             true => self.postgres_state(),
             false => self.heartbeat(m).and_then(|h| h.postgres),
         };
         let mut others = self.settings.ids().filter(|m| *m != but && !self.settings.is_witness(*m));
-        if others.clone().any(|m| told(m).is_some_and(|p| p.in_recovery == Some(false))) {
+        if others.clone().any(|m| reported(m).is_some_and(|p| p.in_recovery == Some(false))) {
             return Err(Refusal::SeesPrimary(Verdict::Reachable));
         }
         // D3: "not checked yet" and "starting up" do not mean "not running".
-        let unknown = |m: &MemberId| told(*m).is_none_or(|p| p.alive && p.in_recovery.is_none());
+        let unknown = |m: &MemberId| reported(*m).is_none_or(|p| p.alive && p.in_recovery.is_none());
         match others.find(|m| !planted(Plant::UnseenIsGone) && unknown(m)) {
             Some(member) if member != self.me() && self.heartbeat(member).is_none() => {
-                Err(Refusal::MemberUnheard { member })
+                Err(Refusal::MemberUnreachable { member })
             }
             Some(member) => Err(Refusal::PostgresUnknown { member }),
             None => Ok(()),
@@ -336,7 +337,7 @@ impl MemberView {
 
     /// Returns whether the daemon can confirm that the local PostgreSQL instance is alive, although the instance may not answer
     /// every client (D2).
-    pub fn vouches(&self) -> bool {
+    pub fn confirms_alive(&self) -> bool {
         self.local.runs == Some(true)
             && matches!(self.local.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_)))
     }
@@ -348,12 +349,12 @@ impl MemberView {
             return None;
         }
         let answer = self.answer();
-        let known = answer.is_some() || self.vouches() || self.local.runs == Some(false);
+        let known = answer.is_some() || self.confirms_alive() || self.local.runs == Some(false);
         if !known && !planted(Plant::UnseenIsGone) {
             return None;
         }
         Some(PostgresState {
-            alive: self.vouches(),
+            alive: self.confirms_alive(),
             in_recovery: answer.map(|a| a.in_recovery),
             sealed: self.local.sealed,
             streaming: answer.is_some_and(|a| a.streaming),

@@ -112,7 +112,7 @@ impl Voter {
             Message::PauseRequested(pause) => self.agree_to_pause(from, *pause, out),
             Message::Resumed(pause) if pause.primary == from => self.hear_resumed(*pause, out),
             Message::PausePlanned(planned) => self.note_planned(from, planned, out),
-            Message::PauseVouchedOver(pause) => self.hear_pause_vouched_over(*pause, out),
+            Message::PauseDeclaredOver(pause) => self.hear_pause_declared_over(*pause, out),
             Message::RosterProposed(roster) => self.accept_roster(from, roster, out),
             Message::RosterCommitted(roster) if self.view.may_replace_kept(from, 0) => {
                 self.adopt_roster(roster, out)
@@ -127,7 +127,7 @@ impl Voter {
             }
             Message::CandidacyEnded { .. } => self.freeze_after_all(out),
             Message::Heartbeat(h) => {
-                self.look_for_rollback(from, h, out);
+                self.detect_rollback(from, h, out);
                 self.hear_of_pauses(from, h.resumed, out);
                 self.answer_pause(h.paused, out);
             }
@@ -137,18 +137,18 @@ impl Voter {
 
     /// M1: peers remember how far this log was flushed. Once a rollback is detected, it is reported again until the log has a
     /// new incarnation, because the log is never registered under the old one.
-    fn look_for_rollback(&self, peer: MemberId, h: &crate::events::Heartbeat, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let Some(mark) = h.heard_flushed.get(usize::from(l.me().0)) else { return };
-        let found = !l.membership.forgetful
+    fn detect_rollback(&self, peer: MemberId, h: &crate::events::Heartbeat, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let Some(mark) = h.heard_flushed.get(usize::from(view.me().0)) else { return };
+        let found = !view.membership.forgetful
             && !self.flush_unknown
-            && mark.incarnation == l.process.incarnation
-            && (mark.seq > l.flushed || self.isolation.is_some_and(|period| period.contains(mark.seq)));
+            && mark.incarnation == view.process.incarnation
+            && (mark.seq > view.flushed || self.isolation.is_some_and(|period| period.contains(mark.seq)));
         if found || self.renewal_owed {
             out.push(Event::Decided(Decision::RollbackDetected {
                 peer,
                 remembered: mark.seq,
-                own: l.flushed,
+                own: view.flushed,
             }));
         }
     }
@@ -283,10 +283,10 @@ impl Machine for Voter {
             }
             Event::Decided(Decision::VoteRequested(ask)) => self.vote(me, ask, out),
             Event::Decided(Decision::PauseRequested(pause)) => self.agree_to_pause(me, *pause, out),
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::Resume { vouched: true })) => {
-                self.vouch_pause_over(out);
+            Event::Observed(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })) => {
+                self.declare_pause_over(out);
             }
-            Event::Decided(Decision::PauseVouchedOver(pause)) => self.hear_pause_vouched_over(*pause, out),
+            Event::Decided(Decision::PauseDeclaredOver(pause)) => self.hear_pause_declared_over(*pause, out),
             // M3: this primary's daemon is back, and holds its lease with grants that it requested itself.
             Event::Observed(Observation::GuardReported(GuardReport::Armed { term, until }))
                 if !self.stopping

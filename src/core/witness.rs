@@ -5,7 +5,7 @@ use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
 use crate::events::loss::{Count, LostCommits};
 use crate::events::{
     Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, MemberId, Message, NoSwitchover,
-    Observation, OperatorRequest, Record, Refusal, Settings, Testimony, Verdict,
+    Observation, OperatorRequest, PreVoteResponse, Record, Refusal, Settings, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -31,59 +31,59 @@ impl Witness {
     }
 
     fn heartbeat(&self) -> Event {
-        let l = &self.view;
-        let lease_left = l
-            .lease_stands()
-            .then_some(l.leadership.lease)
+        let view = &self.view;
+        let lease_left = view
+            .lease_is_valid()
+            .then_some(view.leadership.lease)
             .flatten()
-            .map(|e| Nanos(e.until.nanos_since(l.now)));
+            .map(|e| Nanos(e.until.nanos_since(view.now)));
         // E8: an announcement is flushed before it is sent. The verdict must refer to the announcement that is sent.
-        let announced = l.told().copied();
-        let verdict = if announced.map(|a| a.term) == l.announced().map(|a| a.term) {
-            l.primary_status.verdict
+        let announced = view.reportable_winner().copied();
+        let verdict = if announced.map(|a| a.term) == view.announced().map(|a| a.term) {
+            view.primary_status.verdict
         } else {
             Verdict::Unknown
         };
         Event::Decided(Decision::HeartbeatSent(Arc::new(Heartbeat {
             announced,
             verdict,
-            term_seen: l.term_seen(),
-            roster_number: l.membership.roster.number,
-            incarnation: l.process.incarnation,
-            flushed: FlushedMark { incarnation: l.process.incarnation, seq: l.flushed },
-            heard_flushed: l.peers.iter().map(|p| p.flushed).collect(),
-            postgres: l.postgres_state(),
-            electable: l.electable_in_heartbeat(),
-            priority: l.settings.priority,
-            able: l.ability(),
-            paused: l.pauses.paused,
-            resumed: l.pauses.resumed,
+            term_seen: view.term_seen(),
+            roster_number: view.membership.roster.number,
+            incarnation: view.process.incarnation,
+            flushed: FlushedMark { incarnation: view.process.incarnation, seq: view.flushed },
+            heard_flushed: view.peers.iter().map(|p| p.flushed).collect(),
+            postgres: view.postgres_state(),
+            electable: view.electable_in_heartbeat(),
+            priority: view.settings.priority,
+            able: view.ability(),
+            paused: view.pauses.paused,
+            resumed: view.pauses.resumed,
             lease_left,
         })))
     }
 
     /// E1: responds to a pre-vote with the verdict, the valid promise, the ability to vote and the approximate position.
-    fn testify(&self, to: MemberId, nonce: u64, number: u64) -> Event {
-        let l = &self.view;
-        let testimony = Testimony {
+    fn answer_pre_vote(&self, to: MemberId, nonce: u64, number: u64) -> Event {
+        let view = &self.view;
+        let response = PreVoteResponse {
             nonce,
             number,
-            about: l.announced_term(),
-            verdict: l.primary_status.verdict,
-            promise: l.standing_promise().map(|p| (p.holder, Nanos(p.until.nanos_since(l.now)))),
-            able: l.ability(),
-            term_seen: l.term_seen(),
-            position: l.position_told(),
-            electable: l.electable(),
-            priority: l.settings.priority,
-            roster_number: l.membership.roster.number,
+            about: view.announced_term(),
+            verdict: view.primary_status.verdict,
+            promise: view.valid_promise().map(|p| (p.holder, Nanos(p.until.nanos_since(view.now)))),
+            able: view.ability(),
+            term_seen: view.term_seen(),
+            position: view.reported_position(),
+            electable: view.electable(),
+            priority: view.settings.priority,
+            roster_number: view.membership.roster.number,
         };
-        Event::Decided(Decision::Testified { to, testimony: Box::new(testimony) })
+        Event::Decided(Decision::PreVoteAnswered { to, response: Box::new(response) })
     }
 
-    fn tell_foresight(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
-        if let Some(foresight) = self.view.health.foreseen.clone() {
-            out.push(Event::Decided(Decision::ForesightTold { to, foresight }));
+    fn send_readiness(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
+        if let Some(readiness) = self.view.health.readiness.clone() {
+            out.push(Event::Decided(Decision::ReadinessSent { to, readiness }));
         }
     }
 
@@ -92,7 +92,7 @@ impl Witness {
     fn share_losses(&self, to: Option<MemberId>, out: &mut Vec<Event>) {
         let view = &self.view;
         let is_due = |loss: &LostCommits| {
-            loss.count != Count::Uncounted || loss.acknowledged || view.health.foreseen.is_some()
+            loss.count != Count::Uncounted || loss.acknowledged || view.health.readiness.is_some()
         };
         if view.winners.losses.iter().any(is_due) {
             out.push(Event::Decided(Decision::LossesShared {
@@ -112,43 +112,46 @@ impl Witness {
     /// E3: a member that learned of the newest winner first is not sent the earlier winners unless it asks. Without them it
     /// cannot determine whether its data is on their timeline history.
     fn ask_for_history(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        if l.misses_winners() {
+        let view = &self.view;
+        if view.misses_winners() {
             out.push(Event::Decided(Decision::HistoryRequested));
         }
     }
 
     fn share_history(&self, to: MemberId, out: &mut Vec<Event>) {
-        let l = &self.view;
-        if !l.misses_winners() && l.told() == l.announced() && !l.winners.history.is_empty() {
-            out.push(Event::Decided(Decision::HistoryShared { to, history: l.winners.history.clone() }));
+        let view = &self.view;
+        if !view.misses_winners()
+            && view.reportable_winner() == view.announced()
+            && !view.winners.history.is_empty()
+        {
+            out.push(Event::Decided(Decision::HistoryShared { to, history: view.winners.history.clone() }));
         }
     }
 
     fn hear_heartbeat(&self, from: MemberId, h: &Heartbeat, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         if let Some(winner) = &h.announced
-            && winner.term > l.announced_term()
+            && winner.term > view.announced_term()
         {
             self.learn(winner, out);
         }
         // M3: the end of a pause is sent again to a member that missed it, after that end has been flushed.
         if let Some(pause) =
-            h.paused.filter(|p| p.primary == l.me() && l.pauses.resumed.is_some_and(|r| r >= *p))
+            h.paused.filter(|p| p.primary == view.me() && view.pauses.resumed.is_some_and(|r| r >= *p))
         {
             out.push(Event::Decided(Decision::ResumeRepeated { to: from, pause }));
         }
-        let behind = h.announced.map_or(0, |a| a.term.0) < l.announced_term().0;
-        if behind && l.primary() == Some(l.me()) {
+        let behind = h.announced.map_or(0, |a| a.term.0) < view.announced_term().0;
+        if behind && view.primary() == Some(view.me()) {
             out.push(Event::Decided(Decision::HistoryShared {
                 to: from,
-                history: l.winners.history.clone(),
+                history: view.winners.history.clone(),
             }));
         }
-        if h.roster_number < l.membership.roster.number {
-            out.push(Event::Decided(match &l.membership.listed {
+        if h.roster_number < view.membership.roster.number {
+            out.push(Event::Decided(match &view.membership.listed {
                 Some(listed) => Decision::MembersShared { to: from, listed: Arc::clone(listed) },
-                None => Decision::RosterShared { to: from, roster: l.membership.roster.clone() },
+                None => Decision::RosterShared { to: from, roster: view.membership.roster.clone() },
             }));
         }
     }
@@ -180,7 +183,7 @@ impl Machine for Witness {
                 out.push(self.heartbeat());
                 match seen {
                     Observation::PeerConnected { member, .. } => {
-                        self.tell_foresight(Some(*member), out);
+                        self.send_readiness(Some(*member), out);
                         self.share_losses(Some(*member), out);
                     }
                     _ => self.ask_for_history(out),
@@ -193,8 +196,8 @@ impl Machine for Witness {
             {
                 out.push(self.heartbeat());
             }
-            Event::Observed(Observation::Foreseen(_)) => {
-                self.tell_foresight(None, out);
+            Event::Observed(Observation::ReadinessChecked(_)) => {
+                self.send_readiness(None, out);
                 self.share_losses(None, out);
             }
             Event::Observed(
@@ -206,12 +209,12 @@ impl Machine for Witness {
                 out.push(self.heartbeat());
             }
             Event::Observed(Observation::OperatorRequested(
-                asked @ (OperatorRequest::Adopt { member } | OperatorRequest::AdoptVouched { member }),
+                asked @ (OperatorRequest::Adopt { member } | OperatorRequest::AdoptConfirmed { member }),
             )) if *member != self.view.me() => {
                 let connected = self.view.peer(*member).is_some_and(|p| p.connected);
                 out.push(Event::Decided(match asked {
                     _ if !connected => Decision::AdoptionRefused { why: Refusal::NotRegistered },
-                    OperatorRequest::AdoptVouched { .. } => Decision::VouchForwarded { to: *member },
+                    OperatorRequest::AdoptConfirmed { .. } => Decision::ConfirmationForwarded { to: *member },
                     _ => Decision::AdoptionForwarded { to: *member },
                 }));
             }
@@ -246,28 +249,28 @@ impl Machine for Witness {
             Event::Observed(Observation::ServiceSeen { .. }) if self.view.has_just_stopped_serving() => {
                 out.push(self.heartbeat());
             }
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })) => {
-                out.push(Event::Decided(Decision::RejoinForwarded { to: *member, wish: *wish }));
+            Event::Observed(Observation::OperatorRequested(OperatorRequest::Rejoin { member, request })) => {
+                out.push(Event::Decided(Decision::RejoinForwarded { to: *member, request: *request }));
             }
             Event::Observed(Observation::RejoinReported(report)) => {
-                out.push(Event::Decided(Decision::RejoinTold(Arc::clone(report))));
+                out.push(Event::Decided(Decision::RejoinReportSent(Arc::clone(report))));
             }
             Event::Observed(Observation::OperatorRequested(
                 asked @ (OperatorRequest::Pause(_)
-                | OperatorRequest::Resume { vouched: false }
+                | OperatorRequest::Resume { confirmed: false }
                 | OperatorRequest::ChangeMembers(_)),
             )) => {
-                let l = &self.view;
-                let other = l.primary().filter(|m| *m != l.me() && l.reaches(*m));
+                let view = &self.view;
+                let other = view.primary().filter(|m| *m != view.me() && view.reaches(*m));
                 let passed_on = |primary| match asked {
-                    OperatorRequest::Pause(wish) => {
-                        let (wish, resumed) = (Arc::clone(wish), l.pauses.resumed);
-                        Some(Decision::PauseForwarded { primary, wish, resumed })
+                    OperatorRequest::Pause(request) => {
+                        let (request, resumed) = (Arc::clone(request), view.pauses.resumed);
+                        Some(Decision::PauseForwarded { primary, request, resumed })
                     }
                     OperatorRequest::ChangeMembers(list) => {
                         Some(Decision::MembersForwarded { primary, list: Arc::clone(list) })
                     }
-                    _ => Some(Decision::ResumeForwarded { primary, pause: l.pause_known()? }),
+                    _ => Some(Decision::ResumeForwarded { primary, pause: view.pause_known()? }),
                 };
                 out.extend(other.and_then(passed_on).map(Event::Decided));
             }
@@ -275,8 +278,8 @@ impl Machine for Witness {
                 Message::Heartbeat(h) => self.hear_heartbeat(*from, h, out),
                 Message::PrimaryAnnounced(winner) => self.learn(winner, out),
                 Message::HistoryRequested => self.share_history(*from, out),
-                Message::TestimonyRequested { nonce, number, .. } => {
-                    out.push(self.testify(*from, *nonce, *number))
+                Message::PreVoteAsked { nonce, number, .. } => {
+                    out.push(self.answer_pre_vote(*from, *nonce, *number))
                 }
                 _ => {}
             },

@@ -102,7 +102,7 @@ fn resolve(address: &PeerAddress) -> Result<Vec<SocketAddr>, String> {
     // The lookup cannot be cancelled. Its thread exits when the answer arrives.
     std::thread::spawn(move || {
         let found = (host.as_str(), port).to_socket_addrs().map(Iterator::collect).map_err(|e| e.to_string());
-        let _nobody_waits_any_more = sender.send(found);
+        let _receiver_gone = sender.send(found);
     });
     receiver.recv_timeout(RESOLVE_MAX).unwrap_or_else(|_| Err("the name server does not respond".to_owned()))
 }
@@ -122,8 +122,8 @@ mod tests {
         assert!(chosen.address.ip().is_unspecified() && chosen.address.port() == 7654, "{chosen:?}");
         assert!(chosen.because.unwrap().contains("127.0.1.1"));
         assert_eq!(choose(&own, &Ok(vec![loopback, real]), far.iter(), true).address, real);
-        let told = choose(&own, &Ok(vec![loopback]), near.iter(), true);
-        assert!(told.address == loopback && told.because.is_some(), "{told:?}");
+        let reported = choose(&own, &Ok(vec![loopback]), near.iter(), true);
+        assert!(reported.address == loopback && reported.because.is_some(), "{reported:?}");
         assert_eq!(choose(&of("localhost:7654"), &Ok(vec![loopback]), near.iter(), true).because, None);
         let unresolved = choose(&own, &Err("no such name".to_owned()), far.iter(), true);
         assert!(unresolved.address.ip().is_unspecified() && unresolved.because.is_some());

@@ -144,9 +144,9 @@ mod tests {
     use std::sync::Mutex;
 
     #[derive(Clone, Default)]
-    struct Shared(Arc<Mutex<Vec<u8>>>);
+    struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Shared {
+    impl Write for SharedBuffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -157,7 +157,7 @@ mod tests {
         }
     }
 
-    impl Shared {
+    impl SharedBuffer {
         fn lines(&self) -> Vec<String> {
             String::from_utf8(self.0.lock().unwrap().clone()).unwrap().lines().map(str::to_owned).collect()
         }
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn json_lines_are_whole_when_the_guard_is_gone() {
-        let out = Shared::default();
+        let out = SharedBuffer::default();
         let (logger, guard) = start(LogLevel::Info, json(out.clone()), o!("node" => "n1"));
         for number in 0..100 {
             warn!(logger, "a \"line\"\nof two"; "number" => number);
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn terminal_lines_begin_with_time_and_level() {
-        let out = Shared::default();
+        let out = SharedBuffer::default();
         let (logger, guard) = start(LogLevel::Info, terminal(PlainDecorator::new(out.clone())), o!());
         info!(logger, "lease granted"; "term" => 3);
         drop(guard);
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn the_level_changes_while_loggers_are_in_use() {
-        let out = Shared::default();
+        let out = SharedBuffer::default();
         let (logger, guard) = start(LogLevel::Warning, json(out.clone()), o!());
         let child = logger.new(o!("actor" => "voter"));
         info!(child, "hidden");

@@ -17,7 +17,7 @@ pub mod unit;
 use crate::config::Config;
 use crate::events::SHADOW;
 use crate::exit::Exit;
-use crate::os::{begin_anew, go_to_root_directory};
+use crate::os::{go_to_root_directory, reexec};
 use anyhow::Context as _;
 use listen::Listening;
 use slog::{o, warn};
@@ -52,9 +52,9 @@ pub fn run(
     let why = match served {
         Ok(Ended::With(exit)) => return Ok(exit),
         // M6: the restart keeps the process, and therefore the lease. The guard enforces the lease meanwhile.
-        Ok(Ended::ToBeginAnew) => {
+        Ok(Ended::ToRestart) => {
             drop(system);
-            anyhow::Error::from(begin_anew()).context("could not restart the daemon with the new member list")
+            anyhow::Error::from(reexec()).context("could not restart the daemon with the new member list")
         }
         Err(why) => why,
     };

@@ -1,6 +1,6 @@
 //! Maps the configuration to the settings that the roles and actors need.
 
-use crate::actors::{ForesightConfig, OperatorConfig, ProbeTargets, ServiceLimits, Starter};
+use crate::actors::{ControllerConfig, ProbeTargets, ReadinessConfig, ServiceLimits, Starter};
 use crate::config::{CommandLine, Config, FailoverMode, FencingMode, MemberRole};
 use crate::core::Nanos;
 use crate::daemon::local_postgres::control;
@@ -120,9 +120,9 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
 }
 
 /// Returns the configuration of the readiness checks.
-pub(crate) fn foresight(config: &Config) -> anyhow::Result<ForesightConfig> {
+pub(crate) fn readiness_config(config: &Config) -> anyhow::Result<ReadinessConfig> {
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
-    Ok(ForesightConfig { names, targets: targets(config)?, operator: operator(config)? })
+    Ok(ReadinessConfig { names, targets: targets(config)?, operator: operator(config)? })
 }
 
 fn command(line: Option<&CommandLine>) -> Option<String> {
@@ -130,7 +130,7 @@ fn command(line: Option<&CommandLine>) -> Option<String> {
 }
 
 /// Returns the configuration of the local PostgreSQL controller, or `None` on a witness.
-pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<OperatorConfig>> {
+pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<ControllerConfig>> {
     let (Some(postgres), Some(local)) = (&config.postgres, local(config)?) else { return Ok(None) };
     let mut upstreams: BTreeMap<MemberId, (String, ConnInfo)> = BTreeMap::new();
     for (id, member) in config.membership.iter() {
@@ -139,7 +139,7 @@ pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<OperatorConfig>
         }
     }
     let failover = &config.failover;
-    Ok(Some(OperatorConfig {
+    Ok(Some(ControllerConfig {
         me: config.me(),
         name: config.node.name.clone(),
         data_dir: postgres.data_directory.clone(),

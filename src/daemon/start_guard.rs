@@ -8,7 +8,7 @@ use crate::guard;
 use crate::guard::protocol::{GuardState, Reply, Status};
 use crate::guard::seal;
 use crate::os::boot_now;
-use crate::rejoin::{self, Standing};
+use crate::rejoin::{self, RejoinState};
 use anyhow::Context as _;
 use std::path::Path;
 use std::time::Duration;
@@ -22,13 +22,13 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     let Some(postgres) = &config.postgres else { return Ok("there is no PostgreSQL".to_owned()) };
     let data = &postgres.data_directory;
     let state_dir = &config.log.directory;
-    let standing = rejoin::standing(state_dir);
-    match standing.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
-        Standing::Free => {}
-        Standing::UnderWay => {
+    let state = rejoin::rejoin_state(state_dir);
+    match state.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
+        RejoinState::Free => {}
+        RejoinState::UnderWay => {
             anyhow::bail!("a rejoin is in progress: PostgreSQL stays stopped until it ends")
         }
-        Standing::Interrupted { doing } => anyhow::bail!(
+        RejoinState::Interrupted { doing } => anyhow::bail!(
             "a rejoin was interrupted while {doing}, so PostgreSQL cannot start: run `pgfo rejoin` to continue"
         ),
     }
@@ -90,13 +90,13 @@ fn ask(config: &Config, marked: bool) -> (bool, String) {
         ),
         Some(Some("nobody" | "pause")) => (true, why),
         // A daemon of an older release does not report what allows the start.
-        Some(_) if config.fencing.mode == FencingMode::Guard => catch_panics(config, why),
+        Some(_) if config.fencing.mode == FencingMode::Guard => require_armed_guard(config, why),
         Some(_) => (true, why),
     }
 }
 
 /// A lease allows a start only if a guard is armed to fence when the lease expires. A restarted guard knows of no lease.
-fn catch_panics(config: &Config, why: String) -> (bool, String) {
+fn require_armed_guard(config: &Config, why: String) -> (bool, String) {
     match guard_time_left(&config.node.run_directory) {
         Ok(Some(left)) if left > config.fencing.reserve => (true, why),
         Ok(_) => (false, format!("{why}, but no guard is armed to fence PostgreSQL when the lease expires")),

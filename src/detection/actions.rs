@@ -1,10 +1,10 @@
 //! Classifies one record: which member's action in a failover it shows, either this member's own or one that a peer's message
 //! reports. The classification must use only the record itself.
 
-use crate::events::rejoin::{Method, News, Report};
+use crate::events::rejoin::{Method, News, RejoinReport};
 use crate::events::{
     CandidacyKind, Decision, Event, FenceReason, FollowOutcome, GuardReport, MemberId, Message, Observation,
-    PoolerDeed, PoolerReport, Position, PromotionOutcome, Record, Service, Term, Unelectable, Verdict,
+    PoolerAction, PoolerReport, Position, PromotionOutcome, Record, Service, Term, Unelectable, Verdict,
 };
 
 /// An action of a member that is relevant to a failover.
@@ -25,7 +25,7 @@ pub enum What {
     /// No process of the primary is left.
     Confirmed,
     /// The primary was ordered to switch over to this member.
-    GivesOver(MemberId),
+    SwitchesOver(MemberId),
     /// The switchover was cancelled, and the primary keeps its role.
     GoesOn,
     /// The lease was released.
@@ -33,12 +33,12 @@ pub enum What {
     Expired,
     LeaseRefused,
     Asked,
-    Testified,
+    PreVoteAnswered,
     Planned,
     /// A candidacy was not started, or was abandoned.
     Abandoned,
     Withheld(Unelectable),
-    Stood(CandidacyKind),
+    RanForElection(CandidacyKind),
     /// The candidate withdrew in favor of a better one.
     Yielded,
     /// The candidate fetches missing WAL first.
@@ -81,7 +81,7 @@ pub enum What {
     /// How a PostgreSQL instance ended, recorded after its postmaster is gone.
     Ended {
         /// True after a clean shutdown, false after a kill or a crash.
-        in_order: bool,
+        clean_shutdown: bool,
     },
     /// A running PostgreSQL instance stopped serving clients, or started to serve them again.
     Serves(Service),
@@ -98,7 +98,7 @@ impl What {
         self.is_doubt()
             || matches!(
                 self,
-                Self::Expired | Self::Fence(_) | Self::Confirmed | Self::Released | Self::Stood(_)
+                Self::Expired | Self::Fence(_) | Self::Confirmed | Self::Released | Self::RanForElection(_)
             )
     }
 
@@ -117,11 +117,11 @@ impl What {
         matches!(
             self,
             Self::Asked
-                | Self::Testified
+                | Self::PreVoteAnswered
                 | Self::Planned
                 | Self::Abandoned
                 | Self::Withheld(_)
-                | Self::Stood(_)
+                | Self::RanForElection(_)
                 | Self::Yielded
                 | Self::CaughtUp
                 | Self::FreezePromised
@@ -141,7 +141,7 @@ impl What {
 
 /// An action, and the member that performed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Deed {
+pub struct MemberAction {
     pub who: MemberId,
     pub what: What,
     /// Whether the action is known only from a message.
@@ -151,19 +151,19 @@ pub struct Deed {
 }
 
 /// Returns the action that a record of the member `me` shows, or `None` if the record is irrelevant to a failover.
-pub(super) fn deed(record: &Record, me: MemberId) -> Option<Deed> {
+pub(super) fn action_of(record: &Record, me: MemberId) -> Option<MemberAction> {
     match &record.event {
         Event::Decided(decision) => {
             let (what, term) = decided(decision)?;
-            Some(Deed { who: me, what, heard: false, term })
+            Some(MemberAction { who: me, what, heard: false, term })
         }
         Event::Observed(Observation::MessageReceived { from, message, .. }) => {
             let (what, term) = heard(message, me)?;
-            Some(Deed { who: *from, what, heard: true, term })
+            Some(MemberAction { who: *from, what, heard: true, term })
         }
         Event::Observed(observation) => {
             let (what, term) = observed(observation)?;
-            Some(Deed { who: me, what, heard: false, term })
+            Some(MemberAction { who: me, what, heard: false, term })
         }
     }
 }
@@ -181,17 +181,17 @@ fn decided(decision: &Decision) -> Option<(What, Option<Term>)> {
         Decision::LeaseRefused { ask, .. } => (What::LeaseRefused, Some(ask.term)),
         Decision::FenceOrdered { why, .. } => (What::Fence(Some(*why)), None),
         Decision::SwitchoverOrdered { switchover, .. } => {
-            (What::GivesOver(switchover.to), Some(switchover.term))
+            (What::SwitchesOver(switchover.to), Some(switchover.term))
         }
         Decision::SwitchoverGivenUp { term, .. } => (What::GoesOn, Some(*term)),
         Decision::LeaseReleased { .. } => (What::Released, None),
-        Decision::TestimonyRequested { .. } => (What::Asked, None),
-        Decision::Testified { .. } => (What::Testified, None),
+        Decision::PreVoteAsked { .. } => (What::Asked, None),
+        Decision::PreVoteAnswered { .. } => (What::PreVoteAnswered, None),
         Decision::ElectionPlanned { .. } => (What::Planned, None),
         Decision::ElectionAbandoned { term, .. } => (What::Abandoned, *term),
         Decision::CandidacyWithheld { why, .. } => (What::Withheld(*why), None),
         Decision::CandidacyOpened { kind: CandidacyKind::FirstAdoption, .. } => return None,
-        Decision::CandidacyOpened { term, kind, .. } => (What::Stood(*kind), Some(*term)),
+        Decision::CandidacyOpened { term, kind, .. } => (What::RanForElection(*kind), Some(*term)),
         Decision::CandidacyYielded { term, .. } => (What::Yielded, Some(*term)),
         Decision::CatchUpOrdered { term, .. } => (What::CaughtUp, Some(*term)),
         Decision::FreezePromised { term, .. } => (What::FreezePromised, Some(*term)),
@@ -228,9 +228,11 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
         Observation::PeerDisconnected { member, .. } => (What::Lost(*member), None),
         Observation::FenceCompleted(o) => (What::FenceEnded { complete: o.sealed && o.nothing_left }, None),
         Observation::ServiceSeen { service, .. } => (What::Serves(*service), None),
-        Observation::PostgresLeft { in_order, .. } => (What::Ended { in_order: *in_order }, None),
+        Observation::PostgresLeft { clean_shutdown, .. } => {
+            (What::Ended { clean_shutdown: *clean_shutdown }, None)
+        }
         Observation::PoolerReported(PoolerReport {
-            deed: PoolerDeed::Led { .. } | PoolerDeed::Lost { .. },
+            action: PoolerAction::Led { .. } | PoolerAction::Lost { .. },
             ..
         }) => (What::LedPooler, None),
         Observation::RejoinReported(report) => (rejoined(report)?, None),
@@ -251,14 +253,14 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
 fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
     Some(match message {
         Message::ConfirmedDown { .. } => (What::Confirmed, None),
-        Message::SwitchoverBegun(switchover) => (What::GivesOver(switchover.to), Some(switchover.term)),
+        Message::SwitchoverBegun(switchover) => (What::SwitchesOver(switchover.to), Some(switchover.term)),
         Message::SwitchoverGivenUp { term, .. } => (What::GoesOn, Some(*term)),
         Message::RejoinReported(report) => (rejoined(report)?, None),
         Message::LeaseReleased { .. } => (What::Released, None),
         Message::LeaseRefused(ask, _) => (What::LeaseRefused, Some(ask.term)),
-        Message::TestimonyRequested { .. } => (What::Asked, None),
-        Message::Testified(_) => (What::Testified, None),
-        Message::FreezeRequested { term, .. } => (What::Stood(CandidacyKind::Failover), Some(*term)),
+        Message::PreVoteAsked { .. } => (What::Asked, None),
+        Message::PreVoteAnswered(_) => (What::PreVoteAnswered, None),
+        Message::FreezeRequested { term, .. } => (What::RanForElection(CandidacyKind::Failover), Some(*term)),
         Message::FreezeReported { term, position, .. } => (What::Frozen(*position), Some(*term)),
         Message::FreezeRefused { term, .. } => (What::FreezeRefused, Some(*term)),
         Message::VoteRequested(ask) if ask.kind == CandidacyKind::FirstAdoption => return None,
@@ -272,7 +274,7 @@ fn heard(message: &Message, me: MemberId) -> Option<(What, Option<Term>)> {
 }
 
 /// Classifies a rejoin report. A dry run, and a rejoin that found nothing to do, are irrelevant to a failover.
-fn rejoined(report: &Report) -> Option<What> {
+fn rejoined(report: &RejoinReport) -> Option<What> {
     let News::Result(end) = &report.news else { return None };
     (end.why.is_some() || end.streams && end.method != Some(Method::Nothing)).then_some(What::Rejoined)
 }

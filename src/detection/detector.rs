@@ -3,7 +3,7 @@
 //! as down any more. The detector takes records one by one, from one log or from several merged logs, and must never need a
 //! later record.
 
-use super::actions::{Deed, What};
+use super::actions::{MemberAction, What};
 use crate::events::{CandidacyKind, Decision, Event, MemberId, Message, Observation, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,13 +53,13 @@ pub struct Case {
     /// The member that took over, and its term.
     pub winner: Option<(MemberId, Term)>,
     /// Whether any member announced the winner or learned of it.
-    is_told: bool,
+    is_announced: bool,
     /// The members that report the primary as down, or did so when another member took over.
     pub down: BTreeSet<MemberId>,
     /// The members that suspected the primary and have not reached a verdict.
     pub suspected_by: BTreeSet<MemberId>,
     /// The highest term in which a member ran for election.
-    pub stood: Option<Term>,
+    pub candidacy_term: Option<Term>,
     /// The members that ran for election to replace the primary.
     rivals: BTreeSet<MemberId>,
     /// Whether the incident went beyond a suspicion.
@@ -76,10 +76,10 @@ impl Case {
             about,
             latest: at,
             winner: None,
-            is_told: false,
+            is_announced: false,
             down: BTreeSet::new(),
             suspected_by: BTreeSet::new(),
-            stood: None,
+            candidacy_term: None,
             rivals: BTreeSet::new(),
             grave: false,
             is_acted_on: false,
@@ -100,12 +100,12 @@ impl Case {
 
     /// Returns the term that was won, else the highest term with a candidate, else the primary's own term.
     pub fn term(&self) -> Term {
-        self.winner.map(|(_, term)| term).or(self.stood).unwrap_or(self.about.1)
+        self.winner.map(|(_, term)| term).or(self.candidacy_term).unwrap_or(self.about.1)
     }
 
     /// Returns whether the incident went beyond a suspicion or a pre-vote.
     pub const fn is_serious(&self) -> bool {
-        self.grave || self.stood.is_some() || self.winner.is_some()
+        self.grave || self.candidacy_term.is_some() || self.winner.is_some()
     }
 
     /// Returns whether `who` ran for election to replace the primary of this incident. This is never true of that primary
@@ -128,44 +128,45 @@ impl Case {
         at - self.latest <= QUIET_NANOS || self.is_doubted()
     }
 
-    fn take(&mut self, at: i64, event: &Event, deed: &Deed) {
+    fn take(&mut self, at: i64, event: &Event, action: &MemberAction) {
         // These actions do not prolong the incident. A lease is refused for as long as it is requested, and a pooler or a
         // member may return at any time.
-        if !matches!(deed.what, What::LeaseRefused | What::LedPooler | What::Rejoined) {
+        if !matches!(action.what, What::LeaseRefused | What::LedPooler | What::Rejoined) {
             self.latest = self.latest.max(at);
         }
-        self.is_acted_on |= deed.what.is_sign() && !deed.what.is_doubt();
-        match deed.what {
+        self.is_acted_on |= action.what.is_sign() && !action.what.is_doubt();
+        match action.what {
             What::HeldDown(_) => {
-                self.suspected_by.remove(&deed.who);
-                self.down.insert(deed.who);
+                self.suspected_by.remove(&action.who);
+                self.down.insert(action.who);
                 self.grave = true;
             }
             What::SeenAgain => {
-                self.suspected_by.remove(&deed.who);
+                self.suspected_by.remove(&action.who);
                 if self.winner.is_none() {
-                    self.down.remove(&deed.who);
+                    self.down.remove(&action.who);
                 }
             }
             What::Started => {
-                self.suspected_by.remove(&deed.who);
+                self.suspected_by.remove(&action.who);
             }
             What::Sign if matches!(event, Event::Decided(Decision::SuspicionRaised { .. })) => {
-                self.suspected_by.insert(deed.who);
+                self.suspected_by.insert(action.who);
             }
             What::Fence(_) | What::FollowRefused { .. } => self.grave = true,
-            What::Stood(_) => {
-                self.stood = self.stood.max(deed.term);
-                if deed.who != self.about.0 && deed.term > Some(self.about.1) {
-                    self.rivals.insert(deed.who);
+            What::RanForElection(_) => {
+                self.candidacy_term = self.candidacy_term.max(action.term);
+                if action.who != self.about.0 && action.term > Some(self.about.1) {
+                    self.rivals.insert(action.who);
                 }
             }
             What::Announced | What::Learned | What::Promoted { done: true } => {
-                let Some(winner) = primary_by(event, deed).filter(|w| w.1 > self.about.1) else { return };
+                let Some(winner) = primary_by(event, action).filter(|w| w.1 > self.about.1) else { return };
                 if self.winner.is_none_or(|w| w.1 < winner.1) {
-                    (self.winner, self.is_told) = (Some(winner), false);
+                    (self.winner, self.is_announced) = (Some(winner), false);
                 }
-                self.is_told |= self.winner == Some(winner) && !matches!(deed.what, What::Promoted { .. });
+                self.is_announced |=
+                    self.winner == Some(winner) && !matches!(action.what, What::Promoted { .. });
             }
             _ => {}
         }
@@ -173,13 +174,13 @@ impl Case {
 }
 
 /// Returns the primary and the term that a record shows.
-fn primary_by(event: &Event, deed: &Deed) -> Option<(MemberId, Term)> {
+fn primary_by(event: &Event, action: &MemberAction) -> Option<(MemberId, Term)> {
     match event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a))
         | Event::Observed(Observation::MessageReceived { message: Message::PrimaryAnnounced(a), .. }) => {
             Some((a.primary, a.term))
         }
-        _ => Some((deed.who, deed.term?)),
+        _ => Some((action.who, action.term?)),
     }
 }
 
@@ -189,28 +190,34 @@ pub struct Detector {
     /// The incidents by number, in order of their start.
     pub cases: BTreeMap<usize, Case>,
     /// The last primary that started a switchover, and the target. A switchover is recorded before the first sign of failure.
-    given_over: Option<((MemberId, Term), MemberId)>,
+    last_switchover: Option<((MemberId, Term), MemberId)>,
 }
 
 impl Detector {
     /// Processes the action that a record shows about the primary `known`. Returns the number of the incident that the record
     /// belongs to.
-    pub fn see(&mut self, at: i64, event: &Event, deed: &Deed, known: (MemberId, Term)) -> Option<usize> {
-        let about = self.about(deed, known);
-        match (deed.what, deed.term) {
-            (What::GivesOver(to), Some(term)) => self.given_over = Some(((deed.who, term), to)),
-            (What::GoesOn, _) => self.given_over = None,
+    pub fn see(
+        &mut self,
+        at: i64,
+        event: &Event,
+        action: &MemberAction,
+        known: (MemberId, Term),
+    ) -> Option<usize> {
+        let about = self.about(action, known);
+        match (action.what, action.term) {
+            (What::SwitchesOver(to), Some(term)) => self.last_switchover = Some(((action.who, term), to)),
+            (What::GoesOn, _) => self.last_switchover = None,
             _ => {}
         }
-        let number = self.home(at, deed, about).or_else(|| {
+        let number = self.home(at, action, about).or_else(|| {
             let next = self.cases.last_key_value().map_or(0, |(last, _)| last + 1);
-            opens(deed, about).then_some(next)
+            opens(action, about).then_some(next)
         })?;
         let case = self.cases.entry(number).or_insert_with(|| Case::begin(about, at));
         if case.winner.is_none() {
-            case.successor = self.given_over.filter(|(by, _)| *by == case.about).map(|(_, to)| to);
+            case.successor = self.last_switchover.filter(|(by, _)| *by == case.about).map(|(_, to)| to);
         }
-        case.take(at, event, deed);
+        case.take(at, event, action);
         Some(number)
     }
 
@@ -221,16 +228,16 @@ impl Detector {
 
     /// Returns the primary that a record is about. If a primary was never announced, a later candidate may name that primary's
     /// predecessor instead.
-    fn about(&self, deed: &Deed, known: (MemberId, Term)) -> (MemberId, Term) {
+    fn about(&self, action: &MemberAction, known: (MemberId, Term)) -> (MemberId, Term) {
         let mut about = known;
         let won_silently = |about: (MemberId, Term)| {
             let (_, case) = self.newest(|case| case.about == about)?;
-            case.winner.filter(|_| !case.is_told)
+            case.winner.filter(|_| !case.is_announced)
         };
-        while deed.what.is_of_election()
+        while action.what.is_of_election()
             && let Some(winner) = won_silently(about)
         {
-            let is_later = match deed.term {
+            let is_later = match action.term {
                 Some(term) => winner.1 < term,
                 None => self.newest(|case| case.about == winner).is_some(),
             };
@@ -243,11 +250,11 @@ impl Detector {
     }
 
     /// Returns the incident that a record about a primary belongs to, if that incident already exists.
-    fn home(&self, at: i64, deed: &Deed, (primary, term): (MemberId, Term)) -> Option<usize> {
+    fn home(&self, at: i64, action: &MemberAction, (primary, term): (MemberId, Term)) -> Option<usize> {
         let won = |term: Term| self.newest(|case| case.winner.is_some_and(|(_, t)| t == term));
         let number = |found: Option<(usize, &Case)>| found.map(|(number, _)| number);
         let of_former = matches!(
-            deed.what,
+            action.what,
             What::Fence(_)
                 | What::FenceEnded { .. }
                 | What::Released
@@ -256,31 +263,31 @@ impl Detector {
                 | What::Serves(_)
                 | What::Started
         );
-        match deed.what {
+        match action.what {
             What::FollowOrdered | What::Followed { .. } | What::FollowRefused { .. } => {
-                return number(deed.term.and_then(won));
+                return number(action.term.and_then(won));
             }
             What::Rejoined => return number(won(term)),
             What::LedPooler => return number(won(term).filter(|(_, case)| case.goes_on(at))),
-            What::LeaseRefused if deed.term != Some(term) => return None,
+            What::LeaseRefused if action.term != Some(term) => return None,
             What::Learned
             | What::Announced
             | What::Won { .. }
             | What::Promoted { .. }
             | What::PromotionOrdered => {
-                if let Some(found) = number(deed.term.and_then(won)) {
+                if let Some(found) = number(action.term.and_then(won)) {
                     return Some(found);
                 }
             }
-            _ if of_former && deed.who != primary => {
+            _ if of_former && action.who != primary => {
                 // A standby's record is relevant only if that member is the former primary, or is fenced after a failed
                 // candidacy.
                 let has_tried = |case: &Case| {
-                    deed.what.is_of_fence()
+                    action.what.is_of_fence()
                         && [Some(case.about), case.winner].contains(&Some((primary, term)))
-                        && case.has_tried(deed.who)
+                        && case.has_tried(action.who)
                 };
-                let replaced = won(term).filter(|(_, case)| case.about.0 == deed.who);
+                let replaced = won(term).filter(|(_, case)| case.about.0 == action.who);
                 return number(replaced.or_else(|| self.newest(has_tried)));
             }
             _ => {}
@@ -293,17 +300,17 @@ impl Detector {
 }
 
 /// Returns whether a record about a primary starts an incident.
-fn opens(deed: &Deed, (primary, term): (MemberId, Term)) -> bool {
-    match deed.what {
+fn opens(action: &MemberAction, (primary, term): (MemberId, Term)) -> bool {
+    match action.what {
         What::Sign | What::HeldDown(_) | What::Expired | What::FollowRefused { .. } => true,
         What::Fence(_) => true,
         // A member that was promoted but never learned of its promotion asks about the previous primary.
-        What::Asked => deed.who != primary,
-        What::Stood(CandidacyKind::Failover) => true,
-        What::Stood(kind) if kind.is_by_name() => true,
+        What::Asked => action.who != primary,
+        What::RanForElection(CandidacyKind::Failover) => true,
+        What::RanForElection(kind) if kind.is_by_name() => true,
         // A member that was offline during the failover only learns that another member is the primary.
-        What::Learned => deed.term > Some(term),
-        What::PostmasterSeen { sealed } => sealed && primary == deed.who,
+        What::Learned => action.term > Some(term),
+        What::PostmasterSeen { sealed } => sealed && primary == action.who,
         _ => false,
     }
 }

@@ -1,7 +1,7 @@
 //! Infers two facts that no record states: that a member was promoted although the report was lost, and that a guard stopped
 //! PostgreSQL because the lease expired. Neither fact may be inferred from a single record.
 
-use super::actions::{Deed, What};
+use super::actions::{MemberAction, What};
 use crate::core::Nanos;
 use crate::events::{
     BootId, Decision, Event, Fencing, MemberId, Message, Observation, ProbeReport, PromotionOutcome, Record,
@@ -31,7 +31,11 @@ pub(super) struct Unsaid {
 impl Unsaid {
     /// Returns the action that a record implies together with earlier records, and a text if the record's standard line does
     /// not describe that action.
-    pub(super) fn see(&mut self, record: &Record, settings: &Settings) -> Option<(Deed, Option<String>)> {
+    pub(super) fn see(
+        &mut self,
+        record: &Record,
+        settings: &Settings,
+    ) -> Option<(MemberAction, Option<String>)> {
         match &record.event {
             Event::Decided(decision) => self.decided(decision, record.boot),
             Event::Observed(Observation::ProcessStarted(start)) => {
@@ -86,7 +90,11 @@ impl Unsaid {
 
     /// Detects a fence by the guard. Without a fence order, only the guard seals a primary, and it does so when the lease
     /// expires.
-    fn ended_by_lease(&mut self, now: BootNanos, settings: &Settings) -> Option<(Deed, Option<String>)> {
+    fn ended_by_lease(
+        &mut self,
+        now: BootNanos,
+        settings: &Settings,
+    ) -> Option<(MemberAction, Option<String>)> {
         let fences_at = |lease: &Lease| lease.until.0.saturating_sub(settings.fence_reserve.0);
         let is_over = |lease: &mut Lease| settings.fencing != Fencing::Off && fences_at(lease) <= now.0;
         let Lease { term, extended, .. } = self.lease.take_if(is_over)?;
@@ -95,10 +103,13 @@ impl Unsaid {
             "PostgreSQL on {me} was sealed and stopped by its own guard: the lease of term {term} expired because no \
              quorum had renewed it for {since}"
         );
-        Some((Deed { who: settings.me, what: What::Expired, heard: false, term: Some(term) }, Some(text)))
+        Some((
+            MemberAction { who: settings.me, what: What::Expired, heard: false, term: Some(term) },
+            Some(text),
+        ))
     }
 }
 
-const fn promoted(who: MemberId, term: Term, heard: bool) -> Deed {
-    Deed { who, what: What::Promoted { done: true }, heard, term: Some(term) }
+const fn promoted(who: MemberId, term: Term, heard: bool) -> MemberAction {
+    MemberAction { who, what: What::Promoted { done: true }, heard, term: Some(term) }
 }

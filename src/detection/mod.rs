@@ -6,6 +6,6 @@ mod detector;
 mod inferred;
 mod reading;
 
-pub use actions::{Deed, What};
+pub use actions::{MemberAction, What};
 pub use detector::{Case, Detector, Outcome};
 pub use reading::{Reading, Shown, is_drawn_on};

@@ -1,13 +1,13 @@
 //! Interprets one log: which action each record shows, and which primary the record is about.
 
-use super::actions::{Deed, What, deed};
+use super::actions::{MemberAction, What, action_of};
 use super::inferred::Unsaid;
 use crate::events::{Announcement, Decision, Event, MemberId, Observation, Record, Settings, Term};
 
 /// What a record shows.
 #[derive(Clone, Debug)]
 pub struct Shown {
-    pub deed: Deed,
+    pub action: MemberAction,
     /// The primary that the record is about: the one that it names, else the latest primary that this member knew, which may be
     /// this member.
     pub known: Option<(MemberId, Term)>,
@@ -53,18 +53,18 @@ impl Reading {
         }
         let settings = self.settings.as_ref()?;
         let unsaid = self.unsaid.see(record, settings);
-        let shown = unsaid.or_else(|| Some((deed(record, settings.me)?, None)));
+        let shown = unsaid.or_else(|| Some((action_of(record, settings.me)?, None)));
         let known = named(&record.event).or(self.known);
         if let Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) =
             &record.event
         {
             self.learn((a.primary, a.term));
         }
-        let (deed, words) = shown?;
-        if let (What::Promoted { done: true }, false, Some(term)) = (deed.what, deed.heard, deed.term) {
-            self.learn((deed.who, term));
+        let (action, words) = shown?;
+        if let (What::Promoted { done: true }, false, Some(term)) = (action.what, action.heard, action.term) {
+            self.learn((action.who, term));
         }
-        Some(Shown { deed, known, words })
+        Some(Shown { action, known, words })
     }
 
     fn learn(&mut self, primary: (MemberId, Term)) {
@@ -86,8 +86,8 @@ const fn named(event: &Event) -> Option<(MemberId, Term)> {
 
 /// Returns whether a record counts, given the next relevant record. The exit of a process is a sign of failure only if a role
 /// drew a conclusion from it.
-pub fn is_drawn_on(record: &Record, deed: &Deed, next: Option<&Record>) -> bool {
-    deed.what != What::Sign
+pub fn is_drawn_on(record: &Record, action: &MemberAction, next: Option<&Record>) -> bool {
+    action.what != What::Sign
         || record.cause.is_some()
         || next.is_some_and(|next| next.cause == Some(record.seq))
 }

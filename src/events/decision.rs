@@ -2,12 +2,12 @@
 
 use super::facts::{
     Announcement, FenceReason, LeaseAsk, Lineage, ListedRoster, MemberList, NoAdoption, NoSwitchover,
-    PauseId, PauseWish, PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable,
+    PauseId, PauseRequest, PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable,
     Verdict, WentOn,
 };
 use super::loss::{DiscardVerdict, LostCommits};
-use super::message::{CandidacyKind, Heartbeat, Testimony, VoteAsk};
-use super::readiness::Foresight;
+use super::message::{CandidacyKind, Heartbeat, PreVoteResponse, VoteAsk};
+use super::readiness::Readiness;
 use super::rejoin;
 use crate::events::{BootId, Lsn, MemberId, Term};
 use crate::prelude::*;
@@ -205,7 +205,8 @@ pub enum Decision {
 
     // Promoter: election
     /// Start a pre-vote: ask all members for their verdicts (E1).
-    TestimonyRequested {
+    #[serde(rename = "TestimonyRequested")]
+    PreVoteAsked {
         number: u64,
         /// The announced term that the pre-vote is about.
         about: Term,
@@ -292,9 +293,11 @@ pub enum Decision {
 
     // Witness
     HeartbeatSent(Arc<Heartbeat>),
-    Testified {
+    #[serde(rename = "Testified")]
+    PreVoteAnswered {
         to: MemberId,
-        testimony: Box<Testimony>,
+        #[serde(rename = "testimony")]
+        response: Box<PreVoteResponse>,
     },
     /// Forward the operator's adoption request.
     AdoptionForwarded {
@@ -338,7 +341,8 @@ pub enum Decision {
     /// Ask every voter to renew the lease of an announced primary (L5).
     RenewalRequested(LeaseAsk),
     /// Forward the operator's adoption request, with the confirmation that no process of the paused primary is left (M3).
-    VouchForwarded {
+    #[serde(rename = "VouchForwarded")]
+    ConfirmationForwarded {
         to: MemberId,
     },
     /// Request all election winners so far, because this member does not know the first one (E3).
@@ -352,10 +356,12 @@ pub enum Decision {
         postmaster_started: i64,
     },
     /// Send the findings of this member's readiness checks to other members.
-    ForesightTold {
+    #[serde(rename = "ForesightTold")]
+    ReadinessSent {
         /// The recipient; `None` for all members.
         to: Option<MemberId>,
-        foresight: Arc<Foresight>,
+        #[serde(rename = "foresight")]
+        readiness: Arc<Readiness>,
     },
     /// Start the local PostgreSQL instance, which was fenced or crashed and was not restarted by anything else (E5).
     StartOrdered {
@@ -390,14 +396,16 @@ pub enum Decision {
     /// The second check found no obstacle, so shut down PostgreSQL now (G1).
     SwitchoverConfirmed(Switchover),
     /// Notify a member that has just connected, and may have missed it, of the switchover.
-    SwitchoverTold {
+    #[serde(rename = "SwitchoverTold")]
+    SwitchoverNoticeSent {
         to: MemberId,
         switchover: Switchover,
     },
     /// Forward the operator's pause request to the primary (M5).
     PauseForwarded {
         primary: MemberId,
-        wish: Arc<PauseWish>,
+        #[serde(rename = "wish")]
+        request: Arc<PauseRequest>,
         /// The last pause that is known to have ended.
         resumed: Option<PauseId>,
     },
@@ -412,7 +420,8 @@ pub enum Decision {
         needed: u8,
     },
     /// Notify a member with a new connection or a new log, which may have missed it, of the pause.
-    PauseTold {
+    #[serde(rename = "PauseTold")]
+    PauseNoticeSent {
         to: MemberId,
         planned: Arc<PlannedPause>,
     },
@@ -424,7 +433,8 @@ pub enum Decision {
         pause: PauseId,
     },
     /// The operator confirmed that no process of the paused primary is left (M3), so the pause ends without that primary.
-    PauseVouchedOver(PauseId),
+    #[serde(rename = "PauseVouchedOver")]
+    PauseDeclaredOver(PauseId),
     /// Forward the operator's restart request to the member whose PostgreSQL is to be restarted.
     RestartForwarded {
         to: MemberId,
@@ -460,12 +470,14 @@ pub enum Decision {
     /// Forward the operator's rejoin request to the member that is to rejoin.
     RejoinForwarded {
         to: MemberId,
-        wish: rejoin::Wish,
+        #[serde(rename = "wish")]
+        request: rejoin::RejoinRequest,
     },
     /// Run `pgfo rejoin` on this member (R1).
-    RejoinOrdered(rejoin::Wish),
+    RejoinOrdered(rejoin::RejoinRequest),
     /// Report the progress of the rejoin to the other members.
-    RejoinTold(Arc<rejoin::Report>),
+    #[serde(rename = "RejoinTold")]
+    RejoinReportSent(Arc<rejoin::RejoinReport>),
     /// Send a notice about a planned restart to all other members (M8).
     RestartNoticeSent(Arc<super::RestartNotice>),
     /// The guard is armed although the confirmation of this pause is flushed, so it is disarmed without waiting for the log

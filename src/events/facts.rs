@@ -25,8 +25,8 @@ pub use membership::{ListedMember, ListedRoster, MemberList};
 pub use outcomes::{
     CommandRun, FollowOutcome, FreezeOutcome, Frozen, PromotionOutcome, RejoinEnd, StartOutcome,
 };
-pub use pause::{PauseId, PauseWish, PlannedPause};
-pub use poolers::{PoolerDeed, PoolerReport};
+pub use pause::{PauseId, PauseRequest, PlannedPause};
+pub use poolers::{PoolerAction, PoolerReport};
 pub use processes::{FlushedMark, LeaseAsk, ProcessIdentity, Roster};
 pub use restart::{RestartNotice, StartCheck};
 pub use standing::{Ability, Refusal, Unelectable};

@@ -1,11 +1,11 @@
 //! The messages between members. These types are part of the log's format, so new variants must be added at the end.
 
 use super::facts::{
-    Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId, PauseWish,
-    PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
+    Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId,
+    PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::loss::LostCommits;
-use super::readiness::Foresight;
+use super::readiness::Readiness;
 use super::rejoin;
 use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
 use crate::prelude::*;
@@ -61,7 +61,7 @@ pub struct PostgresState {
 
 /// A pre-vote response (E1). It is not binding and changes no term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Testimony {
+pub struct PreVoteResponse {
     /// The nonce of the requesting process, copied from the request.
     pub nonce: u64,
     /// The number of the request, copied from the request.
@@ -95,7 +95,8 @@ pub enum CandidacyKind {
     /// The operator named a running primary (E10).
     OperatorAdoption,
     /// The operator named a primary, and confirmed that no process of the paused primary is left (M3).
-    OperatorVouched,
+    #[serde(rename = "OperatorVouched")]
+    OperatorConfirmed,
     /// The operator declared the candidate's data to be the cluster's (O1, O2).
     NewHistory,
 }
@@ -103,7 +104,7 @@ pub enum CandidacyKind {
 impl CandidacyKind {
     /// Returns whether the operator named the candidate.
     pub const fn is_by_name(self) -> bool {
-        matches!(self, Self::OperatorAdoption | Self::OperatorVouched | Self::NewHistory)
+        matches!(self, Self::OperatorAdoption | Self::OperatorConfirmed | Self::NewHistory)
     }
 }
 
@@ -147,13 +148,15 @@ pub enum Message {
         postmaster_started: i64,
     },
     /// A pre-vote request, which asks for the recipient's verdict about the primary (E1).
-    TestimonyRequested {
+    #[serde(rename = "TestimonyRequested")]
+    PreVoteAsked {
         nonce: u64,
         number: u64,
         /// The announced term that the request is about.
         about: Term,
     },
-    Testified(Box<Testimony>),
+    #[serde(rename = "Testified")]
+    PreVoteAnswered(Box<PreVoteResponse>),
     /// Asks the recipient to freeze for this term (E2).
     FreezeRequested {
         term: Term,
@@ -217,11 +220,13 @@ pub enum Message {
         voted: Term,
     },
     /// The operator asks the recipient to run for election, and confirms that no process of the paused primary is left (M3).
-    AdoptionVouched,
+    #[serde(rename = "AdoptionVouched")]
+    AdoptionConfirmed,
     /// Requests all election winners so far (E3).
     HistoryRequested,
     /// The findings of the sender's readiness checks.
-    Foreseen(Arc<Foresight>),
+    #[serde(rename = "Foreseen")]
+    ReadinessChecked(Arc<Readiness>),
     /// The operator asks the recipient, which is the primary, to switch over.
     SwitchoverRequested {
         /// The term of the primary that the request is for.
@@ -241,8 +246,10 @@ pub enum Message {
         why: WentOn,
     },
     /// The operator asks the recipient, which is the primary, to pause the cluster (M5).
-    PauseWished {
-        wish: Arc<PauseWish>,
+    #[serde(rename = "PauseWished")]
+    PauseRequestRelayed {
+        #[serde(rename = "wish")]
+        request: Arc<PauseRequest>,
         /// The last pause that the sender knows to have ended. If a later pause has ended since, that pause already fulfilled
         /// this request.
         resumed: Option<PauseId>,
@@ -250,15 +257,19 @@ pub enum Message {
     /// The purpose of the pause that the sender requests next, or has already requested.
     PausePlanned(Arc<PlannedPause>),
     /// The operator asks the recipient, which is the primary, to end this pause.
-    ResumeWished(PauseId),
+    #[serde(rename = "ResumeWished")]
+    ResumeRequestRelayed(PauseId),
     /// The operator confirms that no process of this pause's primary is left (M3).
-    PauseVouchedOver(PauseId),
+    #[serde(rename = "PauseVouchedOver")]
+    PauseDeclaredOver(PauseId),
     /// The operator asks the recipient to restart its PostgreSQL.
-    RestartWished {
+    #[serde(rename = "RestartWished")]
+    RestartRequestRelayed {
         postmaster_started: i64,
     },
     /// The operator asks the recipient, which is the primary, to change the members to this list (M6).
-    MembersWished(Arc<MemberList>),
+    #[serde(rename = "MembersWished")]
+    MembersRequestRelayed(Arc<MemberList>),
     /// Asks the recipient to accept this roster and the list of members that takes effect with it.
     MembersProposed(Arc<ListedRoster>),
     /// The sender accepted and flushed exactly this roster and list.
@@ -270,9 +281,10 @@ pub enum Message {
     /// The committed list of members with the highest roster number.
     MembersCommitted(Arc<ListedRoster>),
     /// The operator asks the recipient to rejoin (R1).
-    RejoinWished(rejoin::Wish),
+    #[serde(rename = "RejoinWished")]
+    RejoinRequestRelayed(rejoin::RejoinRequest),
     /// A report from the sender's rejoin.
-    RejoinReported(Arc<rejoin::Report>),
+    RejoinReported(Arc<rejoin::RejoinReport>),
     /// A request, result or failure that concerns a planned restart (M8).
     RestartNotice(Arc<super::RestartNotice>),
     /// The lost commits that the sender knows of, acknowledged or not (R5).

@@ -15,11 +15,11 @@ mod settings;
 pub use decision::{Decision, NoElection, Placement};
 pub use facts::*;
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
-pub use message::{CandidacyKind, Heartbeat, Message, PostgresState, Testimony, VoteAsk};
+pub use message::{CandidacyKind, Heartbeat, Message, PostgresState, PreVoteResponse, VoteAsk};
 pub use observation::{Deadline, GuardReport, LogFound, Observation, OperatorRequest, ProcessStart};
 pub use older::{Release, for_release};
 pub use preference::{preference_words, preferred, priority_of};
-pub use readiness::{Foreseen, Foresight, printable};
+pub use readiness::{Readiness, ReadinessFinding, printable};
 pub use settings::{Fencing, MemberSettings, SHADOW, Settings};
 
 use serde::{Deserialize, Serialize};

@@ -2,13 +2,13 @@
 //! the end.
 
 use super::facts::{
-    CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList, PauseWish,
-    PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome, RejoinEnd,
-    Service, StartOutcome, SwitchoverFailure,
+    CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList,
+    PauseRequest, PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome,
+    RejoinEnd, Service, StartOutcome, SwitchoverFailure,
 };
 use super::loss::{Divergence, Limit, LostCommits};
 use super::message::Message;
-use super::readiness::Foresight;
+use super::readiness::Readiness;
 use super::rejoin;
 use super::settings::Settings;
 use crate::events::{Lsn, MemberId, Term};
@@ -55,9 +55,11 @@ pub enum Deadline {
     /// The next heart massage is due.
     MassageDue,
     /// Stop waiting for pre-vote responses.
-    TestimonyEnds,
+    #[serde(rename = "TestimonyEnds")]
+    PreVoteEnds,
     /// Run for election now: the promises have expired, and the delay for this rank has passed.
-    StandDue,
+    #[serde(rename = "StandDue")]
+    CandidacyDue,
     /// Stop waiting for freeze reports.
     FreezeEnds,
     CandidacyEnds,
@@ -80,7 +82,8 @@ pub enum OperatorRequest {
     Stop,
     /// Like [`Self::Adopt`], but also during a pause. The operator has made sure that no process of the paused primary is left,
     /// and that it will not restart unsealed (M3).
-    AdoptVouched { member: MemberId },
+    #[serde(rename = "AdoptVouched")]
+    AdoptConfirmed { member: MemberId },
     /// Switch the primary role to a standby (G1).
     SwitchOver {
         /// The target; `None` lets the primary choose a standby.
@@ -89,12 +92,13 @@ pub enum OperatorRequest {
         drain: Nanos,
     },
     /// Pause the cluster (M5).
-    Pause(Arc<PauseWish>),
+    Pause(Arc<PauseRequest>),
     /// End the pause.
     Resume {
         /// The operator has made sure that no process of the paused primary is left, and that it will not restart unsealed
         /// (M3).
-        vouched: bool,
+        #[serde(rename = "vouched")]
+        confirmed: bool,
     },
     /// Restart a member's PostgreSQL.
     Restart {
@@ -106,7 +110,11 @@ pub enum OperatorRequest {
     /// Change the members to this list (M6).
     ChangeMembers(Arc<MemberList>),
     /// Make another member rejoin (R1).
-    Rejoin { member: MemberId, wish: rejoin::Wish },
+    Rejoin {
+        member: MemberId,
+        #[serde(rename = "wish")]
+        request: rejoin::RejoinRequest,
+    },
     /// Stop showing these losses in the status (R5).
     AcknowledgeLosses(Arc<Vec<LostCommits>>),
     /// Remove all other members without a quorum, and make this one the primary (O1).
@@ -254,7 +262,8 @@ pub enum Observation {
         allowed: Nanos,
     },
     /// The findings of this member's readiness checks. Recorded when they change.
-    Foreseen(Arc<Foresight>),
+    #[serde(rename = "Foreseen")]
+    ReadinessChecked(Arc<Readiness>),
     /// The identity of the PostgreSQL instance that responds on this member was checked (I1). Recorded before the instance's
     /// first probe response, unless both it and the previous instance are this member's own.
     PostgresIdentified {
@@ -270,7 +279,8 @@ pub enum Observation {
     /// No process of the local PostgreSQL instance is running, and its control file no longer changes.
     PostgresLeft {
         /// True after a clean shutdown, false after a kill or a crash.
-        in_order: bool,
+        #[serde(rename = "in_order")]
+        clean_shutdown: bool,
         /// The end of the last complete WAL record on disk; `None` if unknown.
         end: Option<Lsn>,
     },
@@ -294,7 +304,7 @@ pub enum Observation {
     /// file (M6, M10).
     MembersKept(Arc<MemberList>),
     /// A report from a rejoin of the local data, whether the daemon or the operator started the rejoin.
-    RejoinReported(Arc<rejoin::Report>),
+    RejoinReported(Arc<rejoin::RejoinReport>),
     /// The end of the WAL was read from the data directory of a PostgreSQL that does not run (E14).
     WalEndRead {
         /// `None`: the directory holds no data that could be started.

@@ -4,7 +4,7 @@
 //! Each match is complete on purpose: the author of a new variant has to say here what earlier releases receive.
 
 use super::facts::{Ability, Refusal, Unelectable, Verdict};
-use super::message::{CandidacyKind, Heartbeat, Message, Testimony, VoteAsk};
+use super::message::{CandidacyKind, Heartbeat, Message, PreVoteResponse, VoteAsk};
 use crate::prelude::*;
 use alloc::sync::Arc;
 
@@ -35,7 +35,9 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
     }
     Some(match message {
         Message::Heartbeat(heartbeat) => Message::Heartbeat(of_heartbeat(heartbeat, to)),
-        Message::Testified(testimony) => Message::Testified(Box::new(of_testimony(*testimony, to))),
+        Message::PreVoteAnswered(response) => {
+            Message::PreVoteAnswered(Box::new(of_pre_vote_response(*response, to)))
+        }
         Message::LeaseRefused(ask, why) => Message::LeaseRefused(ask, of_refusal(why, to)),
         Message::VoteRefused(ask, why) => Message::VoteRefused(ask, of_refusal(why, to)),
         Message::FreezeRefused { term, nonce, why } => {
@@ -51,19 +53,19 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         }
         // Release 0.2 added these. A member of 0.1 is not asked for a switchover or a pause, and the membership is not changed
         // while the cluster has such a member.
-        added @ (Message::Foreseen(_)
+        added @ (Message::ReadinessChecked(_)
         | Message::SwitchoverRequested { .. }
         | Message::SwitchoverRefused(_)
         | Message::SwitchoverBegun(_)
         | Message::SwitchoverGivenUp { .. }
-        | Message::PauseWished { .. }
+        | Message::PauseRequestRelayed { .. }
         | Message::PausePlanned(_)
-        | Message::ResumeWished(_)
-        | Message::RestartWished { .. }
-        | Message::RejoinWished(_)
+        | Message::ResumeRequestRelayed(_)
+        | Message::RestartRequestRelayed { .. }
+        | Message::RejoinRequestRelayed(_)
         | Message::RejoinReported(_)
-        | Message::PauseVouchedOver(_)
-        | Message::MembersWished(_)
+        | Message::PauseDeclaredOver(_)
+        | Message::MembersRequestRelayed(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
@@ -75,7 +77,7 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }
         | Message::ConfirmedDown { .. }
-        | Message::TestimonyRequested { .. }
+        | Message::PreVoteAsked { .. }
         | Message::FreezeRequested { .. }
         | Message::VoteGranted(_)
         | Message::CandidacyYielded { .. }
@@ -90,7 +92,7 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::CandidacyEnded { .. }
         | Message::RenewalRequested(_)
         | Message::RosterAgreed { .. }
-        | Message::AdoptionVouched
+        | Message::AdoptionConfirmed
         | Message::HistoryRequested) => known,
     })
 }
@@ -106,12 +108,12 @@ fn of_heartbeat(heartbeat: Arc<Heartbeat>, to: Release) -> Arc<Heartbeat> {
     Arc::new(Heartbeat { verdict, electable, able, ..Arc::unwrap_or_clone(heartbeat) })
 }
 
-fn of_testimony(testimony: Testimony, to: Release) -> Testimony {
-    Testimony {
-        verdict: of_verdict(testimony.verdict),
-        able: of_ability(testimony.able, to),
-        electable: testimony.electable.map_err(|why| of_unelectable(why, to)),
-        ..testimony
+fn of_pre_vote_response(response: PreVoteResponse, to: Release) -> PreVoteResponse {
+    PreVoteResponse {
+        verdict: of_verdict(response.verdict),
+        able: of_ability(response.able, to),
+        electable: response.electable.map_err(|why| of_unelectable(why, to)),
+        ..response
     }
 }
 
@@ -137,7 +139,7 @@ const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
         | CandidacyKind::Incumbent
         | CandidacyKind::FirstAdoption
         | CandidacyKind::OperatorAdoption
-        | CandidacyKind::OperatorVouched) => Some(known),
+        | CandidacyKind::OperatorConfirmed) => Some(known),
         CandidacyKind::NewHistory => None,
     }
 }
@@ -182,7 +184,7 @@ fn of_refusal(why: Refusal, to: Release) -> Refusal {
         known @ (Refusal::NoVoter
         | Refusal::SeesPrimary(_)
         | Refusal::VotedInTerm { .. }
-        | Refusal::PromiseStands { .. }
+        | Refusal::PromiseValid { .. }
         | Refusal::SilentAfterRestart { .. }
         | Refusal::FrozenForTerm(_)
         | Refusal::OtherWinner { .. }
@@ -199,9 +201,9 @@ fn of_refusal(why: Refusal, to: Release) -> Refusal {
         | Refusal::QuorumHoldsDown { .. }
         | Refusal::OtherSystem
         | Refusal::HistoryExists
-        | Refusal::NotHeardYet
+        | Refusal::NoHeartbeatYet
         | Refusal::WinnerUnknown
-        | Refusal::MemberUnheard { .. }
+        | Refusal::MemberUnreachable { .. }
         | Refusal::PostgresUnknown { .. }
         | Refusal::CatchingUp
         | Refusal::Overtaken { .. }) => known,

@@ -12,18 +12,18 @@ const TEXT_BYTES_MAX: usize = 800;
 
 /// The result of one member's last readiness checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Foresight {
+pub struct Readiness {
     /// When the member's PostgreSQL last loaded its configuration, in microseconds since 1970; 0 if unknown. A change prompts
     /// the members whose connections it rejected to try again.
     pub loaded: i64,
     /// The name that the member uses or would use for streaming, which `synchronous_standby_names` may list. Empty if unknown.
     pub streams_as: String,
-    pub found: Vec<Foreseen>,
+    pub found: Vec<ReadinessFinding>,
 }
 
 /// One finding of a readiness check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Foreseen {
+pub struct ReadinessFinding {
     /// Whether the finding is only informational, so that a failover would still succeed.
     pub hint: bool,
     /// The check that produced the finding, as a short, stable, machine-readable name.
@@ -34,9 +34,9 @@ pub struct Foreseen {
     pub remedy: String,
 }
 
-impl Foresight {
+impl Readiness {
     /// Returns the findings sorted, limited in number and length, and without line breaks.
-    pub fn new(loaded: i64, streams_as: &str, mut found: Vec<Foreseen>) -> Self {
+    pub fn new(loaded: i64, streams_as: &str, mut found: Vec<ReadinessFinding>) -> Self {
         for one in &mut found {
             for text in [&mut one.check, &mut one.what, &mut one.remedy] {
                 *text = bounded(text);
@@ -65,7 +65,7 @@ pub(super) fn bounded_to(text: &str, bytes_max: usize) -> String {
     line
 }
 
-impl core::fmt::Display for Foreseen {
+impl core::fmt::Display for ReadinessFinding {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "{}; {}", self.what, self.remedy)
     }
@@ -84,18 +84,18 @@ pub fn printable(text: String) -> String {
 mod tests {
     use super::*;
 
-    fn one(hint: bool, what: &str) -> Foreseen {
-        Foreseen { hint, check: "rights".into(), what: what.into(), remedy: "fix it".into() }
+    fn one(hint: bool, what: &str) -> ReadinessFinding {
+        ReadinessFinding { hint, check: "rights".into(), what: what.into(), remedy: "fix it".into() }
     }
 
     #[test]
-    fn what_is_told_is_short_and_the_gravest_comes_first() {
+    fn what_is_reported_is_short_and_the_gravest_comes_first() {
         let long = "é".repeat(TEXT_BYTES_MAX);
-        let told = Foresight::new(0, "", vec![one(true, "b\n\tc"), one(false, &long), one(true, "b c")]);
-        assert_eq!(told.found.len(), 2, "duplicate finding: {told:?}");
-        assert!(!told.found[0].hint && told.found[0].what.len() <= TEXT_BYTES_MAX + '…'.len_utf8());
-        assert_eq!(told.found[1].to_string(), "b c; fix it");
+        let reported = Readiness::new(0, "", vec![one(true, "b\n\tc"), one(false, &long), one(true, "b c")]);
+        assert_eq!(reported.found.len(), 2, "duplicate finding: {reported:?}");
+        assert!(!reported.found[0].hint && reported.found[0].what.len() <= TEXT_BYTES_MAX + '…'.len_utf8());
+        assert_eq!(reported.found[1].to_string(), "b c; fix it");
         let many = (0..100).map(|n| one(false, &n.to_string())).collect();
-        assert_eq!(Foresight::new(0, "", many).found.len(), FOUND_MAX);
+        assert_eq!(Readiness::new(0, "", many).found.len(), FOUND_MAX);
     }
 }

@@ -10,7 +10,7 @@ use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
 /// With this limit and the ones below, a report fits into one frame between members.
-pub const TABLES_TOLD_MAX: usize = 24;
+pub const TABLES_REPORTED_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 160;
 const TEXT_BYTES_MAX: usize = 1500;
 
@@ -20,7 +20,7 @@ pub struct RunId(pub u64);
 
 /// An operator's request to rejoin a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Wish {
+pub struct RejoinRequest {
     pub run: RunId,
     /// The term of the primary that the member is to follow.
     pub term: Term,
@@ -33,7 +33,7 @@ pub struct Wish {
 
 /// One report from a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Report {
+pub struct RejoinReport {
     pub run: RunId,
     pub news: News,
 }
@@ -65,7 +65,8 @@ pub enum Step {
     /// Save the data that the rejoin will discard.
     Save,
     /// Identify the lost transactions in the saved WAL.
-    TellLoss,
+    #[serde(rename = "tell-loss")]
+    ReportLoss,
     /// Run a checkpoint on the new primary, which a rewind requires.
     Checkpoint,
     Rewind,
@@ -173,9 +174,9 @@ pub struct Table {
     pub deleted: u64,
 }
 
-impl Report {
+impl RejoinReport {
     /// Returns whether this report ends a run with the data on the primary's timeline history and streaming.
-    pub const fn made_whole(&self) -> bool {
+    pub const fn has_rejoined(&self) -> bool {
         matches!(&self.news, News::Result(outcome) if outcome.streams)
     }
 
@@ -197,8 +198,8 @@ impl Report {
             }
         }
         if let Some(loss) = loss {
-            loss.tables_left_out += loss.tables.len().saturating_sub(TABLES_TOLD_MAX) as u64;
-            loss.tables.truncate(TABLES_TOLD_MAX);
+            loss.tables_left_out += loss.tables.len().saturating_sub(TABLES_REPORTED_MAX) as u64;
+            loss.tables.truncate(TABLES_REPORTED_MAX);
             names.extend([&mut loss.from, &mut loss.to]);
             names.extend(
                 [&mut loss.first_commit, &mut loss.last_commit, &mut loss.missing].into_iter().flatten(),

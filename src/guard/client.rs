@@ -36,7 +36,7 @@ pub enum GuardEvent {
 #[derive(Debug)]
 pub struct GuardEvents {
     queue: mpsc::Receiver<GuardEvent>,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<ConnectionShared>>,
     over: bool,
 }
 
@@ -60,7 +60,7 @@ impl GuardEvents {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct ConnectionShared {
     waiting: BTreeMap<RequestNumber, oneshot::Sender<Reply>>,
     next: u64,
     missed: u64,
@@ -71,7 +71,7 @@ struct Shared {
     ended: Option<String>,
 }
 
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+fn lock(shared: &Mutex<ConnectionShared>) -> MutexGuard<'_, ConnectionShared> {
     // No code under this lock panics halfway, so a poisoned lock is still usable.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -79,7 +79,7 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 /// One connection to a guard. Cheap to clone; it closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct GuardClient {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<ConnectionShared>>,
     frames: mpsc::Sender<Vec<u8>>,
     pid: Option<i32>,
 }
@@ -96,7 +96,7 @@ impl GuardClient {
 
     /// Creates a client on a connected stream.
     pub(super) fn over(stream: UnixStream) -> (Self, GuardEvents) {
-        let shared = Arc::new(Mutex::new(Shared::default()));
+        let shared = Arc::new(Mutex::new(ConnectionShared::default()));
         let (frames, frame_queue) = mpsc::channel(WAITING_MAX);
         let (events, queue) = mpsc::channel(EVENTS_MAX);
         let pid = stream.peer_cred().ok().and_then(|who| who.pid());
@@ -196,7 +196,11 @@ async fn write(mut writer: OwnedWriteHalf, mut frames: mpsc::Receiver<Vec<u8>>) 
     }
 }
 
-async fn read(mut reader: OwnedReadHalf, shared: Arc<Mutex<Shared>>, events: mpsc::Sender<GuardEvent>) {
+async fn read(
+    mut reader: OwnedReadHalf,
+    shared: Arc<Mutex<ConnectionShared>>,
+    events: mpsc::Sender<GuardEvent>,
+) {
     let why = loop {
         let frame = read_frame(&mut reader).await;
         lock(&shared).silent = false;

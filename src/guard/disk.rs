@@ -49,13 +49,13 @@ pub(super) struct Sight {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Job {
     Seal(u64),
-    Look,
+    CheckDataDir,
 }
 
 #[derive(Debug)]
 enum Done {
     Sealed(u64, io::Result<Sealed>),
-    Looked(Sight),
+    DataDirChecked(Sight),
 }
 
 /// The handle of the thread, held by the loop.
@@ -65,7 +65,7 @@ pub(super) struct Disk {
     done: Receiver<Done>,
     wake: OwnedFd,
     seals: u64,
-    look_waits: bool,
+    check_pending: bool,
     /// Set for as long as the marker file still has to be written.
     mark: Arc<AtomicBool>,
 }
@@ -84,7 +84,7 @@ impl Disk {
             .name("guard-disk".into())
             .stack_size(STACK_BYTES)
             .spawn(move || work(&path, &wanted, &job_queue, &done_queue, &waker))?;
-        Ok(Self { jobs, done, wake, seals: 0, look_waits: false, mark })
+        Ok(Self { jobs, done, wake, seals: 0, check_pending: false, mark })
     }
 
     /// Returns a descriptor that is readable when [`Disk::sight`] has a result.
@@ -98,9 +98,9 @@ impl Disk {
     }
 
     /// Requests a check, unless one is already pending.
-    pub(super) fn look(&mut self) {
-        if !self.look_waits {
-            self.look_waits = self.jobs.try_send(Job::Look).is_ok();
+    pub(super) fn request_check(&mut self) {
+        if !self.check_pending {
+            self.check_pending = self.jobs.try_send(Job::CheckDataDir).is_ok();
         }
     }
 
@@ -110,8 +110,8 @@ impl Disk {
         let mut newest = None;
         while let Ok(done) = self.done.try_recv() {
             match done {
-                Done::Looked(sight) => {
-                    self.look_waits = false;
+                Done::DataDirChecked(sight) => {
+                    self.check_pending = false;
                     newest = Some(sight);
                 }
                 // A check made before a seal says nothing about the state after it.
@@ -123,35 +123,35 @@ impl Disk {
 
     /// Returns whether the seal is known to exist, waiting for the disk for at most `within`. Creates nothing.
     pub(super) fn is_sealed(&mut self, within: Duration) -> bool {
-        self.look_now(within).is_some_and(|sight| sight.sealed.is_ok_and(|sealed| sealed))
+        self.check_now(within).is_some_and(|sight| sight.sealed.is_ok_and(|sealed| sealed))
     }
 
     /// Returns whether the thread has finished all of its jobs, waiting for at most `within`. Does not wait at all while an
     /// earlier check is still pending.
     pub(super) fn is_idle(&mut self, within: Duration) -> bool {
-        self.answers(if self.look_waits { Duration::ZERO } else { within })
+        self.answers(if self.check_pending { Duration::ZERO } else { within })
     }
 
     /// Returns whether the disk responds to a check within this time.
     pub(super) fn answers(&mut self, within: Duration) -> bool {
-        self.look_now(within).is_some()
+        self.check_now(within).is_some()
     }
 
-    fn look_now(&mut self, within: Duration) -> Option<Sight> {
+    fn check_now(&mut self, within: Duration) -> Option<Sight> {
         let until = Instant::now() + within;
         // An earlier check may still be pending. Its result must not be mistaken for the result of this one.
-        if self.look_waits {
-            self.await_look(until)?;
+        if self.check_pending {
+            self.await_check(until)?;
         }
-        self.look();
-        self.await_look(until)
+        self.request_check();
+        self.await_check(until)
     }
 
-    fn await_look(&mut self, until: Instant) -> Option<Sight> {
-        while self.look_waits {
+    fn await_check(&mut self, until: Instant) -> Option<Sight> {
+        while self.check_pending {
             match self.done.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                Ok(Done::Looked(sight)) => {
-                    self.look_waits = false;
+                Ok(Done::DataDirChecked(sight)) => {
+                    self.check_pending = false;
                     return Some(sight);
                 }
                 Ok(Done::Sealed(..)) => {}
@@ -186,7 +186,7 @@ impl Disk {
                     };
                 }
                 Ok(Done::Sealed(_, late)) => created |= matches!(late, Ok(Sealed::Created)),
-                Ok(Done::Looked(_)) => self.look_waits = false,
+                Ok(Done::DataDirChecked(_)) => self.check_pending = false,
                 Err(_) => return SealResult::Unknown,
             }
         }
@@ -203,7 +203,7 @@ fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<
     while let Ok(job) = jobs.recv() {
         let answer = match job {
             Job::Seal(n) => Done::Sealed(n, seal::seal(path)),
-            Job::Look => Done::Looked(look(path, mark)),
+            Job::CheckDataDir => Done::DataDirChecked(inspect(path, mark)),
         };
         if done.send(answer).is_err() {
             return;
@@ -213,7 +213,7 @@ fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<
     }
 }
 
-fn look(path: &Path, mark: &AtomicBool) -> Sight {
+fn inspect(path: &Path, mark: &AtomicBool) -> Sight {
     let unmarked = mark.load(Ordering::Relaxed).then(|| seal::mark(path)).and_then(|marked| match marked {
         Ok(marked) => {
             mark.store(!marked, Ordering::Relaxed);
@@ -247,10 +247,10 @@ mod tests {
 
     #[test]
     fn asking_for_the_seal_creates_none() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut disk = Disk::start(&DataDir::resolve(dir.path()).unwrap()).unwrap();
         let patience = Duration::from_secs(5);
-        disk.look();
+        disk.request_check();
         assert!(!disk.is_sealed(patience));
         assert!(!seal::is_sealed(dir.path()).unwrap());
         seal::seal(dir.path()).unwrap();
@@ -258,11 +258,11 @@ mod tests {
     }
 
     #[test]
-    fn seals_and_looks() {
-        let dir = seal::stand_in();
+    fn seals_and_checks() {
+        let dir = seal::fake_data_dir();
         std::fs::write(dir.path().join("postmaster.pid"), "4711\n/data\n").unwrap();
         let mut disk = Disk::start(&DataDir::resolve(dir.path()).unwrap()).unwrap();
-        disk.look();
+        disk.request_check();
         let mut fds = [rustix::event::PollFd::new(&disk.wake, rustix::event::PollFlags::IN)];
         rustix::event::poll(&mut fds, None).unwrap();
         let sight = disk.sight().unwrap();
@@ -276,7 +276,7 @@ mod tests {
     /// The disk responded after a fence had stopped waiting. When the fence checks its seal again, it must repeat the scan.
     #[test]
     fn a_seal_that_came_late_counts_as_made_now() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut disk = Disk::start(&DataDir::resolve(dir.path()).unwrap()).unwrap();
         let patience = Duration::from_secs(5);
         disk.seals += 1;

@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn kills_what_does_not_listen_to_sigquit() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut deaf = Command::new("sh")
             .args(["-c", "trap '' QUIT; echo ready; while :; do read x; done"])
             .stdin(std::process::Stdio::piped())
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn what_a_dead_postmaster_left_behind_gets_no_grace() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut orphan = Command::new("sleep").arg("60").current_dir(dir.path()).spawn().unwrap();
         let path = dir.path();
         let by = boot_now().plus_nanos(PASS_MAX.0);
@@ -326,7 +326,7 @@ mod tests {
         std::fs::create_dir(&here).unwrap();
         std::fs::write(here.join("PG_VERSION"), "15\n").unwrap();
         let replaced = DataDir::resolve(&here).unwrap();
-        dir.look_anew(None, replaced.inode());
+        dir.apply_check(None, replaced.inode());
         dir.forget_deserted();
         assert!(procs::scan(&replaced).is_empty(), "scanning only the new directory finds nothing");
         let by = boot_now().plus_nanos(PASS_MAX.0);
@@ -376,7 +376,7 @@ mod tests {
         std::os::unix::fs::symlink(&after, &link).unwrap();
         let mut postmaster = Command::new("sleep").arg("60").current_dir(&link).spawn().unwrap();
         let mut orphan = Command::new("sleep").arg("60").current_dir(&before).spawn().unwrap();
-        dir.look_anew(std::fs::canonicalize(&link).ok(), procs::inode_of(&link));
+        dir.apply_check(std::fs::canonicalize(&link).ok(), procs::inode_of(&link));
         dir.forget_deserted();
         assert!(dir.was_replaced(), "a process still runs in the old directory");
         let outcome = fence_directly(&dir, None);
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn past_the_deadline_there_is_no_grace() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut child = Command::new("sleep").arg("60").current_dir(dir.path()).spawn().unwrap();
         let path = dir.path();
         let outcome = fence(&DataDir::resolve(path).unwrap(), None, Head::Unknown, &mut |_| {
@@ -402,7 +402,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_does_not_answer_does_not_hold_the_kill() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let mut child = Command::new("sleep").arg("60").current_dir(dir.path()).spawn().unwrap();
         let outcome =
             fence(&DataDir::resolve(dir.path()).unwrap(), Some(boot_now()), Head::Unknown, &mut |_| {
@@ -417,7 +417,7 @@ mod tests {
     /// that was started or forked in between.
     #[test]
     fn a_pass_that_ran_out_claims_no_emptiness() {
-        let dir = seal::stand_in();
+        let dir = seal::fake_data_dir();
         let dir_data = DataDir::resolve(dir.path()).unwrap();
         let mut none = |_: Duration| SealResult::Unknown;
         let mut pass = Pass {
@@ -449,8 +449,8 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_removed_meanwhile_is_put_back_and_looked_behind() {
-        let dir = seal::stand_in();
+    fn a_seal_removed_meanwhile_is_put_back_and_verified() {
+        let dir = seal::fake_data_dir();
         let (path, seals) = (dir.path(), Cell::new(0));
         let outcome = fence(&DataDir::resolve(path).unwrap(), None, Head::Unknown, &mut |_| {
             seals.set(seals.get() + 1);

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// The result of identifying the PostgreSQL instance that answers.
 #[derive(Debug)]
-pub enum Found {
+pub enum Identification {
     /// It is the instance that a fence of the data directory stops.
     Own(Watched),
     /// Its postmaster runs in another directory, and is held by a descriptor.
@@ -29,12 +29,12 @@ pub enum Found {
     Unknown { why: String },
 }
 
-/// Identifies the instance that `backend` belongs to. `backend` and `told` are the PID and the system identifier that
+/// Identifies the instance that `backend` belongs to. `backend` and `reported` are the PID and the system identifier that
 /// PostgreSQL reported over a connection that is still open. Reads from the disk of the data directory.
-pub fn identify(data_dir: &Path, backend: ProcessId, told: SystemId) -> Found {
-    match look(data_dir, backend, told) {
+pub fn identify(data_dir: &Path, backend: ProcessId, reported: SystemId) -> Identification {
+    match inspect(data_dir, backend, reported) {
         Ok(found) => found,
-        Err(why) => Found::Unknown { why },
+        Err(why) => Identification::Unknown { why },
     }
 }
 
@@ -57,10 +57,10 @@ pub fn postmaster_of(backend: ProcessId) -> Result<Result<Watched, String>, Stri
     }
 }
 
-fn look(data_dir: &Path, backend: ProcessId, told: SystemId) -> Result<Found, String> {
+fn inspect(data_dir: &Path, backend: ProcessId, reported: SystemId) -> Result<Identification, String> {
     let postmaster = match postmaster_of(backend)? {
         Ok(postmaster) => postmaster,
-        Err(why) => return Ok(Found::OutOfSight { why }),
+        Err(why) => return Ok(Identification::OutOfSight { why }),
     };
     let pid = postmaster.postmaster.pid;
     let at = |e: io::Error| format!("could not access {}: {e}", data_dir.display());
@@ -70,7 +70,7 @@ fn look(data_dir: &Path, backend: ProcessId, told: SystemId) -> Result<Found, St
         .map_err(|e| format!("could not read the working directory of the postmaster, process {pid}: {e}"))?
     {
         return match std::fs::read_link(format!("/proc/{pid}/cwd")) {
-            Ok(directory) => Ok(Found::Elsewhere { postmaster, directory }),
+            Ok(directory) => Ok(Identification::Elsewhere { postmaster, directory }),
             Err(e) if is_gone(&e) => Err(format!("the postmaster, process {pid}, has just exited")),
             Err(e) => {
                 Err(format!("could not read the working directory of the postmaster, process {pid}: {e}"))
@@ -93,13 +93,13 @@ fn look(data_dir: &Path, backend: ProcessId, told: SystemId) -> Result<Found, St
     let kept = ControlFile::read(data_dir)
         .map_err(|e| format!("could not read global/pg_control: {e}"))?
         .system_id();
-    if kept != told {
+    if kept != reported {
         return Err(format!(
             "PostgreSQL reports system identifier {}, but global/pg_control has {}",
-            told.0, kept.0
+            reported.0, kept.0
         ));
     }
-    Ok(Found::Own(postmaster))
+    Ok(Identification::Own(postmaster))
 }
 
 /// Returns an explanation if PostgreSQL cannot start because the PID in `postmaster.pid` now belongs to another process. This
@@ -133,14 +133,14 @@ mod tests {
 
     /// As after a power failure, the PID now belongs to another process.
     #[test]
-    fn a_postmaster_pid_that_names_a_stranger_is_told_as_that() {
+    fn a_postmaster_pid_that_names_another_process_is_reported_as_that() {
         let dir = tempfile::tempdir().unwrap();
-        let mut stranger = Command::new("sleep").arg("60").current_dir("/").spawn().unwrap();
-        std::fs::write(dir.path().join("postmaster.pid"), format!("{}\n", stranger.id())).unwrap();
-        let told = stale_lock(dir.path()).unwrap();
-        assert!(told.contains("(sleep), which is an unrelated process"), "{told}");
-        stranger.kill().unwrap();
-        stranger.wait().unwrap();
+        let mut outsider = Command::new("sleep").arg("60").current_dir("/").spawn().unwrap();
+        std::fs::write(dir.path().join("postmaster.pid"), format!("{}\n", outsider.id())).unwrap();
+        let reported = stale_lock(dir.path()).unwrap();
+        assert!(reported.contains("(sleep), which is an unrelated process"), "{reported}");
+        outsider.kill().unwrap();
+        outsider.wait().unwrap();
         assert_eq!(stale_lock(dir.path()), None, "PostgreSQL removes the file by itself");
         let mut own = Command::new("sleep").arg("60").current_dir(dir.path()).spawn().unwrap();
         std::fs::write(dir.path().join("postmaster.pid"), format!("{}\n", own.id())).unwrap();
@@ -156,10 +156,13 @@ mod tests {
         let pid = ProcessId(i32::try_from(child.id()).unwrap());
         let dir = tempfile::tempdir().unwrap();
         let found = identify(dir.path(), pid, SystemId(1));
-        assert!(matches!(&found, Found::OutOfSight { why } if why.contains("sleep")), "{found:?}");
+        assert!(matches!(&found, Identification::OutOfSight { why } if why.contains("sleep")), "{found:?}");
         child.kill().unwrap();
         child.wait().unwrap();
         let found = identify(dir.path(), pid, SystemId(1));
-        assert!(matches!(&found, Found::OutOfSight { why } if why.contains("not visible")), "{found:?}");
+        assert!(
+            matches!(&found, Identification::OutOfSight { why } if why.contains("not visible")),
+            "{found:?}"
+        );
     }
 }

@@ -34,15 +34,15 @@ impl Kept {
     pub(super) fn open(run_dir: &Path) -> io::Result<(Self, Option<Held>)> {
         let file = in_memory(run_dir, FILE)?;
         let boot = os::boot_id()?;
-        let left = look(&file, boot)?.filter(|left| left.deadline.0 > 0);
+        let left = inspect(&file, boot)?.filter(|left| left.deadline.0 > 0);
         let mut kept = Self { file, boot, said: left };
         // The daemon's file supplements the guard's file, which is also valid without it.
-        let Ok(told) = in_memory(run_dir, SAID) else { return Ok((kept, left)) };
-        let held = left.and_then(|left| left.as_said(look(&told, boot).ok().flatten()));
+        let Ok(reported) = in_memory(run_dir, SAID) else { return Ok((kept, left)) };
+        let held = left.and_then(|left| left.as_said(inspect(&reported, boot).ok().flatten()));
         // The daemon's entry covered only the time without a guard. The same tenure may continue after a pause, and this guard
         // may then hold its deadline.
         kept.keep(held)?;
-        told.write_all_at(write(boot, None).as_bytes(), 0)?;
+        reported.write_all_at(write(boot, None).as_bytes(), 0)?;
         Ok((kept, held))
     }
 
@@ -71,7 +71,7 @@ pub(super) fn stand_down(run_dir: &Path) -> io::Result<bool> {
         Err(why) if why.kind() == io::ErrorKind::Unsupported => return Ok(true),
         file => file?,
     };
-    match look(&file, os::boot_id()?)? {
+    match inspect(&file, os::boot_id()?)? {
         Some(left) if left.fences => Ok(false),
         Some(left) => say(run_dir, left.term, left.incarnation, BootNanos(0)).map(|()| true),
         None => Ok(true),
@@ -90,7 +90,7 @@ fn in_memory(run_dir: &Path, name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-fn look(file: &File, boot: BootId) -> io::Result<Option<Held>> {
+fn inspect(file: &File, boot: BootId) -> io::Result<Option<Held>> {
     let mut text = [0; LENGTH];
     let length = file.read_at(&mut text, 0)?;
     Ok(std::str::from_utf8(&text[..length]).ok().and_then(|text| read(text, boot)))
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_stands_down_for_a_guard_that_was_killed_while_it_fenced() {
+    fn no_member_stands_down_for_a_guard_that_was_killed_while_it_fenced() {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         assert!(stand_down(dir.path()).unwrap(), "nothing was held");
         let held = held(true);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_guard_kept_stands_whatever_became_of_the_daemons_word() {
+    fn what_a_guard_kept_holds_whatever_became_of_the_daemons_word() {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let held = held(false);
         Kept::open(dir.path()).unwrap().0.keep(Some(held)).unwrap();

@@ -24,7 +24,7 @@ pub const SOCKET_FILE: &str = "guard.sock";
 /// How long a guard may take to reply, and to exit once it has agreed to.
 const ROOM_MAX: Duration = Duration::from_secs(2);
 /// The interval for checking whether the other guard has exited. There is no notification when a lock becomes free.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Locks the run directory, which makes its socket ours, and the data directory, which must have only one guard whatever the
 /// run directory is. The lock on the data directory uses no file, because base backups need that directory empty. If `claims`
@@ -85,7 +85,7 @@ fn await_room(run_dir: &Path) -> Result<Option<OwnedFd>, GuardError> {
         if place.is_some() || Instant::now() >= until {
             return Ok(place);
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

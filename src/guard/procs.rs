@@ -54,7 +54,7 @@ impl DataDir {
 
     /// Applies the result of a check, and returns whether the path now leads to a different directory. The replaced directory
     /// still counts until no process runs in it.
-    pub(super) fn look_anew(&mut self, real: Option<PathBuf>, inode: Option<Inode>) -> bool {
+    pub(super) fn apply_check(&mut self, real: Option<PathBuf>, inode: Option<Inode>) -> bool {
         let Some(new) = inode else { return false };
         self.real = real.unwrap_or_else(|| std::mem::take(&mut self.real));
         if self.inode == Some(new) {
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_by_working_directory_and_kills_nobody_else() {
+    fn finds_by_working_directory_and_kills_no_other_process() {
         let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (mut child, mut other) = (sleeper(inside.path()), sleeper(outside.path()));
         let dir = DataDir::resolve(inside.path()).unwrap();
@@ -394,8 +394,8 @@ mod tests {
         assert_eq!(found.iter().map(|p| p.pid).collect::<Vec<_>>(), [pid]);
         assert_eq!(roots(&found).count(), 1);
 
-        let stranger = ProcessId(i32::try_from(other.id()).unwrap());
-        assert!(!signal(&dir, stranger, Signal::KILL).unwrap());
+        let outsider = ProcessId(i32::try_from(other.id()).unwrap());
+        assert!(!signal(&dir, outsider, Signal::KILL).unwrap());
         assert!(other.try_wait().unwrap().is_none());
 
         let watched = watch(&dir, pid).unwrap().unwrap();

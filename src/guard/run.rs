@@ -179,13 +179,13 @@ impl Loop {
             self.postmaster_ended = true;
             self.step(Input::PostmasterEnded(ended.postmaster));
             // Another postmaster may have been started while this one was being watched.
-            self.disk.look();
+            self.disk.request_check();
         }
         if ready.changes && self.changes.drain() {
-            self.disk.look();
+            self.disk.request_check();
         }
         if let Some(sight) = self.disk.sight() {
-            self.looked(sight);
+            self.on_data_dir_checked(sight);
         }
         if ready.listener {
             self.accept();
@@ -270,14 +270,14 @@ impl Loop {
                 if self.renews {
                     self.renew();
                 }
-                self.disk.look();
+                self.disk.request_check();
             }
             self.tick_at = now.plus_nanos(tick.0);
         }
     }
 
-    fn looked(&mut self, sight: Sight) {
-        if self.dir.look_anew(sight.real, sight.inode) && self.is_guarding() {
+    fn on_data_dir_checked(&mut self, sight: Sight) {
+        if self.dir.apply_check(sight.real, sight.inode) && self.is_guarding() {
             self.disk.mark();
         }
         self.dir.forget_deserted();
@@ -297,7 +297,7 @@ impl Loop {
             self.watch(pid);
         }
         let postmaster = self.watched.as_ref().map(|w| w.postmaster);
-        self.step(Input::Looked { sealed: sight.sealed.ok(), postmaster });
+        self.step(Input::DataDirChecked { sealed: sight.sealed.ok(), postmaster });
     }
 
     /// Watches the process named in `postmaster.pid`, if it runs in the data directory. Any process that was watched until now
@@ -444,7 +444,7 @@ impl Loop {
             Action::Subscribe(client) => self.clients.subscribe(client),
             Action::Seal(asker) => return Some(Input::SealTried(asker, self.seal())),
             Action::CheckRelease(asker, term) => return Some(self.check_release(asker, term)),
-            Action::Look => self.disk.look(),
+            Action::CheckDataDir => self.disk.request_check(),
             Action::Mark => self.disk.mark(),
             Action::Log(line) => self.say(line),
             Action::MakeRoom(asker) => {

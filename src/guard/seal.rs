@@ -146,7 +146,7 @@ fn open_dir(path: &Path) -> io::Result<OwnedFd> {
 
 /// Creates a directory that looks like a PostgreSQL data directory.
 #[cfg(test)]
-pub(super) fn stand_in() -> tempfile::TempDir {
+pub(super) fn fake_data_dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(VERSION_FILE), "15\n").unwrap();
     dir
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn seals_once_and_unseals_once() {
-        let dir = stand_in();
+        let dir = fake_data_dir();
         assert!(!is_sealed(dir.path()).unwrap());
         assert_eq!(seal(dir.path()).unwrap(), Sealed::Created);
         assert_eq!(seal(dir.path()).unwrap(), Sealed::Already);
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn data_that_was_guarded_stays_marked() {
-        let dir = stand_in();
+        let dir = fake_data_dir();
         assert!(!is_marked(dir.path()).unwrap());
         assert!(mark(dir.path()).unwrap() && mark(dir.path()).unwrap());
         assert!(is_marked(dir.path()).unwrap() && !is_sealed(dir.path()).unwrap());
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_seal_that_cannot_be_opened_is_an_error() {
-        let dir = stand_in();
+        let dir = fake_data_dir();
         // PostgreSQL would follow the link and find no file.
         std::os::unix::fs::symlink("nowhere", dir.path().join(SEAL_FILE)).unwrap();
         assert!(seal(dir.path()).is_err());

@@ -1,7 +1,7 @@
 //! Makes the guard's signals pollable, and replaces the running guard with a newly installed executable.
 
 use super::error::GuardError;
-use crate::os::begin_anew;
+use crate::os::reexec;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -62,7 +62,7 @@ pub(super) fn renew(listener: Option<&UnixListener>) -> io::Error {
     if let Err(e) = turn(&place, &aside) {
         return e;
     }
-    let why = begin_anew();
+    let why = reexec();
     match turn(&aside, &place) {
         Ok(()) => why,
         Err(e) => {

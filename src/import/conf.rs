@@ -1,7 +1,7 @@
 //! Parses the syntax of `repmgr.conf`: `key = value` lines as in `postgresql.conf`, comments, and include directives.
 
-use super::{Place, Unfit};
-use crate::text::look_alike;
+use super::{SourceLocation, Unfit};
+use crate::text::confusable;
 use std::path::{Path, PathBuf};
 
 /// Maximum nesting depth of included files. PostgreSQL has the same limit.
@@ -27,7 +27,7 @@ pub type Included<'a> = dyn Fn(Include, &Path) -> Result<Vec<(PathBuf, String)>,
 /// One `key = value` setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Setting {
-    pub(super) place: Place,
+    pub(super) place: SourceLocation,
     pub(super) key: String,
     pub(super) value: String,
 }
@@ -48,7 +48,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn read(&mut self, path: &Path, text: &str, depth: usize) -> Result<(), Unfit> {
         for (line, text) in (1..).zip(text.lines()) {
-            let place = Place { file: (depth > 0).then(|| path.to_path_buf()), line: Some(line) };
+            let place = SourceLocation { file: (depth > 0).then(|| path.to_path_buf()), line: Some(line) };
             let (key, value) = match setting(text) {
                 Ok(None) => continue,
                 Ok(Some(read)) => read,
@@ -106,7 +106,7 @@ fn setting(line: &str) -> Result<Option<(String, String)>, String> {
 
 fn value(text: &str) -> Result<String, String> {
     let Some(quoted) = text.strip_prefix('\'') else {
-        if let Some(found) = text.chars().next().and_then(look_alike) {
+        if let Some(found) = text.chars().next().and_then(confusable) {
             return Err(format!("the value begins with {found}: write {} instead", found.instead));
         }
         // Old repmgr releases read everything up to the comment, including spaces.
@@ -141,7 +141,10 @@ mod tests {
 
     fn read_all(text: &str, included: &Included<'_>) -> Result<Vec<(String, String)>, Unfit> {
         let settings = read(Path::new("/etc/repmgr.conf"), text, included)?;
-        Ok(settings.into_iter().map(|s| (s.place.told(Path::new("top")) + " " + &s.key, s.value)).collect())
+        Ok(settings
+            .into_iter()
+            .map(|s| (s.place.describe(Path::new("top")) + " " + &s.key, s.value))
+            .collect())
     }
 
     #[test]
@@ -186,7 +189,7 @@ mod tests {
         let keys: Vec<&str> = read.iter().map(|(key, _)| key.as_str()).collect();
         assert_eq!(keys, ["top:1 a", "/etc/d/one:2 b", "/etc/d/two:1 c", "top:4 d"]);
         let unfit = read_all("\ninclude 'none'", &included).unwrap_err();
-        assert_eq!((unfit.place, unfit.why.as_str()), (Place::line(2), "could not read /etc/none"));
+        assert_eq!((unfit.place, unfit.why.as_str()), (SourceLocation::line(2), "could not read /etc/none"));
     }
 
     #[test]
@@ -197,6 +200,6 @@ mod tests {
         let many = |_: Include, path: &Path| Ok(vec![(path.to_path_buf(), String::new()); FILES_MAX + 1]);
         assert!(read_all("include_dir 'a'", &many).is_err());
         let long = read_all(&"a = 1\n".repeat(SETTINGS_MAX + 1), &many).unwrap_err();
-        assert_eq!(long.place, Place::line(SETTINGS_MAX + 1));
+        assert_eq!(long.place, SourceLocation::line(SETTINGS_MAX + 1));
     }
 }

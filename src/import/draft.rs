@@ -1,6 +1,6 @@
 //! A draft configuration. Every source format is converted to a draft, so that the file is written and validated in one place.
 
-use super::{Host, Imported, Note, Place, Unfit};
+use super::{Host, Imported, Note, SourceLocation, Unfit};
 use crate::config::{CommandLine, Config, ConfigWriter, PeerAddress, is_name};
 use crate::events::ListedMember;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ impl Draft {
     }
 
     /// Converts `text`, a name from the other tool, to a valid pgfo name. Adds a note if the name changes.
-    pub(super) fn name(&mut self, text: &str, place: Place, key: &str) -> Result<String, Unfit> {
+    pub(super) fn name(&mut self, text: &str, place: SourceLocation, key: &str) -> Result<String, Unfit> {
         let name = name_of(text);
         if name.is_empty() {
             return Err(Unfit::at(
@@ -69,7 +69,7 @@ impl Draft {
         &mut self,
         key: (&'static str, &'static str),
         line: &str,
-        place: Place,
+        place: SourceLocation,
         theirs: &str,
     ) {
         if CommandLine::new(line).has_secret() {
@@ -131,16 +131,16 @@ impl Draft {
         }
         let config = file.finish();
         let (_, warnings) = Config::parse(Path::new("pgfo.toml"), &config).map_err(|errors| {
-            let told =
+            let note =
                 errors.errors().iter().map(|e| format!("{}: {}; {}", e.0.key, e.0.problem, e.0.remedy));
             Unfit::overall(format!(
                 "the imported configuration is not valid: {}",
-                told.collect::<Vec<_>>().join("\n")
+                note.collect::<Vec<_>>().join("\n")
             ))
         })?;
-        let told =
+        let note =
             warnings.into_iter().map(|w| Note::overall(&w.0.key, format!("{}; {}", w.0.problem, w.0.remedy)));
-        self.notes.extend(told);
+        self.notes.extend(note);
         self.notes
             .sort_by(|a, b| (a.place.line.is_none(), &a.place).cmp(&(b.place.line.is_none(), &b.place)));
         Ok(Imported { config, notes: self.notes })

@@ -53,7 +53,7 @@ impl Format {
 
 /// The location of a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file, if it is an included file rather than the imported file itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
@@ -61,13 +61,13 @@ pub struct Place {
     pub line: Option<usize>,
 }
 
-impl Place {
+impl SourceLocation {
     const fn line(line: usize) -> Self {
         Self { file: None, line: Some(line) }
     }
 
     /// Formats the location as `file:line`. `imported` is the file that was passed to the command.
-    pub fn told(&self, imported: &Path) -> String {
+    pub fn describe(&self, imported: &Path) -> String {
         let file = self.file.as_deref().unwrap_or(imported).display();
         self.line.map_or_else(|| file.to_string(), |line| format!("{file}:{line}"))
     }
@@ -77,20 +77,20 @@ impl Place {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
     #[serde(flatten)]
-    pub place: Place,
+    pub place: SourceLocation,
     /// The name of the setting in the other tool.
     pub key: String,
     pub what: String,
 }
 
 impl Note {
-    fn new(place: Place, key: &str, what: impl Into<String>) -> Self {
+    fn new(place: SourceLocation, key: &str, what: impl Into<String>) -> Self {
         Self { place, key: key.to_owned(), what: what.into() }
     }
 
     /// Creates a note that does not refer to a line.
     pub fn overall(key: &str, what: impl Into<String>) -> Self {
-        Self::new(Place::default(), key, what)
+        Self::new(SourceLocation::default(), key, what)
     }
 }
 
@@ -105,17 +105,17 @@ pub struct Imported {
 /// The reason why a file cannot be imported, with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit {
-    pub place: Place,
+    pub place: SourceLocation,
     pub why: String,
 }
 
 impl Unfit {
-    fn at(place: Place, why: impl Into<String>) -> Self {
+    fn at(place: SourceLocation, why: impl Into<String>) -> Self {
         Self { place, why: why.into() }
     }
 
     fn overall(why: impl Into<String>) -> Self {
-        Self::at(Place::default(), why)
+        Self::at(SourceLocation::default(), why)
     }
 }
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_told_by_what_it_says_first() {
+    fn a_file_is_reported_by_what_it_says_first() {
         for (text, format) in [
             ("# repmgr\n\nnode_id=1\n", Format::Repmgr),
             ("conninfo 'host=a:1'", Format::Repmgr),
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn a_place_names_the_file_that_it_is_in() {
         let imported = Path::new("repmgr.conf");
-        assert_eq!(Place::line(3).told(imported), "repmgr.conf:3");
-        assert_eq!(Place::default().told(imported), "repmgr.conf");
-        let included = Place { file: Some("more.conf".into()), line: Some(1) };
-        assert_eq!(included.told(imported), "more.conf:1");
+        assert_eq!(SourceLocation::line(3).describe(imported), "repmgr.conf:3");
+        assert_eq!(SourceLocation::default().describe(imported), "repmgr.conf");
+        let included = SourceLocation { file: Some("more.conf".into()), line: Some(1) };
+        assert_eq!(included.describe(imported), "more.conf:1");
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the nodes of a repmgr cluster from its `repmgr.nodes` table, from a `\copy` of that table, or from the output of
 //! `repmgr cluster show`.
 
-use super::{Place, Unfit};
+use super::{SourceLocation, Unfit};
 use std::collections::BTreeMap;
 
 /// The query for the nodes. Its limit is one more than pgfo's maximum number of members, so that too many nodes are detected.
@@ -87,12 +87,12 @@ pub fn nodes_of_text(text: &str) -> Result<Vec<Node>, Unfit> {
             }
             _ => "the first line has no node_name column",
         };
-        return Err(Unfit::at(Place::line(line.max(1)), format!("{why}: {REMEDY}")));
+        return Err(Unfit::at(SourceLocation::line(line.max(1)), format!("{why}: {REMEDY}")));
     }
     let mut nodes = Vec::new();
     for (line, cells) in records {
         let row = columns.iter().cloned().zip(cells).collect();
-        nodes.push(Node::of(&row).map_err(|why| Unfit::at(Place::line(line), why))?);
+        nodes.push(Node::of(&row).map_err(|why| Unfit::at(SourceLocation::line(line), why))?);
     }
     Ok(nodes)
 }

@@ -2,10 +2,10 @@
 //! specifies them on the command line.
 
 use super::draft::{Candidate, Draft, command, log_level, name_of};
-use super::patroni_keys::{SECTIONS, told};
+use super::patroni_keys::{SECTIONS, import_note};
 use super::server::{PASSWORD, Server};
-use super::yaml::{Found, Tree};
-use super::{Host, Imported, Note, Place, Unfit};
+use super::yaml::{Tree, YamlSetting};
+use super::{Host, Imported, Note, SourceLocation, Unfit};
 use crate::config::{ByteCount, PRIORITY_MAX};
 use crate::postgres::ConnInfo;
 use std::collections::BTreeMap;
@@ -91,7 +91,7 @@ impl Patroni {
         // Ignore this member if it is listed, so that the same command line works on every host.
         let others = others.iter().filter(|other| name_of(&other.name) != own.name);
         for member in others.chain([&own]) {
-            let name = draft.name(&member.name, Place::default(), "--member")?;
+            let name = draft.name(&member.name, SourceLocation::default(), "--member")?;
             draft.members.push(Candidate {
                 name,
                 conninfo: Some(settings.server(Some(&member.host), member.port.unwrap_or(port))?.conninfo),
@@ -113,7 +113,7 @@ impl Patroni {
 }
 
 /// All settings, indexed by path.
-struct Settings<'t>(BTreeMap<String, Found<'t>>);
+struct Settings<'t>(BTreeMap<String, YamlSetting<'t>>);
 
 impl<'t> Settings<'t> {
     fn text(&self, path: &str) -> Option<&'t str> {
@@ -125,11 +125,11 @@ impl<'t> Settings<'t> {
             .is_some_and(|text| ["true", "on", "yes", "1"].contains(&text.to_ascii_lowercase().as_str()))
     }
 
-    fn place(&self, path: &str) -> Place {
-        self.0.get(path).map_or_else(Place::default, |found| Place::line(found.line))
+    fn place(&self, path: &str) -> SourceLocation {
+        self.0.get(path).map_or_else(SourceLocation::default, |found| SourceLocation::line(found.line))
     }
 
-    fn needed(&self, path: &str) -> Result<(Place, &'t str), Unfit> {
+    fn needed(&self, path: &str) -> Result<(SourceLocation, &'t str), Unfit> {
         let text = self.text(path).filter(|text| !text.trim().is_empty()).ok_or_else(|| {
             let why = format!(
                 "{path} is missing: add it to the file, even if Patroni reads it from the environment"
@@ -141,7 +141,7 @@ impl<'t> Settings<'t> {
 
     /// Returns the notes about the settings that are not imported.
     fn notes(&self) -> Vec<Note> {
-        let off = |found: &Found<'_>| {
+        let off = |found: &YamlSetting<'_>| {
             found
                 .text
                 .is_some_and(|text| ["false", "off", "no"].contains(&text.to_ascii_lowercase().as_str()))
@@ -150,11 +150,12 @@ impl<'t> Settings<'t> {
             self.0.values().filter(|found| found.path.starts_with("bootstrap.dcs.")).map(|found| found.line);
         let what = "Patroni reads this section only when it bootstraps a cluster: compare it with `patronictl show-config`, \
              which shows the current values";
-        let dcs = dcs.min().map(|line| Note::new(Place::line(line), "bootstrap.dcs", what));
+        let dcs = dcs.min().map(|line| Note::new(SourceLocation::line(line), "bootstrap.dcs", what));
         let on = self.0.values().filter(|found| !off(found));
-        let told =
-            on.filter_map(|found| Some(Note::new(Place::line(found.line), &found.path, told(&found.path)?)));
-        dcs.into_iter().chain(told).collect()
+        let note = on.filter_map(|found| {
+            Some(Note::new(SourceLocation::line(found.line), &found.path, import_note(&found.path)?))
+        });
+        dcs.into_iter().chain(note).collect()
     }
 
     /// Returns the host and port at which the other members reach this member's PostgreSQL instance.

@@ -148,7 +148,7 @@ const KEYS: [(&str, &str); 89] = [
 ];
 
 /// Returns the note for a setting that is not imported, or `None` if the setting is imported.
-pub(super) fn told(path: &str) -> Option<String> {
+pub(super) fn import_note(path: &str) -> Option<String> {
     if path.starts_with("postgresql.authentication.superuser.") {
         return None;
     }
@@ -178,9 +178,12 @@ mod tests {
             let above = key.rsplit_once('.').map(|(section, _)| section);
             assert!(above.is_none_or(|section| SECTIONS.contains(&section)), "{key} is never read");
         }
-        assert_eq!((told("scope"), told("postgresql.authentication.superuser.sslmode")), (None, None));
-        assert!(told("etcd3").unwrap().contains("vote"));
-        assert_eq!(told("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
-        assert_eq!(told("tags.rack").unwrap(), "no equivalent");
+        assert_eq!(
+            (import_note("scope"), import_note("postgresql.authentication.superuser.sslmode")),
+            (None, None)
+        );
+        assert!(import_note("etcd3").unwrap().contains("vote"));
+        assert_eq!(import_note("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
+        assert_eq!(import_note("tags.rack").unwrap(), "no equivalent");
     }
 }

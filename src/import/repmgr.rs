@@ -3,9 +3,9 @@
 
 use super::conf::{self, Included, Setting};
 use super::draft::{Candidate, Draft, command, log_level, name_of};
-use super::repmgr_keys::told;
+use super::repmgr_keys::import_note;
 use super::server::Server;
-use super::{Host, Imported, Node, Note, Place, Unfit};
+use super::{Host, Imported, Node, Note, SourceLocation, Unfit};
 use crate::config::{MEMBERS_MAX, PRIORITY_MAX};
 use std::path::Path;
 
@@ -49,7 +49,8 @@ impl Repmgr {
         };
         // Report each key once, in file order. The last occurrence takes effect.
         for setting in &self.settings {
-            if let Some(what) = told(&setting.key).filter(|_| self.get(&setting.key) == Some(setting)) {
+            if let Some(what) = import_note(&setting.key).filter(|_| self.get(&setting.key) == Some(setting))
+            {
                 draft.notes.push(Note::new(setting.place.clone(), &setting.key, what));
             }
         }
@@ -142,7 +143,7 @@ impl Repmgr {
 
     fn failover(&self, draft: &mut Draft, own: &Node) -> Result<(), Unfit> {
         let mode = self.get("failover");
-        let place = mode.map_or_else(Place::default, |mode| mode.place.clone());
+        let place = mode.map_or_else(SourceLocation::default, |mode| mode.place.clone());
         match mode.map_or("manual", |mode| mode.value.as_str()).to_ascii_lowercase().as_str() {
             "automatic" => {}
             "manual" => {
@@ -184,11 +185,11 @@ fn members(draft: &mut Draft, nodes: &[Node]) -> Result<(), Unfit> {
     let primary = nodes.iter().find(|node| node.active && !node.witness && node.upstream.is_none());
     for node in nodes {
         let key = format!("node {}", node.name);
-        let name = draft.name(&node.name, Place::default(), &key)?;
-        let location = draft.name(&node.location, Place::default(), &key)?;
+        let name = draft.name(&node.name, SourceLocation::default(), &key)?;
+        let location = draft.name(&node.location, SourceLocation::default(), &key)?;
         let mut note = |what: String| {
             // A note that applies to several nodes is reported once.
-            if !draft.notes.iter().any(|told| told.what == what) {
+            if !draft.notes.iter().any(|import_notes| import_notes.what == what) {
                 draft.notes.push(Note::overall(&key, what));
             }
         };

@@ -130,7 +130,7 @@ const KEYS: [(&str, &str); 81] = [
 ];
 
 /// Returns the note for a setting that is not imported, or `None` if the setting is imported.
-pub(super) fn told(key: &str) -> Option<String> {
+pub(super) fn import_note(key: &str) -> Option<String> {
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == key) {
         return (*what != TAKEN).then(|| (*what).to_owned());
     }
@@ -149,9 +149,9 @@ mod tests {
         keys.sort_unstable();
         keys.dedup();
         assert_eq!(keys.len(), KEYS.len());
-        assert_eq!(told("node_id"), None);
-        assert!(told("ssh_options").unwrap().contains("no SSH"));
-        assert!(told("reconnection_attempts").unwrap().ends_with("did you mean reconnect_attempts?"));
-        assert!(told("xyz").unwrap().ends_with("ignores it"));
+        assert_eq!(import_note("node_id"), None);
+        assert!(import_note("ssh_options").unwrap().contains("no SSH"));
+        assert!(import_note("reconnection_attempts").unwrap().ends_with("did you mean reconnect_attempts?"));
+        assert!(import_note("xyz").unwrap().ends_with("ignores it"));
     }
 }

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_pgfo_refuses_is_left_out_and_told() {
+    fn what_pgfo_refuses_is_left_out_and_reported() {
         let server = Server::of("host=a sslpassword=s3cret requirepeer=postgres user='a b'").unwrap();
         assert_eq!(server.conninfo, "host=a user='a b'");
         assert_eq!(server.left_out.len(), 2, "{:?}", server.left_out);

@@ -1,7 +1,7 @@
 //! Parses YAML into a tree with line numbers. An alias is a reference to the same node, never a copy, so a small file cannot
 //! expand into a large tree. The code must only follow the paths that the caller requests, because a tree may contain itself.
 
-use super::{Place, Unfit};
+use super::{SourceLocation, Unfit};
 use crate::text::invisible;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ struct Pair {
 
 /// A setting, identified by its dotted path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found<'t> {
+pub(super) struct YamlSetting<'t> {
     pub(super) path: String,
     pub(super) line: usize,
     /// The value, if it is a scalar.
@@ -46,16 +46,19 @@ impl Tree {
         for event in Parser::new_from_str(text) {
             let (event, span) = event.map_err(|error| {
                 let line = error.marker().line();
-                Unfit::at(Place::line(line), format!("invalid YAML: {}{}", error.info(), unseen(text, line)))
+                Unfit::at(
+                    SourceLocation::line(line),
+                    format!("invalid YAML: {}{}", error.info(), unseen(text, line)),
+                )
             })?;
             let line = span.start.line();
-            builder.take(event, line).map_err(|why| Unfit::at(Place::line(line), why))?;
+            builder.take(event, line).map_err(|why| Unfit::at(SourceLocation::line(line), why))?;
         }
         Ok(builder.tree)
     }
 
     /// Returns all settings in the root and in `sections`, in no particular order. The sections themselves are not returned.
-    pub(super) fn settings(&self, sections: &[&str]) -> Vec<Found<'_>> {
+    pub(super) fn settings(&self, sections: &[&str]) -> Vec<YamlSetting<'_>> {
         let mut found = Vec::new();
         let mut open = vec![(String::new(), 0)];
         while let Some((section, at)) = open.pop() {
@@ -70,7 +73,7 @@ impl Tree {
                     Some(Node::Text(text)) => Some(text.as_str()),
                     _ => None,
                 };
-                found.push(Found { path, line: pair.line, text });
+                found.push(YamlSetting { path, line: pair.line, text });
             }
         }
         found
@@ -256,7 +259,7 @@ mod tests {
             (&many, Some(2), "more than 100000 values"),
         ] {
             let unfit = Tree::parse(text).unwrap_err();
-            let place = line.is_none_or(|line| unfit.place == Place::line(line));
+            let place = line.is_none_or(|line| unfit.place == SourceLocation::line(line));
             assert!(place && unfit.why.contains(why), "{unfit:?}");
         }
     }

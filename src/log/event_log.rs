@@ -10,7 +10,7 @@ use super::hash::Hash;
 use super::notices::{LogCondition, Notices};
 use super::open::{Condition, LogOptions, OpenError, STORE_NAME, start};
 use super::packer::Packer;
-use super::shared::{LogStats, Shared};
+use super::shared::{LogShared, LogStats};
 use super::source::FrameStream;
 use super::store::Slot;
 use super::upkeep::{Task, Upkeep, UpkeepError};
@@ -115,7 +115,7 @@ pub struct Opened<E> {
 
 /// An append-only, hash-chained log of records, written by a dedicated thread.
 pub struct EventLog<E> {
-    shared: Arc<Shared>,
+    shared: Arc<LogShared>,
     dir: PathBuf,
     incarnation: Incarnation,
     jobs: Option<SyncSender<Order<E>>>,
@@ -132,7 +132,7 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
         let dir = dir.as_ref().to_path_buf();
         let started = start(&dir, &options)?;
         let head = started.head;
-        let shared = Arc::new(Shared::new(started.store, started.header, head.last, started.hot_first));
+        let shared = Arc::new(LogShared::new(started.store, started.header, head.last, started.hot_first));
         let (jobs, receiver) = sync_channel(QUEUE_BATCHES_MAX);
         let (notices, conditions) = Notices::channel();
         let writer = Writer {

@@ -66,8 +66,8 @@ pub enum Condition {
 }
 
 /// [`is_open`] holds the lock briefly, which must not prevent a daemon from starting.
-const LOOK_TIME_MAX: Duration = Duration::from_millis(50);
-const LOOK_PAUSE: Duration = Duration::from_millis(2);
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The reason why a log cannot be opened. The files are unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -153,8 +153,8 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     loop {
         match lock.try_lock() {
             Ok(()) => return Ok(lock),
-            Err(TryLockError::WouldBlock) if begun.elapsed() < LOOK_TIME_MAX => {
-                std::thread::sleep(LOOK_PAUSE)
+            Err(TryLockError::WouldBlock) if begun.elapsed() < LOCK_WAIT_MAX => {
+                std::thread::sleep(LOCK_POLL_INTERVAL)
             }
             Err(TryLockError::WouldBlock) => return Err(OpenError::Locked { dir: dir.to_path_buf() }),
             Err(TryLockError::Error(source)) => return Err(io_error(source)),

@@ -32,7 +32,7 @@ pub struct LogStats {
     pub stalled: bool,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct LogShared {
     store: RwLock<Option<Store>>,
     header: RwLock<Header>,
     /// For each reader, the first record that it needs. Records that a reader needs are not removed.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     origin: Instant,
 }
 
-impl Shared {
+impl LogShared {
     pub(crate) fn new(store: Store, header: Header, last: Seq, hot_first: Seq) -> Self {
         Self {
             store: RwLock::new(Some(store)),
@@ -159,7 +159,7 @@ impl Shared {
 
 /// Prevents records from being removed while they are read.
 pub(crate) struct Pin {
-    shared: Arc<Shared>,
+    shared: Arc<LogShared>,
     id: u64,
 }
 

@@ -6,7 +6,7 @@ use super::codec::Frame;
 use super::damage::{Damage, DamageKind};
 use super::entry::Entry;
 use super::hash::Hash;
-use super::shared::{Pin, Shared};
+use super::shared::{LogShared, Pin};
 use super::store::{Entries, Store, StoreError};
 use super::walk::Walk;
 use pgfo_replay::Seq;
@@ -53,7 +53,7 @@ impl EntrySource for CopiedStore {
 /// The entries of a live log up to a fixed record. Each entry is looked up by number, because packing may move records between
 /// two lookups.
 pub(crate) struct LiveStore {
-    shared: Arc<Shared>,
+    shared: Arc<LogShared>,
     end: Seq,
     /// Held while the log is read.
     _pin: Pin,
@@ -61,7 +61,7 @@ pub(crate) struct LiveStore {
 
 impl LiveStore {
     /// Returns a source from `from` up to the last record that is currently in the store, and the number of that record.
-    pub(crate) fn new(shared: Arc<Shared>, from: Seq) -> Result<(Self, Seq), StoreError> {
+    pub(crate) fn new(shared: Arc<LogShared>, from: Seq) -> Result<(Self, Seq), StoreError> {
         // The record before `from` is also looked up, so pin it too.
         let pin = shared.pin(Seq(from.0.saturating_sub(1)).max(shared.header().first));
         let last = shared.with_store(Store::last_entry)?;
@@ -117,7 +117,7 @@ impl FrameStream {
     }
 
     /// Starts a stream over a live log at record `from`, and also returns the stream's last record.
-    pub(crate) fn live(shared: &Arc<Shared>, from: Seq) -> Result<(Self, Seq), StoreError> {
+    pub(crate) fn live(shared: &Arc<LogShared>, from: Seq) -> Result<(Self, Seq), StoreError> {
         let (live, end) = LiveStore::new(Arc::clone(shared), from)?;
         let header = shared.header();
         let first = header.first;

@@ -3,7 +3,7 @@
 
 use super::checkpoint::Checkpoint;
 use super::entry::Header;
-use super::shared::Shared;
+use super::shared::LogShared;
 use super::store::{Slot, Store, StoreError};
 use pgfo_replay::Seq;
 use std::sync::atomic::Ordering;
@@ -48,7 +48,7 @@ impl Upkeep {
     }
 
     /// Runs the task on the log's thread. All records up to `flushed` are on disk.
-    pub(crate) fn run(self, shared: &Shared, flushed: Seq) -> Result<(), StoreError> {
+    pub(crate) fn run(self, shared: &LogShared, flushed: Seq) -> Result<(), StoreError> {
         let done = match &self.task {
             Task::Show => Ok(Ok(())),
             Task::Keep(checkpoint) => shared.with_store(|store| keep(store, shared, checkpoint, flushed)),
@@ -70,7 +70,7 @@ fn unfit(why: &str) -> Result<Result<(), UpkeepError>, StoreError> {
 
 fn keep(
     store: &Store,
-    shared: &Shared,
+    shared: &LogShared,
     checkpoint: &Checkpoint,
     flushed: Seq,
 ) -> Result<Result<(), UpkeepError>, StoreError> {
@@ -88,7 +88,7 @@ fn keep(
     Ok(Ok(()))
 }
 
-fn cut(store: &Store, shared: &Shared, base: &Checkpoint) -> Result<Result<(), UpkeepError>, StoreError> {
+fn cut(store: &Store, shared: &LogShared, base: &Checkpoint) -> Result<Result<(), UpkeepError>, StoreError> {
     let old = shared.header();
     let header = Header { origin: old.origin, first: base.seq.next(), before: base.hash };
     let packed = header.first <= Seq(shared.hot_first.load(Ordering::Acquire));

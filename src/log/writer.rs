@@ -7,7 +7,7 @@ use super::ballast::Ballast;
 use super::head::{Head, HeadFile};
 use super::notices::{LogCondition, Notices};
 use super::packer::Packer;
-use super::shared::Shared;
+use super::shared::LogShared;
 use super::store::{Store, StoreError};
 use super::upkeep::{Task, Upkeep};
 use pgfo_replay::{Record, Seq};
@@ -58,7 +58,7 @@ pub(crate) enum Order<E> {
 
 /// The state of the log's thread.
 pub(crate) struct Writer<E> {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<LogShared>,
     pub(crate) jobs: Receiver<Order<E>>,
     /// Requested maintenance tasks. They run once the batches appended before them are flushed.
     pub(crate) upkeep: Vec<Upkeep>,

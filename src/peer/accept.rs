@@ -41,15 +41,15 @@ pub(crate) async fn listen<M: DeserializeOwned + Send + 'static>(
 ) {
     let mut handshakes: JoinSet<Option<Session>> = JoinSet::new();
     let mut sessions: JoinSet<()> = JoinSet::new();
-    let mut strangers: VecDeque<(AbortHandle, SocketAddr)> = VecDeque::new();
+    let mut unauthenticated: VecDeque<(AbortHandle, SocketAddr)> = VecDeque::new();
     loop {
         tokio::select! {
             () = context.hub.closed() => return,
             accepted = listener.accept() => match accepted {
                 Ok((stream, remote)) => {
-                    make_room(&context, &mut strangers);
+                    make_room(&context, &mut unauthenticated);
                     let handshake = welcome(Arc::clone(&context), stream, remote);
-                    strangers.push_back((handshakes.spawn(handshake), remote));
+                    unauthenticated.push_back((handshakes.spawn(handshake), remote));
                 }
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             },
@@ -65,10 +65,10 @@ pub(crate) async fn listen<M: DeserializeOwned + Send + 'static>(
     }
 }
 
-fn make_room<M>(context: &Context<M>, strangers: &mut VecDeque<(AbortHandle, SocketAddr)>) {
-    strangers.retain(|(task, _)| !task.is_finished());
-    while strangers.len() >= HANDSHAKES_MAX
-        && let Some((oldest, remote)) = strangers.pop_front()
+fn make_room<M>(context: &Context<M>, unauthenticated: &mut VecDeque<(AbortHandle, SocketAddr)>) {
+    unauthenticated.retain(|(task, _)| !task.is_finished());
+    while unauthenticated.len() >= HANDSHAKES_MAX
+        && let Some((oldest, remote)) = unauthenticated.pop_front()
     {
         oldest.abort();
         // During a flood this event may be lost, but the earlier events say the same.

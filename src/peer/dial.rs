@@ -9,7 +9,7 @@ use crate::peer::config::{LinkTiming, PeerMember, is_loopback};
 use crate::peer::event::RefusedReason;
 use crate::peer::frame::FrameError;
 use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local};
-use crate::peer::hub::{HubMessage, Shared};
+use crate::peer::hub::{HubMessage, HubShared};
 use crate::peer::session::{self, Direction, Session, SessionKey};
 use crate::peer::stream::{BoxedDuplex, tune};
 use crate::peer::tls;
@@ -27,7 +27,7 @@ pub(crate) struct Context<M> {
     pub(crate) local: Local,
     pub(crate) members: Vec<PeerMember>,
     pub(crate) timing: LinkTiming,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<HubShared>,
     pub(crate) hub: mpsc::Sender<HubMessage<M>>,
     pub(crate) sessions: AtomicU64,
 }

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_is_told_from_a_truncated_frame() {
+    async fn an_end_is_distinguished_from_a_truncated_frame() {
         assert_eq!(read(&[]).await.unwrap_err(), FrameError::Closed);
         assert_eq!(read(&[0, 0]).await.unwrap_err(), FrameError::Truncated);
         assert_eq!(read(&[0, 0, 0, 5, 1, 2]).await.unwrap_err(), FrameError::Truncated);

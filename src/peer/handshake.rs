@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_may_differ_in_what_binds_nobody() {
+    async fn members_may_differ_in_what_binds_no_member() {
         let with = |me: u8, membership: u8, members: KnownMembers| {
             let mut local = local(me);
             local.hello.membership = [membership; 32];
@@ -439,15 +439,15 @@ mod tests {
 
     #[tokio::test]
     async fn another_cluster_is_refused_by_both() {
-        let mut stranger = local(0);
-        stranger.hello.cluster = "other".to_owned();
-        let (left, right) = shake(stranger, local(1), Identity::Claimed).await;
+        let mut outsider = local(0);
+        outsider.hello.cluster = "other".to_owned();
+        let (left, right) = shake(outsider, local(1), Identity::Claimed).await;
         assert!(matches!(left, Err(HandshakeError::RefusedByUs(Refusal::Cluster { .. }))));
         assert!(matches!(right, Err(HandshakeError::RefusedByUs(Refusal::Cluster { .. }))));
     }
 
     #[tokio::test]
-    async fn the_refused_side_is_told_why() {
+    async fn the_refused_side_is_informed_why() {
         let (left, right) = shake(local(0), local(1), Identity::Certified(MemberId(2))).await;
         let (ours, theirs) =
             refused(&Refusal::NameMismatch { claimed: "a".to_owned(), certified: "c".to_owned() });
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn garbage_and_another_version_are_told_apart() {
+    async fn garbage_and_another_version_are_distinguished() {
         let (mut left, mut right) = tokio::io::duplex(8192);
         left.write_all(&frame::wrap(b"GET / HTTP/1.1", 100).unwrap()).await.unwrap();
         let error = accept(&mut right, &local(1), &Identity::Claimed).await.unwrap_err();

@@ -70,14 +70,14 @@ impl PeerState {
 }
 
 /// State that handles and tasks share. Locks are held for a few instructions, never across a wait.
-pub(crate) struct Shared {
+pub(crate) struct HubShared {
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
     pub(crate) origins_changed: Notify,
     origins_error: Mutex<Option<String>>,
 }
 
-impl Shared {
+impl HubShared {
     pub(crate) fn new(members: usize, tls: Option<TlsMaterial>) -> Self {
         let peers = (0..members).map(|_| PeerState::default()).collect();
         Self {
@@ -128,7 +128,7 @@ impl Shared {
 
 /// Runs until the owner drops its receiver.
 pub(crate) async fn run<M>(
-    shared: &Shared,
+    shared: &HubShared,
     mut inbox: mpsc::Receiver<HubMessage<M>>,
     events: mpsc::Sender<PeerEvent<M>>,
 ) {
@@ -149,7 +149,7 @@ pub(crate) async fn run<M>(
 
 /// Applies one message and returns the events that follow from it, at most two.
 fn step<M>(
-    shared: &Shared,
+    shared: &HubShared,
     limiter: &mut RefusalLimiter,
     message: HubMessage<M>,
 ) -> [Option<PeerEvent<M>>; 2] {

@@ -20,7 +20,7 @@ const REFILL_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct RefusalLimiter {
-    told: VecDeque<(IpAddr, RefusedReason, Instant)>,
+    logged: VecDeque<(IpAddr, RefusedReason, Instant)>,
     tokens: u32,
     refilled: Instant,
     suppressed: u64,
@@ -28,25 +28,25 @@ pub(crate) struct RefusalLimiter {
 
 impl RefusalLimiter {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { told: VecDeque::new(), tokens: BURST_MAX, refilled: now, suppressed: 0 }
+        Self { logged: VecDeque::new(), tokens: BURST_MAX, refilled: now, suppressed: 0 }
     }
 
     /// If this refusal may be reported, returns how many were suppressed before it. Otherwise returns `None`.
     pub(crate) fn admit(&mut self, now: Instant, remote: IpAddr, reason: &RefusedReason) -> Option<u64> {
         self.refill(now);
-        while self.told.front().is_some_and(|(_, _, at)| now.duration_since(*at) >= SAME_WINDOW) {
-            self.told.pop_front();
+        while self.logged.front().is_some_and(|(_, _, at)| now.duration_since(*at) >= SAME_WINDOW) {
+            self.logged.pop_front();
         }
-        let repeated = self.told.iter().any(|(ip, told, _)| *ip == remote && told == reason);
+        let repeated = self.logged.iter().any(|(ip, reported, _)| *ip == remote && reported == reason);
         if repeated || self.tokens == 0 {
             self.suppressed += 1;
             return None;
         }
         self.tokens -= 1;
-        if self.told.len() == REMEMBERED_MAX {
-            self.told.pop_front();
+        if self.logged.len() == REMEMBERED_MAX {
+            self.logged.pop_front();
         }
-        self.told.push_back((remote, reason.clone(), now));
+        self.logged.push_back((remote, reason.clone(), now));
         Some(std::mem::take(&mut self.suppressed))
     }
 
@@ -66,7 +66,7 @@ mod tests {
     use crate::peer::frame::FrameError;
 
     #[test]
-    fn repeats_and_floods_are_counted_not_told() {
+    fn repeats_and_floods_are_counted_not_reported() {
         let begin = Instant::now();
         let mut limiter = RefusalLimiter::new(begin);
         let ip = IpAddr::from([127, 0, 0, 1]);
@@ -76,8 +76,8 @@ mod tests {
             RefusedReason::Handshake(FrameError::Oversized { bytes: 70_000 + bytes, bytes_max: 4096 })
         };
         // The first refusal that is reported includes the suppressed repeat in its count.
-        let told = (0..100).filter(|n| limiter.admit(begin, ip, &garbage(*n)).is_some()).count();
-        assert_eq!(told, 9);
+        let reported = (0..100).filter(|n| limiter.admit(begin, ip, &garbage(*n)).is_some()).count();
+        assert_eq!(reported, 9);
         let later = begin + SAME_WINDOW;
         assert_eq!(limiter.admit(later, ip, &RefusedReason::Overload), Some(91));
     }

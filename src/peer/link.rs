@@ -10,7 +10,7 @@ use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
 use crate::peer::gate::Duplicate;
 use crate::peer::handshake::{Hello, Local};
-use crate::peer::hub::{self, Shared};
+use crate::peer::hub::{self, HubShared};
 use crate::peer::tls::{TlsFileError, TlsMaterial};
 use crate::peer::{accept, origins, session};
 use serde::Serialize;
@@ -75,7 +75,7 @@ impl PeerLink {
         let listen_error = |cause| StartError::Listen { address, cause };
         listener.set_nonblocking(true).map_err(listen_error)?;
         let listener = TcpListener::from_std(listener).map_err(listen_error)?;
-        let shared = Arc::new(Shared::new(config.members.len(), material));
+        let shared = Arc::new(HubShared::new(config.members.len(), material));
         let (hub, inbox) = mpsc::channel(HUB_MESSAGES_MAX);
         let (events_in, events_out) = mpsc::channel(EVENTS_MAX);
         let names = config.members.iter().map(|m| m.name.clone()).collect();
@@ -125,7 +125,7 @@ fn load(config: &LinkConfig) -> Result<Option<TlsMaterial>, TlsFileError> {
 }
 
 struct Owner {
-    shared: Arc<Shared>,
+    shared: Arc<HubShared>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     config: LinkConfig,
 }

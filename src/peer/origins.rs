@@ -3,7 +3,7 @@
 use crate::core::admission::Origin;
 use crate::os;
 use crate::peer::config::PeerMember;
-use crate::peer::hub::Shared;
+use crate::peer::hub::HubShared;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn key(member: &PeerMember) -> String {
 }
 
 /// Reads `file` into `shared`. If the file is unreadable, the link starts without it and reports the error.
-pub(crate) fn load(file: &Path, members: &[PeerMember], shared: &Shared) {
+pub(crate) fn load(file: &Path, members: &[PeerMember], shared: &HubShared) {
     match read(file) {
         Ok(stored) => {
             for (peer, member) in shared.peers().iter_mut().zip(members) {
@@ -42,7 +42,7 @@ fn read(file: &Path) -> io::Result<Stored> {
 }
 
 /// Writes `file` after each change, until the task is dropped. No connection waits for the disk.
-pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<Shared>) {
+pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<HubShared>) {
     loop {
         shared.origins_changed.notified().await;
         while let Err(error) = write(file.clone(), snapshot(&members, &shared)).await {
@@ -53,7 +53,7 @@ pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<Sh
     }
 }
 
-fn snapshot(members: &[PeerMember], shared: &Shared) -> Stored {
+fn snapshot(members: &[PeerMember], shared: &HubShared) -> Stored {
     let peers = shared.peers();
     peers.iter().zip(members).filter_map(|(peer, member)| Some((key(member), peer.origin?))).collect()
 }

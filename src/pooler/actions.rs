@@ -15,7 +15,7 @@ const LOGIN_RETRY: &str = "0.1";
 /// A server connection that is being opened is established within this time, unless its server hangs.
 const LOGINS_MAX: Duration = Duration::from_millis(300);
 /// The polling interval. PgBouncer reports neither the end of the logins nor the end of all transactions on its own.
-const LOOK_INTERVAL: Duration = Duration::from_millis(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Most transactions end within this time. A longer transaction in one database must not delay the pause of the next database.
 const PAUSE_ANSWER_MAX: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub async fn pause(
     let mut late = false;
     for scope in pooler.scopes() {
         let answer_by = until.min(Instant::now() + PAUSE_ANSWER_MAX);
-        match console.tell_until(&command("PAUSE", scope), mandate, answer_by).await {
+        match console.send_command_until(&command("PAUSE", scope), mandate, answer_by).await {
             Ok(()) => {}
             // The whole pooler was already paused, which no `SHOW` command of PgBouncer 1.18 reveals.
             Err(Trouble::Declined(why)) if why.contains("already") => {
@@ -69,7 +69,7 @@ pub async fn pause(
         if Instant::now() >= until {
             return Ok(Paused::ButSome);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(Paused::All)
 }
@@ -87,7 +87,7 @@ async fn no_logins(console: &Console, pooler: &Pooler) -> Result<(), Trouble> {
         if !pools.iter().any(opens) || Instant::now() >= until {
             return Ok(());
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -106,7 +106,7 @@ pub async fn point_here(
     console.set("conffile", &mark.put_on(&pooler.file), mandate).await?;
     // Since version 1.25, PgBouncer returns an error if the file has a problem, although it may have loaded the databases.
     // Earlier versions report nothing. The database list therefore decides whether the reload worked.
-    let declined = match console.tell("RELOAD", mandate).await {
+    let declined = match console.send_command("RELOAD", mandate).await {
         Err(trouble @ Trouble::Declined(_)) => Some(trouble),
         other => other.map(|()| None)?,
     };
@@ -144,7 +144,7 @@ async fn reconnect(
     // PgBouncer would reject the command for a database that is not in the file, and the other databases would have to wait.
     let is_there = |name: &str| now.databases.iter().any(|database| database.name == name);
     for scope in pooler.scopes().into_iter().filter(|scope| scope.is_none_or(is_there)) {
-        console.tell(&command("RECONNECT", scope), mandate).await?;
+        console.send_command(&command("RECONNECT", scope), mandate).await?;
     }
     connections(console, pooler, |closing| closing == "0").await
 }
@@ -154,13 +154,13 @@ async fn resume(console: &Console, pooler: &Pooler, now: &Sight, mandate: &Manda
     let mut single = now.databases.iter().filter(|database| database.paused).peekable();
     // If pgfo paused individual databases, a pause of the whole pooler is an administrator's.
     if pooler.databases.is_empty() || single.peek().is_none() {
-        match console.tell(&command("RESUME", None), mandate).await {
+        match console.send_command(&command("RESUME", None), mandate).await {
             Err(Trouble::Declined(why)) if why.contains("not paused") => {}
             other => return other,
         }
     }
     for database in single {
-        console.tell(&command("RESUME", Some(&database.name)), mandate).await?;
+        console.send_command(&command("RESUME", Some(&database.name)), mandate).await?;
     }
     Ok(())
 }
@@ -174,7 +174,7 @@ pub async fn settle(
 ) -> Result<(), Trouble> {
     console.set("server_login_retry", &sight.login_retry.1, mandate).await?;
     // A value in the file takes precedence.
-    console.tell("RELOAD", mandate).await?;
+    console.send_command("RELOAD", mandate).await?;
     console.set("conffile", &pooler.file, mandate).await
 }
 

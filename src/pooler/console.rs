@@ -25,7 +25,7 @@ pub struct Mandate {
 }
 
 impl Mandate {
-    fn stands(&self) -> Result<(), Trouble> {
+    fn ensure_valid(&self) -> Result<(), Trouble> {
         if !self.revoked.get() && os::boot_now() < self.until { Ok(()) } else { Err(Trouble::NotLeading) }
     }
 }
@@ -55,23 +55,23 @@ impl Console {
     }
 
     /// Sends a command that the console answers immediately.
-    pub(super) async fn tell(&self, command: &str, mandate: &Mandate) -> Result<(), Trouble> {
-        self.tell_until(command, mandate, Instant::now() + ANSWER_MAX).await
+    pub(super) async fn send_command(&self, command: &str, mandate: &Mandate) -> Result<(), Trouble> {
+        self.send_command_until(command, mandate, Instant::now() + ANSWER_MAX).await
     }
 
-    pub(super) async fn tell_until(
+    pub(super) async fn send_command_until(
         &self,
         command: &str,
         mandate: &Mandate,
         until: Instant,
     ) -> Result<(), Trouble> {
-        mandate.stands()?;
-        let told = self.link.rows(command, until).await;
-        told.map(drop).map_err(|error| Trouble::of_command(&error, true))
+        mandate.ensure_valid()?;
+        let reported = self.link.rows(command, until).await;
+        reported.map(drop).map_err(|error| Trouble::of_command(&error, true))
     }
 
     pub(super) async fn set(&self, key: &'static str, value: &str, mandate: &Mandate) -> Result<(), Trouble> {
-        self.tell(&format!("SET {key} = {}", text(value)), mandate).await
+        self.send_command(&format!("SET {key} = {}", text(value)), mandate).await
     }
 }
 

@@ -8,7 +8,7 @@
 use super::archive_commands::{archive_file, archive_has};
 use super::promotion::{parse_history, read_history};
 use super::timelines::{is_segment_name, segment_name, segment_start};
-use crate::events::{Foreseen, Lsn, Timeline};
+use crate::events::{Lsn, ReadinessFinding, Timeline};
 use crate::os::{if_there, write_whole};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -173,10 +173,10 @@ impl ArchiveGap {
     }
 
     /// Returns the finding for `pgfo status`, if segments are still missing after an attempt.
-    pub fn finding(data_dir: &Path) -> Option<Foreseen> {
+    pub fn finding(data_dir: &Path) -> Option<ReadinessFinding> {
         let gap = Self::load(data_dir).ok()?;
         let (first, last, why) = (gap.missing.first()?, gap.missing.last()?, gap.failure.as_ref()?);
-        Some(Foreseen {
+        Some(ReadinessFinding {
             hint: true,
             check: "archive-gap".to_owned(),
             what: format!(

@@ -57,7 +57,7 @@ pub(super) fn issued_by(
         let (from, until) = (leaf.validity().not_before.to_string(), leaf.validity().not_after.to_string());
         return Err(Unfit::Time { from, until });
     }
-    let vouches = |anchor: &CertificateDer<'_>| {
+    let is_issuer = |anchor: &CertificateDer<'_>| {
         if anchor == certificate {
             return leaf.subject().as_raw() == leaf.issuer().as_raw();
         }
@@ -68,7 +68,7 @@ pub(super) fn issued_by(
                 && leaf.verify_signature(Some(anchor.public_key())).is_ok()
         })
     };
-    match may_serve(&leaf) && anchors.iter().any(vouches) {
+    match may_serve(&leaf) && anchors.iter().any(is_issuer) {
         true => Ok(()),
         false => Err(Unfit::Issuer { issuer: leaf.issuer().to_string() }),
     }

@@ -250,11 +250,11 @@ mod tests {
     #[tokio::test]
     async fn the_whole_group_is_killed_when_its_caller_is_given_up() {
         let dir = tempfile::tempdir().unwrap();
-        let told = dir.path().join("pid");
-        let line = format!("sleep 60 & echo $! >{0}.new; mv {0}.new {0}; wait", told.display());
-        let told_pid = async {
+        let reported = dir.path().join("pid");
+        let line = format!("sleep 60 & echo $! >{0}.new; mv {0}.new {0}; wait", reported.display());
+        let reported_pid = async {
             loop {
-                match std::fs::read_to_string(&told) {
+                match std::fs::read_to_string(&reported) {
                     Ok(text) => break text.trim().parse().unwrap(),
                     Err(_) => tokio::task::yield_now().await,
                 }
@@ -262,7 +262,7 @@ mod tests {
         };
         let pid = tokio::select! {
             report = run_command(&line, &[], soon(60_000)) => panic!("the command ended by itself: {report:?}"),
-            pid = told_pid => pid,
+            pid = reported_pid => pid,
         };
         await_end_of(pid);
     }

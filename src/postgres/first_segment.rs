@@ -18,7 +18,7 @@ use std::time::Duration;
 /// PostgreSQL writes the segment under this name plus its PID, and renames the file after flushing it.
 const TEMPORARY: &str = "xlogtemp.";
 /// The polling interval. Copying a segment takes at least ten times as long.
-const LOOK_INTERVAL: Duration = Duration::from_micros(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// A smaller amount is not worth a flush. PostgreSQL writes a timeline history file under the same name.
 const FLUSHED_BYTES_MIN: u64 = 256 * 1024;
 
@@ -54,7 +54,7 @@ impl FirstSegment {
                     continue;
                 }
             }
-            if promoting.recv_timeout(LOOK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            if promoting.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 return Ok(flushed_bytes);
             }
         }

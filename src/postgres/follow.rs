@@ -6,7 +6,7 @@ use super::archive;
 use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
 use super::promotion::lines_to;
-use super::session::{Look, Session, alter_set, pause, since};
+use super::session::{Session, StandbyState, alter_set, pause, since};
 use super::settings::{UpstreamSettings, restoring};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
@@ -23,7 +23,7 @@ const FIXED_UPSTREAM: &str = "primary_conninfo is set on PostgreSQL's command li
      PostgreSQL without that option";
 
 /// The polling interval. A standby that is far behind is polled for a long time.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The server to follow. The type cannot be printed, because it may contain a password.
 pub struct FollowTarget {
@@ -78,7 +78,7 @@ impl Session {
     ) -> Outcome<Followed> {
         let started = Instant::now();
         self.open(deadline).await?;
-        let before = self.look(deadline).await?;
+        let before = self.query_state(deadline).await?;
         if !before.in_recovery {
             return Err(OperationError::Failed(
                 "PostgreSQL is not in recovery: a primary cannot follow another server".to_owned(),
@@ -119,7 +119,7 @@ impl Session {
         &mut self,
         target: &FollowTarget,
         fixed: bool,
-        before: &Look,
+        before: &StandbyState,
         started: Instant,
         deadline: Instant,
     ) -> Outcome<Followed> {
@@ -127,12 +127,12 @@ impl Session {
             (0, before.receiver_pid, None, false);
         let mut asked_archive = false;
         loop {
-            let look = async {
-                pause(deadline, LOOK_INTERVAL, "the WAL receiver to stream on the new timeline").await?;
-                self.look(deadline).await
+            let state = async {
+                pause(deadline, POLL_INTERVAL, "the WAL receiver to stream on the new timeline").await?;
+                self.query_state(deadline).await
             };
-            let look = match look.await {
-                Ok(look) => look,
+            let state = match state.await {
+                Ok(state) => state,
                 // A server that was stopped meanwhile is no evidence about its data.
                 Err(stop) if Instant::now() < deadline => return Err(stop),
                 Err(stop) => {
@@ -142,33 +142,34 @@ impl Session {
                     return hint.map(Followed::Diverged).ok_or(stop);
                 }
             };
-            moved |= look.replay > before.replay;
+            moved |= state.replay > before.replay;
             if !asked_archive && started.elapsed() >= ARCHIVE_AFTER && !target.in_passing {
                 asked_archive = true;
-                self.ask_archive(target, &look, deadline).await?;
+                self.ask_archive(target, &state, deadline).await?;
             }
-            let in_effect = fixed || look.primary_conninfo == target.primary_conninfo;
+            let in_effect = fixed || state.primary_conninfo == target.primary_conninfo;
             // The WAL receiver that was connected to the old upstream proves nothing, unless the target is that same upstream.
             let new_receiver = fixed
-                || look.receiver_pid != before.receiver_pid
+                || state.receiver_pid != before.receiver_pid
                 || before.primary_conninfo == target.primary_conninfo;
             // A WAL receiver that never gets this far shows only that the upstream is not ready.
-            let Some(timeline) = look.wanted_tli().filter(|_| in_effect && new_receiver) else { continue };
+            let Some(timeline) = state.wanted_tli().filter(|_| in_effect && new_receiver) else { continue };
             if target.timeline.is_some_and(|expected| expected != timeline) {
                 old_timeline = Some(timeline);
-            } else if look.receiver.as_ref().is_some_and(WalReceiver::streams) && (moved || caught_up(&look))
+            } else if state.receiver.as_ref().is_some_and(WalReceiver::streams)
+                && (moved || caught_up(&state))
             {
-                let (receive, replay) = (look.receive, look.replay);
+                let (receive, replay) = (state.receive, state.replay);
                 return Ok(Followed::Streaming { timeline, receive, replay, took: since(started) });
             }
-            if look.receiver_pid != last_pid {
-                last_pid = look.receiver_pid;
+            if state.receiver_pid != last_pid {
+                last_pid = state.receiver_pid;
                 receivers += 1;
             }
             if receivers >= RECEIVERS_MAX && !moved {
                 // The missing WAL may have been removed on the primary, and may be in the archive.
                 let may_ask = !asked_archive && !target.in_passing;
-                if !may_ask || !self.ask_archive(target, &look, deadline).await? {
+                if !may_ask || !self.ask_archive(target, &state, deadline).await? {
                     return Ok(Followed::Diverged(DivergenceHint::ReceiverFlaps));
                 }
                 (asked_archive, receivers) = (true, 0);
@@ -181,11 +182,16 @@ impl Session {
     /// Lets the standby restore WAL that the new primary no longer has from the archive, limited to the timelines in the new
     /// primary's history. Returns whether there is an archive to use. The WAL receiver has already fetched the history file
     /// that lists these timelines.
-    async fn ask_archive(&mut self, target: &FollowTarget, look: &Look, deadline: Instant) -> Outcome<bool> {
+    async fn ask_archive(
+        &mut self,
+        target: &FollowTarget,
+        state: &StandbyState,
+        deadline: Instant,
+    ) -> Outcome<bool> {
         let lines = target.timeline.and_then(|timeline| lines_to(self.data_dir(), timeline));
-        let own = match archive::hides_other(&look.restore_command) {
+        let own = match archive::hides_other(&state.restore_command) {
             true => self.command_of_files(deadline).await?,
-            false => archive::original(&look.restore_command),
+            false => archive::original(&state.restore_command),
         };
         let (Some(lines), Some(own)) = (lines, own) else { return Ok(false) };
         let restore_command = archive::only_of(&lines, &own);
@@ -194,7 +200,7 @@ impl Session {
 }
 
 /// Returns whether all received WAL is replayed, and all WAL that the sender has announced is received.
-fn caught_up(look: &Look) -> bool {
-    let sent = look.receiver.as_ref().and_then(|r| r.sender_lsn);
-    look.replay.is_some() && look.replay >= look.receive && look.replay >= sent
+fn caught_up(state: &StandbyState) -> bool {
+    let sent = state.receiver.as_ref().and_then(|r| r.sender_lsn);
+    state.replay.is_some() && state.replay >= state.receive && state.replay >= sent
 }

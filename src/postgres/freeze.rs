@@ -3,7 +3,7 @@
 
 use super::answer::StartupWait;
 use super::outcome::{OperationError, Outcome};
-use super::session::{LOOK_INTERVAL, Look, Session, alter_set, pause, since};
+use super::session::{POLL_INTERVAL, Session, StandbyState, alter_set, pause, since};
 use super::timelines::newer_timeline_in_wal;
 use super::{archive, process};
 use crate::core::Nanos;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 /// startup process never stops it.
 const RECEIVER_GRACE: Duration = Duration::from_millis(10);
 /// The interval between two checks that find no WAL receiver, used when the state of the startup process proves nothing.
-const LOOKS_APART: Duration = Duration::from_millis(100);
+const RECEIVER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The retry interval of a frozen standby. A promotion waits for the current interval to end.
 pub(super) const RETRY_INTERVAL: &str = "100ms";
 
@@ -34,7 +34,7 @@ pub enum FreezeProof {
     StartupWaits,
     /// Checks over 100 ms found no WAL receiver and no running `restore_command`. The startup process is busy, paused or not
     /// visible.
-    TwoLooks,
+    TwoChecks,
 }
 
 /// A frozen standby.
@@ -68,7 +68,7 @@ impl Session {
     pub async fn freeze(&mut self, deadline: Instant) -> Outcome<Frozen> {
         let started = Instant::now();
         self.open(deadline).await?;
-        let before = self.look(deadline).await?;
+        let before = self.query_state(deadline).await?;
         if !before.in_recovery {
             return Err(OperationError::Failed(
                 "PostgreSQL is not in recovery: there is no WAL receiver to stop".to_owned(),
@@ -92,17 +92,21 @@ impl Session {
         }
         self.alter(&changes, deadline).await?;
         let first = self.await_load(before.load_time, deadline).await?;
-        let look = self.look_after_startup_heard(&first, deadline).await?;
+        let state = self.query_after_startup_signal(&first, deadline).await?;
         let received = before.seen_tli().max(first.seen_tli());
-        self.await_no_receiver(look, received, started, deadline).await
+        self.await_no_receiver(state, received, started, deadline).await
     }
 
     /// Returns a state that was read after the startup process was signalled to reload the configuration. The postmaster
     /// signals this session before it signals the startup process.
-    async fn look_after_startup_heard(&mut self, loaded: &Look, deadline: Instant) -> Outcome<Look> {
+    async fn query_after_startup_signal(
+        &mut self,
+        loaded: &StandbyState,
+        deadline: Instant,
+    ) -> Outcome<StandbyState> {
         let signal = |startup| process::signal_member(self.data_dir(), startup, Signal::HUP);
         if matches!(loaded.startup_pid.map(signal), Some(Ok(true))) {
-            return self.look(deadline).await;
+            return self.query_state(deadline).await;
         }
         // This process cannot signal the startup process, so a full reload is needed. The postmaster handles reloads one at a
         // time. When this session sees the second reload, the startup process has therefore received the first signal.
@@ -112,27 +116,27 @@ impl Session {
 
     /// Waits until this session has reloaded the configuration since `load_time`, and that configuration names no upstream that
     /// would send WAL.
-    async fn await_load(&mut self, load_time: i64, deadline: Instant) -> Outcome<Look> {
+    async fn await_load(&mut self, load_time: i64, deadline: Instant) -> Outcome<StandbyState> {
         let mut asked = false;
         loop {
-            let look = self.look(deadline).await?;
-            let cut_off = look.primary_conninfo.is_empty() || look.slot == NO_SLOT;
-            if cut_off && archive::is_untied(&look.restore_command) && look.load_time != load_time {
-                return Ok(look);
+            let state = self.query_state(deadline).await?;
+            let cut_off = state.primary_conninfo.is_empty() || state.slot == NO_SLOT;
+            if cut_off && archive::is_untied(&state.restore_command) && state.load_time != load_time {
+                return Ok(state);
             }
-            if !cut_off && !asked && look.load_time != load_time {
+            if !cut_off && !asked && state.load_time != load_time {
                 asked = true;
                 if self.upstream_is_fixed(deadline).await? {
                     self.alter(&[alter_set("primary_slot_name", NO_SLOT)], deadline).await?;
                 }
             }
-            pause(deadline, LOOK_INTERVAL, "the empty primary_conninfo to take effect").await?;
+            pause(deadline, POLL_INTERVAL, "the empty primary_conninfo to take effect").await?;
         }
     }
 
     async fn await_no_receiver(
         &mut self,
-        mut look: Look,
+        mut state: StandbyState,
         received: Timeline,
         started: Instant,
         deadline: Instant,
@@ -145,33 +149,35 @@ impl Session {
         let mut timeline = received;
         let mut quiet_since: Option<Instant> = None;
         loop {
-            if !look.in_recovery {
+            if !state.in_recovery {
                 return Err(OperationError::Failed(
                     "recovery ended while the WAL receiver was being stopped".to_owned(),
                 ));
             }
-            timeline = timeline.max(look.seen_tli());
+            timeline = timeline.max(state.seen_tli());
             // A command that started earlier may still restore WAL. A startup process that is waiting to retry runs no
             // command.
-            let waits = look.startup_wait == StartupWait::RetrieveRetryInterval;
-            let command = if waits { None } else { operators_command(&look)? };
+            let waits = state.startup_wait == StartupWait::RetrieveRetryInterval;
+            let command = if waits { None } else { operators_command(&state)? };
             restoring = command.map(|pid| match restoring {
                 Some((before, since)) if before == pid => (pid, since),
                 _ => (pid, Instant::now()),
             });
             let restores = restoring.is_some();
             if restoring.is_some_and(|(_, since)| since.elapsed() >= patience) {
-                return Err(self.restart_in_place(&look));
+                return Err(self.restart_in_place(&state));
             }
-            let quiet = quiet_since.filter(|_| look.receiver_pid.is_none() && !restores);
-            let proof = match (look.receiver_pid, look.startup_wait) {
+            let quiet = quiet_since.filter(|_| state.receiver_pid.is_none() && !restores);
+            let proof = match (state.receiver_pid, state.startup_wait) {
                 (None, StartupWait::RetrieveRetryInterval) => Some(FreezeProof::StartupWaits),
-                (None, _) => quiet.filter(|q| q.elapsed() >= LOOKS_APART).map(|_| FreezeProof::TwoLooks),
+                (None, _) => {
+                    quiet.filter(|q| q.elapsed() >= RECEIVER_CHECK_INTERVAL).map(|_| FreezeProof::TwoChecks)
+                }
                 (Some(_), _) => None,
             };
             if let Some(proof) = proof {
                 // E13: a timeline that came from the archive is visible only in `pg_wal`.
-                if !look.restore_command.is_empty() {
+                if !state.restore_command.is_empty() {
                     let unreadable =
                         |e: io::Error| OperationError::Unknown(format!("could not read pg_wal: {e}"));
                     let (dir, known) = (self.data_dir().to_path_buf(), timeline);
@@ -186,34 +192,34 @@ impl Session {
                         .unwrap_or(timeline);
                 }
                 return Ok(Frozen {
-                    receive: look.receive,
-                    replay: look.replay,
-                    checkpoint_timeline: look.checkpoint_timeline,
-                    recovery_end_timeline: look.recovery_end_timeline,
+                    receive: state.receive,
+                    replay: state.replay,
+                    checkpoint_timeline: state.checkpoint_timeline,
+                    recovery_end_timeline: state.recovery_end_timeline,
                     timeline,
-                    startup_wait: look.startup_wait,
+                    startup_wait: state.startup_wait,
                     proof,
                     receiver_terminated,
                     took: since(started),
                 });
             }
-            let is_quiet = look.receiver_pid.is_none() && !restores;
+            let is_quiet = state.receiver_pid.is_none() && !restores;
             quiet_since = is_quiet.then(|| quiet.unwrap_or_else(Instant::now));
-            if let Some(pid) = look.receiver_pid.filter(|_| untied_at.elapsed() >= RECEIVER_GRACE) {
+            if let Some(pid) = state.receiver_pid.filter(|_| untied_at.elapsed() >= RECEIVER_GRACE) {
                 self.terminate(pid, deadline).await?;
                 receiver_terminated = true;
             }
             let what = if restores { "restore_command to end" } else { "the WAL receiver to stop" };
-            pause(deadline, LOOK_INTERVAL, what).await?;
-            look = self.look(deadline).await?;
+            pause(deadline, POLL_INTERVAL, what).await?;
+            state = self.query_state(deadline).await?;
         }
     }
 
     /// Gets rid of a hung `restore_command` of any kind. The postmaster treats the death of this session's backend as a crash:
     /// it terminates all other processes and restarts recovery with the new settings. If a signal terminated the command
     /// itself, PostgreSQL would shut down and stay down.
-    fn restart_in_place(&mut self, look: &Look) -> OperationError {
-        let ended = process::signal_member(self.data_dir(), look.own_pid, Signal::QUIT);
+    fn restart_in_place(&mut self, state: &StandbyState) -> OperationError {
+        let ended = process::signal_member(self.data_dir(), state.own_pid, Signal::QUIT);
         self.close();
         let hangs = "restore_command hangs: is the WAL archive reachable?";
         OperationError::Unknown(match ended {
@@ -229,8 +235,8 @@ impl Session {
 /// Returns the child process in which the startup process runs the operator's `restore_command`. The startup process has no
 /// other children, except for the command that a freeze sets, which restores no WAL and runs repeatedly. Returns `None` if the
 /// startup process is not visible.
-fn operators_command(look: &Look) -> Outcome<Option<i32>> {
-    let Some(startup) = look.startup_pid else { return Ok(None) };
+fn operators_command(state: &StandbyState) -> Outcome<Option<i32>> {
+    let Some(startup) = state.startup_pid else { return Ok(None) };
     let unseen =
         |e: io::Error| OperationError::Unknown(format!("could not check for a running restore_command: {e}"));
     for child in process::children(startup).map_err(unseen)? {

@@ -71,8 +71,8 @@ pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promotion::{Promoted, Promotion, parse_history};
 pub use readiness::{
-    Look, Looker, Needs, Quorum, Refused, Stream, Streamed, clients_certificate, fixed_settings, no_room,
-    quorum, refused, servers_certificate, too_low, unarchived,
+    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
+    fixed_settings, no_room, quorum, refused, servers_certificate, too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};

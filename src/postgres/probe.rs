@@ -47,12 +47,16 @@ impl Prober {
     pub async fn probe(&mut self, fresh: bool, deadline: Instant) -> Probe {
         let started = Instant::now();
         let kept = self.link.as_ref().is_some_and(|l| l.opened.elapsed() < self.renew_after);
-        let mut anew = fresh || !kept;
-        let mut result = if anew { self.probe_anew(deadline).await } else { self.probe_kept(deadline).await };
+        let mut reconnects = fresh || !kept;
+        let mut result = if reconnects {
+            self.probe_on_new_connection(deadline).await
+        } else {
+            self.probe_kept(deadline).await
+        };
         let blind = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::NotAsked);
         // I3: if no new connection can be made, a connection that is merely due for renewal can still be used.
         if blind && !fresh && self.link.is_some() {
-            anew = false;
+            reconnects = false;
             result = self.probe_kept(deadline).await;
         }
         // A smart shutdown waits for every session, including this one.
@@ -61,8 +65,8 @@ impl Prober {
         }
         let latency = Nanos(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
         match result {
-            Ok(outcome) => Probe { outcome, latency, fresh: anew, detail: None },
-            Err(e) => Probe { outcome: e.outcome, latency, fresh: anew, detail: Some(e.detail) },
+            Ok(outcome) => Probe { outcome, latency, fresh: reconnects, detail: None },
+            Err(e) => Probe { outcome: e.outcome, latency, fresh: reconnects, detail: Some(e.detail) },
         }
     }
 
@@ -84,7 +88,7 @@ impl Prober {
         self.statement = None;
     }
 
-    async fn probe_anew(&mut self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
+    async fn probe_on_new_connection(&mut self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
         let link = self.connector.open(Some(STATEMENT_TIMEOUT), deadline).await?;
         let ask = async || link.within(link.client.query_typed(sql::PROBE, &[]), deadline).await;
         let rows = match ask().await {

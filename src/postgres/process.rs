@@ -64,12 +64,12 @@ pub fn scan(data_dir: &Path) -> Result<Vec<LiveProcess>, ScanError> {
     let mut found = Vec::new();
     for pid in pids() {
         let pid = pid.map_err(|e| unreadable(Path::new("/proc"), e))?;
-        found.extend(look_at(pid.0, dir, owner)?);
+        found.extend(inspect_process(pid.0, dir, owner)?);
     }
     Ok(found)
 }
 
-fn look_at(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProcess>, ScanError> {
+fn inspect_process(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProcess>, ScanError> {
     let stat = || {
         live_stat(ProcessId(pid))
             .map_err(|source| ScanError::Unreadable { path: proc_path(pid, "stat"), source })

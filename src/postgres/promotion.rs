@@ -5,7 +5,7 @@ use super::answer::PostmasterStart;
 use super::archive;
 use super::conflict::{CONFLICT_GRACE, IN_THE_WAY};
 use super::outcome::{OperationError, Outcome};
-use super::session::{LOOK_INTERVAL, Session, pause, since};
+use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
 use crate::core::Nanos;
 use crate::events::{Lsn, SystemId, Timeline};
@@ -182,7 +182,7 @@ impl Session {
                 }
                 woken = Instant::now();
             }
-            pause(deadline, LOOK_INTERVAL, &what).await?;
+            pause(deadline, POLL_INTERVAL, &what).await?;
         }
         Ok(helped)
     }

@@ -22,7 +22,7 @@ pub struct Remains {
 impl Remains {
     /// Reads the state. Returns `None` if there is no PostgreSQL instance to start, or if the directory holds a restored backup
     /// that was never started.
-    pub fn look(data_dir: &Path) -> io::Result<Option<Self>> {
+    pub fn inspect(data_dir: &Path) -> io::Result<Option<Self>> {
         let Some(directory) = if_there(fs::metadata(data_dir))? else { return Ok(None) };
         if if_there(fs::symlink_metadata(data_dir.join("backup_label")))?.is_some() {
             return Ok(None);
@@ -39,8 +39,8 @@ impl Remains {
     }
 
     /// Returns whether PostgreSQL exited by itself after its last checkpoint. Otherwise it was killed or crashed.
-    pub fn was_stopped_in_order(&self) -> bool {
-        self.control.was_stopped_in_order() && !self.killed
+    pub fn was_stopped_cleanly(&self) -> bool {
+        self.control.was_stopped_cleanly() && !self.killed
     }
 
     /// Returns the position at which the last checkpoint record begins.
@@ -94,25 +94,25 @@ mod tests {
     }
 
     #[test]
-    fn whoever_works_on_the_data_changes_what_is_left() {
+    fn a_process_that_works_on_the_data_changes_what_is_left() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        assert_eq!(Remains::look(&data).unwrap(), None);
+        assert_eq!(Remains::inspect(&data).unwrap(), None);
         fs::create_dir_all(data.join("global")).unwrap();
-        assert_eq!(Remains::look(&data).unwrap(), None);
+        assert_eq!(Remains::inspect(&data).unwrap(), None);
         let write = |state: u32| {
             let mut control = vec![7; 512];
             control[16..20].copy_from_slice(&state.to_ne_bytes());
             fs::write(data.join("global/pg_control"), control).unwrap();
-            Remains::look(&data).unwrap().unwrap()
+            Remains::inspect(&data).unwrap().unwrap()
         };
         let (stopped, killed) = (write(2), write(6));
-        assert!(stopped.was_stopped_in_order() && !killed.was_stopped_in_order());
+        assert!(stopped.was_stopped_cleanly() && !killed.was_stopped_cleanly());
         assert_ne!(stopped, killed);
-        assert_eq!(Remains::look(&data).unwrap(), Some(killed));
+        assert_eq!(Remains::inspect(&data).unwrap(), Some(killed));
         fs::write(data.join("postmaster.pid"), "4711\n").unwrap();
-        assert!(!write(1).was_stopped_in_order(), "it was killed after its last checkpoint");
+        assert!(!write(1).was_stopped_cleanly(), "it was killed after its last checkpoint");
         fs::write(data.join("backup_label"), "").unwrap();
-        assert_eq!(Remains::look(&data).unwrap(), None);
+        assert_eq!(Remains::inspect(&data).unwrap(), None);
     }
 }

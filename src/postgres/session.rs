@@ -19,13 +19,13 @@ use tokio_postgres::{Row, Statement};
 
 /// How often a fast operation checks whether it has taken effect. The interval is short compared with the milliseconds that the
 /// operation takes, and long compared with the quarter of a millisecond that a check costs.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
 /// The state that the control operations poll, in one round trip. The settings are the backend's own view. The WAL receiver is
 /// taken from the process list, because `pg_stat_wal_receiver` hides a receiver that is starting.
-const LOOK: &str = "\
+const STATE_QUERY: &str = "\
 SELECT pg_is_in_recovery() AS in_recovery, \
  (extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint AS load_time, \
  current_setting('primary_conninfo') AS primary_conninfo, current_setting('restore_command') AS restore_command, \
@@ -42,7 +42,7 @@ FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_s
 
 /// A snapshot of a standby's state.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct StandbyState {
     pub(super) in_recovery: bool,
     /// When this session last loaded the configuration. The value changes with every reload.
     pub(super) load_time: i64,
@@ -63,7 +63,7 @@ pub(super) struct Look {
     pub(super) own_pid: i32,
 }
 
-impl Look {
+impl StandbyState {
     fn decode(row: &Row) -> Result<Self, tokio_postgres::Error> {
         Ok(Self {
             in_recovery: row.try_get("in_recovery")?,
@@ -132,7 +132,7 @@ impl Session {
         for query in promotion::STATEMENTS {
             self.statement(query, deadline).await?;
         }
-        for query in [LOOK, sql::PROBE, settings::READ, targets::IN_EFFECT, pause::WHILE_PAUSED] {
+        for query in [STATE_QUERY, sql::PROBE, settings::READ, targets::IN_EFFECT, pause::WHILE_PAUSED] {
             let statement = self.statement(query, deadline).await?;
             let Some(link) = &self.link else { return Ok(()) };
             let warmed = link.within(link.client.query(&statement, &[]), deadline).await;
@@ -194,8 +194,8 @@ impl Session {
         self.ensure_open(deadline).await.map_err(|e| OperationError::before_sending(&e))
     }
 
-    pub(super) async fn look(&mut self, deadline: Instant) -> Outcome<Look> {
-        Ok(Look::decode(&self.row(LOOK, &[], deadline).await?)?)
+    pub(super) async fn query_state(&mut self, deadline: Instant) -> Outcome<StandbyState> {
+        Ok(StandbyState::decode(&self.row(STATE_QUERY, &[], deadline).await?)?)
     }
 
     /// Runs `statements`, which change settings, one by one and then a reload, all in one round trip.

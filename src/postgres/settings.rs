@@ -188,7 +188,7 @@ impl Session {
     ) -> Outcome<bool> {
         let limited = archive::limited_to(timelines, &command.value, !command.set_by_alter_system);
         self.open(deadline).await?;
-        if self.look(deadline).await?.restore_command == limited {
+        if self.query_state(deadline).await?.restore_command == limited {
             return Ok(false);
         }
         let [_, retry_interval] = restoring(settings);
@@ -204,7 +204,7 @@ impl Session {
     ) -> Outcome<()> {
         self.open(deadline).await?;
         let mut changes = restoring(old).to_vec();
-        if self.look(deadline).await?.slot == NO_SLOT {
+        if self.query_state(deadline).await?.slot == NO_SLOT {
             changes.push(old.slot_restoring());
         }
         self.alter(&changes, deadline).await

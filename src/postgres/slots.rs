@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_postgres::types::ToSql;
 
 /// A WAL sender notices within a millisecond that its receiver has closed the connection.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SLOT_NAME: &str = "SELECT current_setting('primary_slot_name')";
 const IDLE: &str = "SELECT slot_name::text FROM pg_replication_slots \
  WHERE slot_type = 'physical' AND NOT active AND pg_is_in_recovery()";
@@ -21,7 +21,7 @@ const IN_USE: &str = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND 
 /// The slot retains WAL immediately, not only after its standby has connected.
 const CREATE: &str = "SELECT pg_create_physical_replication_slot($1, true)";
 /// The state of one slot, and the application that uses it.
-const LOOK: &str = "SELECT coalesce(s.wal_status = 'lost', false), r.application_name FROM pg_replication_slots s \
+const STATE_QUERY: &str = "SELECT coalesce(s.wal_status = 'lost', false), r.application_name FROM pg_replication_slots s \
  LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid WHERE s.slot_name = $1";
 /// The slots of the members that stream from this server, and the slot that this server itself used before its promotion. A
 /// standby may have any application name, but other WAL receivers report no replay position.
@@ -49,7 +49,7 @@ impl Connector {
     /// slot had to be created.
     pub async fn provide_slot(&self, name: &str, member: &str, deadline: Instant) -> Outcome<bool> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
-        if let Some(slot) = ask(&link, LOOK, &[&name], deadline).await?.first() {
+        if let Some(slot) = ask(&link, STATE_QUERY, &[&name], deadline).await?.first() {
             let user = slot.try_get::<_, Option<String>>(1)?;
             if let Some(other) = user.filter(|user| user != member) {
                 return Err(OperationError::Failed(format!("\"{other}\" is using the slot")));
@@ -67,7 +67,7 @@ impl Connector {
     pub async fn drop_slot(&self, name: &str, deadline: Instant) -> Outcome<()> {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         while !ask(&link, IN_USE, &[&name], deadline).await?.is_empty() {
-            pause(deadline, LOOK_INTERVAL, "the replication slot to be free").await?;
+            pause(deadline, POLL_INTERVAL, "the replication slot to be free").await?;
         }
         ask(&link, DROP, &[&name], deadline).await.map(drop)
     }

@@ -173,9 +173,9 @@ async fn belongs(
         quoted(file)
     );
     let report = run_command(&line, &[], deadline).await;
-    let told = report.output_tail.trim_end_matches('\n');
+    let reported = report.output_tail.trim_end_matches('\n');
     match report.end {
-        CommandEnd::Exited(0) => Some(same(Some(Path::new(told)), data_dir)),
+        CommandEnd::Exited(0) => Some(same(Some(Path::new(reported)), data_dir)),
         CommandEnd::Exited(_) => None,
         CommandEnd::Signalled(_) | CommandEnd::TimedOut | CommandEnd::NotStarted(_) => Some(false),
     }
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_start_tells_files_and_sizes_alone() {
+    fn the_last_start_reports_files_and_sizes_alone() {
         let debian = "/usr/lib/postgresql/15/bin/postgres \"-D\" \"/var/lib/postgresql/15/main\" \"-c\" \"config_file=/etc/postgresql/15/main/postgresql.conf\"\n";
         assert_eq!(
             last_start(debian),

@@ -72,6 +72,6 @@ pub(super) fn setting(
     let file = options.config_file.unwrap_or_else(|| data_dir.join("postgresql.conf"));
     let dir = without_auto_conf.unwrap_or(data_dir).display().to_string();
     let (file, data) = (format!("config_file={}", file.display()), format!("data_directory={dir}"));
-    let told = tools.text("postgres", &["-D", &dir, "-C", name, "-c", &file, "-c", &data])?;
-    Ok(told.strip_suffix('\n').unwrap_or(&told).to_owned())
+    let reported = tools.text("postgres", &["-D", &dir, "-C", name, "-c", &file, "-c", &data])?;
+    Ok(reported.strip_suffix('\n').unwrap_or(&reported).to_owned())
 }

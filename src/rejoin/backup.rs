@@ -23,7 +23,7 @@ pub(super) fn take(
     primary: &Primary<'_>,
     room: &Room,
     stamp: &str,
-    tell: &mut dyn FnMut(News),
+    on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let source =
         job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
@@ -72,7 +72,7 @@ pub(super) fn take(
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let report = tools.run("pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
         if let Some(progress) = meter.read(bytes) {
-            tell(News::Progress(progress));
+            on_news(News::Progress(progress));
         }
     });
     succeeded("pg_basebackup", &report)?;

@@ -41,7 +41,7 @@ impl Own {
     }
 
     /// Examines the member's data. `link` is a connection to PostgreSQL if it is running.
-    pub(super) fn look(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
+    pub(super) fn inspect(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
         let control = ControlData::read(tools, &job.data_dir)?;
         let (mut timeline, mut end) = (control.timeline.max(control.replayed_timeline), control.replayed);
         let (mut streams, mut standbys, mut replayed) = (false, None, None);
@@ -88,7 +88,7 @@ fn at_wal(job: &Job) -> impl FnOnce(std::io::Error) -> RejoinError {
 
 /// How the member's data relates to the primary's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stands {
+pub(super) enum HistoryRelation {
     /// All WAL that the member has replayed is also in the primary's history.
     Behind {
         at: Lsn,
@@ -96,7 +96,7 @@ pub(super) enum Stands {
         loose: Option<Lsn>,
     },
     /// After `fork`, the member has additional or different WAL compared with the primary.
-    Past { fork: Lsn, wal: Vec<Stretch>, twin: bool },
+    Past { fork: Lsn, wal: Vec<Stretch>, same_timeline_id: bool },
     /// The information needed for a comparison no longer exists.
     Unknown { why: String },
 }
@@ -107,10 +107,10 @@ pub(super) fn compare(
     primary: &Primary<'_>,
     job: &Job,
     theirs: &History,
-) -> Result<Stands, RejoinError> {
-    let stands = by_timelines(own, primary, job, theirs)?;
-    Ok(divergence::overrules(&stands, own, primary, job, theirs)?
-        .map_or(stands, |why| Stands::Unknown { why }))
+) -> Result<HistoryRelation, RejoinError> {
+    let relation = by_timelines(own, primary, job, theirs)?;
+    Ok(divergence::overrules(&relation, own, primary, job, theirs)?
+        .map_or(relation, |why| HistoryRelation::Unknown { why }))
 }
 
 /// Compares the timeline histories, and the first WAL of the last common timeline.
@@ -119,9 +119,9 @@ pub(super) fn by_timelines(
     primary: &Primary<'_>,
     job: &Job,
     theirs: &History,
-) -> Result<Stands, RejoinError> {
+) -> Result<HistoryRelation, RejoinError> {
     let Some(fork) = histories::fork(&own.history, theirs) else {
-        return Ok(Stands::Unknown {
+        return Ok(HistoryRelation::Unknown {
             why: "its timeline history has nothing in common with the primary's".to_owned(),
         });
     };
@@ -131,7 +131,7 @@ pub(super) fn by_timelines(
         Some(true) => {}
         Some(false) => {
             let from = fork.line.begin;
-            return Ok(Stands::Past { fork: from, wal: past(from), twin: true });
+            return Ok(HistoryRelation::Past { fork: from, wal: past(from), same_timeline_id: true });
         }
         // A timeline that has just begun contains no WAL yet.
         None if until <= fork.line.begin => {}
@@ -141,13 +141,13 @@ pub(super) fn by_timelines(
                 "the two servers no longer have any WAL of timeline {line} in common, so pgfo cannot verify that it \
                  is the same timeline"
             );
-            return Ok(Stands::Unknown { why });
+            return Ok(HistoryRelation::Unknown { why });
         }
     }
-    let Some(at) = fork.at else { return Ok(Stands::Behind { at: own.end, loose: None }) };
+    let Some(at) = fork.at else { return Ok(HistoryRelation::Behind { at: own.end, loose: None }) };
     if own.end > at {
-        return Ok(Stands::Past { fork: at, wal: past(at), twin: false });
+        return Ok(HistoryRelation::Past { fork: at, wal: past(at), same_timeline_id: false });
     }
     let written = end_of_wal(&job.data_dir, own.control.checkpoint).map_err(at_wal(job))?;
-    Ok(Stands::Behind { at: own.end, loose: written.filter(|written| *written > at).map(|_| at) })
+    Ok(HistoryRelation::Behind { at: own.end, loose: written.filter(|written| *written > at).map(|_| at) })
 }

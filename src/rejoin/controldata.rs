@@ -30,7 +30,7 @@ pub(super) struct ControlData {
     /// Whether the data is a backup that has not reached consistency yet.
     pub(super) restores_backup: bool,
     /// Whether `pg_rewind` can determine which blocks were changed.
-    pub(super) tells_changes: bool,
+    pub(super) tracks_changes: bool,
     /// The settings in `SIZES`, with their values.
     pub(super) sizes: Vec<(&'static str, String)>,
 }
@@ -55,7 +55,7 @@ impl ControlData {
             replayed_timeline: timeline("Min recovery ending loc's timeline")?,
             segment_bytes: fields.get("Bytes per WAL segment")?.parse().ok().filter(|n| *n > 0)?,
             restores_backup: fields.get("Backup start location")?.parse::<Lsn>().ok()? > Lsn(0),
-            tells_changes: *fields.get("wal_log_hints setting")? == "on"
+            tracks_changes: *fields.get("wal_log_hints setting")? == "on"
                 || *fields.get("Data page checksum version")? != "0",
             sizes: SIZES
                 .iter()

@@ -2,7 +2,7 @@
 //! core's verdict, and obeys it.
 
 use super::Job;
-use super::comparison::{Own, Stands, compare};
+use super::comparison::{HistoryRelation, Own, compare};
 use super::error::{RejoinError, at};
 use super::histories::Stretch;
 use super::loss::Reading;
@@ -33,12 +33,12 @@ pub(super) fn measure(
     tools: &Tools,
     job: &Job,
     own: &Own,
-    stands: &Stands,
+    relation: &HistoryRelation,
 ) -> Result<Option<Diverged>, RejoinError> {
     let Some(line) = own.history.last() else { return Ok(None) };
-    let (fork, end, stretches, replayed) = match stands {
-        Stands::Past { fork, wal, .. } => (*fork, own.end, wal.clone(), true),
-        Stands::Behind { loose: Some(fork), .. } => {
+    let (fork, end, stretches, replayed) = match relation {
+        HistoryRelation::Past { fork, wal, .. } => (*fork, own.end, wal.clone(), true),
+        HistoryRelation::Behind { loose: Some(fork), .. } => {
             let end = end_of_wal(&job.data_dir, own.control.checkpoint);
             let end = end.map_err(at("could not read the WAL in", &job.data_dir))?.unwrap_or(*fork);
             (*fork, end, vec![Stretch { timeline: line.timeline, from: *fork, to: end }], false)
@@ -76,8 +76,8 @@ pub(super) fn needs_copy(job: &Job, method: Method, found: &Divergence) -> Resul
 }
 
 /// If the data cannot be compared with the primary's, records that fact. The core decides whether it counts as a loss.
-pub(super) fn record_if_unknown(job: &Job, own: &Own, stands: &Stands) -> Result<(), RejoinError> {
-    if !matches!(stands, Stands::Unknown { .. }) {
+pub(super) fn record_if_unknown(job: &Job, own: &Own, relation: &HistoryRelation) -> Result<(), RejoinError> {
+    if !matches!(relation, HistoryRelation::Unknown { .. }) {
         return Ok(());
     }
     let found = Divergence { system_id: own.control.system_id, fork: UNKNOWN_FORK, ..Divergence::default() };
@@ -116,14 +116,14 @@ fn record(
 pub fn count_loss(job: &Job) -> Result<(), RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
-    let own = Own::look(&tools, job, tools.open(&job.local).ok().as_ref())?;
+    let own = Own::inspect(&tools, job, tools.open(&job.local).ok().as_ref())?;
     if own.control.system_id != primary.system_id()? {
         return Ok(());
     }
     let theirs = primary.history(primary.position()?.0)?;
-    let stands = compare(&own, &primary, job, &theirs)?;
-    match measure(&tools, job, &own, &stands)? {
+    let relation = compare(&own, &primary, job, &theirs)?;
+    match measure(&tools, job, &own, &relation)? {
         Some(diverged) => record(job, &diverged.found, None).map(drop),
-        None => record_if_unknown(job, &own, &stands),
+        None => record_if_unknown(job, &own, &relation),
     }
 }

@@ -3,7 +3,7 @@
 //! contain it.
 
 use super::Job;
-use super::comparison::{Own, Stands, by_timelines};
+use super::comparison::{HistoryRelation, Own, by_timelines};
 use super::copy;
 use super::error::{RejoinError, at};
 use super::histories::{self, History, file_name};
@@ -86,7 +86,7 @@ pub fn compare_history(
         return Ok(Compared::Inconclusive);
     }
     let theirs = primary.history(winner.lineage.timeline)?;
-    let once = || compare_once(&Own::look(&tools, job, Some(&link))?, &primary, job, &theirs, logged);
+    let once = || compare_once(&Own::inspect(&tools, job, Some(&link))?, &primary, job, &theirs, logged);
     let mut compared = once()?;
     // PostgreSQL may have been writing the control file or recycling a segment while it was read.
     if matches!(compared, Compared::Diverged(_)) {
@@ -111,16 +111,16 @@ fn compare_once(
     if own.control.system_id != primary.system_id()? || own.history.len() == 1 && timeline.0 > 1 {
         return Ok(Compared::Inconclusive);
     }
-    let stands = by_timelines(own, primary, job, theirs)?;
-    if let Stands::Past { twin: true, .. } = stands {
+    let relation = by_timelines(own, primary, job, theirs)?;
+    if let HistoryRelation::Past { same_timeline_id: true, .. } = relation {
         let why = format!("its timeline {timeline} differs from the primary's: {SAME_NUMBER}");
         return Ok(Compared::Diverged(DivergenceMark { why, fork: None }));
     }
     if let Some(why) = contradiction(own, primary, job, theirs)? {
         return Ok(Compared::Diverged(DivergenceMark { why, fork: None }));
     }
-    Ok(match stands {
-        Stands::Past { fork, .. } if own.replayed > Some(fork) => {
+    Ok(match relation {
+        HistoryRelation::Past { fork, .. } if own.replayed > Some(fork) => {
             let why = match theirs.starts_with(&own.history) {
                 false => format!(
                     "starting at {fork}, it has replayed a timeline {timeline} that the cluster never had"
@@ -136,24 +136,28 @@ fn compare_once(
             };
             Compared::Diverged(DivergenceMark { why, fork: Some(fork) })
         }
-        Stands::Behind { .. } if own.history == *theirs => Compared::Matches,
-        Stands::Behind { .. } | Stands::Past { .. } | Stands::Unknown { .. } => Compared::Inconclusive,
+        HistoryRelation::Behind { .. } if own.history == *theirs => Compared::Matches,
+        HistoryRelation::Behind { .. } | HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => {
+            Compared::Inconclusive
+        }
     })
 }
 
-/// Returns the reason why a rejoin cannot rely on `stands`, the result of comparing the timeline histories, and needs a base
+/// Returns the reason why a rejoin cannot rely on `relation`, the result of comparing the timeline histories, and needs a base
 /// backup.
 pub(super) fn overrules(
-    stands: &Stands,
+    relation: &HistoryRelation,
     own: &Own,
     primary: &Primary<'_>,
     job: &Job,
     theirs: &History,
 ) -> Result<Option<String>, RejoinError> {
-    let rewinds_to = match stands {
-        Stands::Past { twin: true, .. } | Stands::Unknown { .. } => return Ok(None),
-        Stands::Past { fork, .. } => Some(*fork),
-        Stands::Behind { .. } => None,
+    let rewinds_to = match relation {
+        HistoryRelation::Past { same_timeline_id: true, .. } | HistoryRelation::Unknown { .. } => {
+            return Ok(None);
+        }
+        HistoryRelation::Past { fork, .. } => Some(*fork),
+        HistoryRelation::Behind { .. } => None,
     };
     let mark = DivergenceMark::read(&job.data_dir)
         .map_err(at("could not read the divergence mark in", &job.data_dir))?;

@@ -22,14 +22,14 @@ const CLIENTS: &str = "pgfo.hba";
 /// Writes the loss report, which is readable by both programs and people.
 pub(super) fn report(kept: &Path, loss: &Loss, removed: &Removed) -> Result<(), RejoinError> {
     #[derive(serde::Serialize)]
-    struct Report<'r> {
+    struct LossReport<'r> {
         #[serde(flatten)]
         loss: &'r Loss,
         #[serde(flatten)]
         removed: &'r Removed,
     }
     copy::make_dir(kept).map_err(at("could not create", kept))?;
-    let text = serde_json::to_vec_pretty(&Report { loss, removed })
+    let text = serde_json::to_vec_pretty(&LossReport { loss, removed })
         .map_err(at("could not write the loss report in", kept))?;
     copy::write(&kept.join(REPORT), &text).map_err(at("could not write the loss report in", kept))
 }
@@ -115,8 +115,9 @@ pub(super) fn make_openable(kept: &Path, control: &ControlData) -> Result<(), Re
         // Writing to a string cannot fail.
         let _written = writeln!(text, "{name} = {value}");
     }
-    let nobody = ["primary_conninfo", "primary_slot_name", "restore_command"].map(|name| (name, Some("")));
-    settings::set(&data, &nobody)?;
+    let no_upstream =
+        ["primary_conninfo", "primary_slot_name", "restore_command"].map(|name| (name, Some("")));
+    settings::set(&data, &no_upstream)?;
     let put = |name: &str, text: &str| {
         copy::write(&data.join(name), text.as_bytes()).map_err(at("could not write to", &data))
     };

@@ -41,11 +41,11 @@ pub use copy::free_bytes;
 pub use discard::count_loss;
 pub use divergence::{Compared, DivergenceMark, compare_history};
 pub use error::RejoinError;
-pub use plan::{Looked, look};
+pub use plan::{Inspection, inspect};
 pub use primary::{WalHeld, hold_wal, slot_name};
 pub use run::{Done, run};
 pub use settings::set as set_settings;
-pub use state::{Lock, Standing, noted_in, standing, wait_for_end};
+pub use state::{Lock, RejoinState, noted_in, rejoin_state, wait_for_end};
 pub use streaming::await_streaming;
 pub use timelines::close_archive_for_start;
 

@@ -2,7 +2,7 @@
 //! changes nothing.
 
 use super::archive::Archive;
-use super::comparison::{Own, Stands, compare};
+use super::comparison::{HistoryRelation, Own, compare};
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::histories::{History, parse_name};
@@ -28,15 +28,15 @@ const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hi
 
 /// The plan, with the table names that only a running PostgreSQL instance can provide.
 #[derive(Clone, Debug)]
-pub struct Looked {
+pub struct Inspection {
     pub plan: Plan,
     pub(super) names: Names,
 }
 
 /// The results of the comparison, for the steps that follow.
-pub(super) struct Found {
+pub(super) struct Comparison {
     pub(super) own: Own,
-    pub(super) stands: Stands,
+    pub(super) relation: HistoryRelation,
     pub(super) theirs: History,
     pub(super) method: Method,
     pub(super) why: String,
@@ -48,26 +48,27 @@ pub(super) struct Found {
 ///
 /// # Errors
 /// Returns [`RejoinError::Refused`] with the reason if the rejoin is not allowed.
-pub fn look(job: &Job) -> Result<Looked, RejoinError> {
+pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
     let unexamined = |method, why| {
-        Ok(Looked { plan: plan(&tools, job, &primary, method, why, None, 0)?, names: Names::new() })
+        Ok(Inspection { plan: plan(&tools, job, &primary, method, why, None, 0)?, names: Names::new() })
     };
-    if let Some((method, why)) = without_looking(&tools, job, &primary)? {
+    if let Some((method, why)) = without_inspection(&tools, job, &primary)? {
         return unexamined(method, why);
     }
     // If PostgreSQL is not running or accepts no connections, its files are examined instead.
     let link = tools.open(&job.local).ok();
-    let found = match Own::look(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
-        Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
-            return unexamined(
-                Method::BaseBackup,
-                format!("{ORDERED}, and the old data could not be examined: {why}"),
-            );
-        }
-        found => found?,
-    };
+    let found =
+        match Own::inspect(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
+            Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
+                return unexamined(
+                    Method::BaseBackup,
+                    format!("{ORDERED}, and the old data could not be examined: {why}"),
+                );
+            }
+            found => found?,
+        };
     if let Some(standbys) = &found.own.standbys
         && found.method != Method::Nothing
     {
@@ -79,7 +80,7 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
     }
     let mut names = Names::new();
     let (mut loss, mut changed) = (None, 0);
-    let diverged = match discard::measure(&tools, job, &found.own, &found.stands) {
+    let diverged = match discard::measure(&tools, job, &found.own, &found.relation) {
         // The run tries again, and reports the failure.
         Err(_) if job.allowed.always_rebuild => None,
         measured => measured?,
@@ -92,11 +93,11 @@ pub fn look(job: &Job) -> Result<Looked, RejoinError> {
         loss = Some(reading.named(divergence.fork, end, &names));
     }
     let plan = plan(&tools, job, &primary, found.method, found.why, loss, changed)?;
-    Ok(Looked { plan, names })
+    Ok(Inspection { plan, names })
 }
 
 /// Returns the method and the reason for data that is missing, or that cannot be compared before its first start.
-pub(super) fn without_looking(
+pub(super) fn without_inspection(
     tools: &Tools,
     job: &Job,
     primary: &Primary<'_>,
@@ -233,19 +234,24 @@ fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
 }
 
 /// Compares the member with the primary, and chooses the method.
-pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) -> Result<Found, RejoinError> {
+pub(super) fn find(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    own: Own,
+) -> Result<Comparison, RejoinError> {
     same_system(job, primary, &own.control)?;
     let (timeline, now) = primary.position()?;
     let theirs = primary.history(timeline)?;
-    let stands = compare(&own, primary, job, &theirs)?;
-    let common = match &stands {
-        Stands::Behind { at, .. } => Some(*at),
-        Stands::Past { fork, twin: false, .. } => Some(*fork),
-        Stands::Past { .. } | Stands::Unknown { .. } => None,
+    let relation = compare(&own, primary, job, &theirs)?;
+    let common = match &relation {
+        HistoryRelation::Behind { at, .. } => Some(*at),
+        HistoryRelation::Past { fork, same_timeline_id: false, .. } => Some(*fork),
+        HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => None,
     };
     let mut archive = None;
     let gap = match common {
-        Some(from) if !own.streams || !matches!(stands, Stands::Behind { .. }) => {
+        Some(from) if !own.streams || !matches!(relation, HistoryRelation::Behind { .. }) => {
             let gap = missing(primary, &theirs, from, now, own.control.segment_bytes)?;
             if let Some(file) = &gap {
                 archive = archive_with(tools, job, file)?;
@@ -258,30 +264,30 @@ pub(super) fn find(tools: &Tools, job: &Job, primary: &Primary<'_>, own: Own) ->
     let past = |fork: &Lsn| {
         format!("it has {} bytes of WAL after the fork point at {fork}", own.end.bytes_since(*fork))
     };
-    let (method, why) = match (&stands, gone) {
+    let (method, why) = match (&relation, gone) {
         _ if job.allowed.always_rebuild => (Method::BaseBackup, ORDERED.to_owned()),
-        (Stands::Behind { .. }, None) if own.streams && own.history == theirs => {
+        (HistoryRelation::Behind { .. }, None) if own.streams && own.history == theirs => {
             (Method::Nothing, format!("it is already streaming timeline {timeline}"))
         }
-        (Stands::Behind { at, .. }, None) => {
+        (HistoryRelation::Behind { at, .. }, None) => {
             (Method::Follow, format!("all of its WAL, up to {at}, is in the primary's history"))
         }
-        (Stands::Past { fork, twin: false, .. }, None) if own.control.tells_changes => {
+        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) if own.control.tracks_changes => {
             (Method::Rewind, past(fork))
         }
-        (Stands::Past { fork, twin: false, .. }, None) => {
+        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) => {
             (Method::BaseBackup, format!("{}, and {HINTS}", past(fork)))
         }
-        (Stands::Past { fork, twin: true, .. }, _) => {
+        (HistoryRelation::Past { fork, same_timeline_id: true, .. }, _) => {
             let same =
                 "another promotion chose the same timeline ID, so pg_rewind would not detect the divergence";
             (Method::BaseBackup, format!("{}: {same}", past(fork)))
         }
-        (Stands::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
+        (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
         (_, Some(gone)) => (Method::BaseBackup, gone),
     };
     allowed(method, &why, job, job.allowed)?;
-    Ok(Found { own, stands, theirs, method, why, archive })
+    Ok(Comparison { own, relation, theirs, method, why, archive })
 }
 
 pub(super) fn allowed(method: Method, why: &str, job: &Job, allowed: Allowed) -> Result<(), RejoinError> {

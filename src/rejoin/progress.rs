@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_programs_tell_is_read_however_it_is_cut() {
+    fn what_the_programs_report_is_read_however_it_is_cut() {
         let mut meter = Meter::new(Step::Rewind);
         assert_eq!(
             meter.read(b"pg_rewind: servers diverged at WAL location 0/3000000 on timeline 1\n 10"),
@@ -53,9 +53,9 @@ mod tests {
         let half = meter.read(b"24/2048 kB (50%) copied\n").unwrap();
         assert_eq!((half.done_bytes, half.total_bytes), (1 << 20, 2 << 20));
         let mut meter = Meter::new(Step::BaseBackup);
-        let told =
+        let reported =
             meter.read(b"    7/9 kB (77%), 0/1 tablespace\r    8/9 kB (88%), 0/1 tablespace\r").unwrap();
-        assert_eq!(told.done_bytes, 8192);
+        assert_eq!(reported.done_bytes, 8192);
         let later = meter.at(1000, 5000, Duration::from_secs(2));
         assert_eq!((later.bytes_per_s, later.left_s), (500, Some(8)));
         assert_eq!(meter.at(0, 5000, Duration::from_secs(2)).left_s, None);

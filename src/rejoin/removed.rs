@@ -28,7 +28,7 @@ pub(super) struct Removed {
 }
 
 impl Removed {
-    /// Asks the primary for the names. Each table counts as truncated until [`Self::tell_apart`] has run.
+    /// Asks the primary for the names. Each table counts as truncated until [`Self::mark_dropped`] has run.
     pub(super) fn named(tools: &Tools, primary: &Connector, reading: &Reading) -> Self {
         let mut removed = Self::default();
         let mut by_database: BTreeMap<u32, Vec<Node>> = BTreeMap::new();
@@ -79,7 +79,7 @@ impl Removed {
     }
 
     /// Marks the tables that no longer exist in the old data as dropped.
-    pub(super) fn tell_apart(&mut self, tools: &Tools, old: &Connector) {
+    pub(super) fn mark_dropped(&mut self, tools: &Tools, old: &Connector) {
         let mut existing: BTreeMap<String, Option<Vec<Vec<String>>>> = BTreeMap::new();
         for table in std::mem::take(&mut self.truncated_tables) {
             let sql = "SELECT oid FROM pg_class WHERE relkind IN ('r', 'm')";

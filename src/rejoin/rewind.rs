@@ -57,7 +57,7 @@ pub(super) fn run(
     tools: &Tools,
     job: &Job,
     data: &Path,
-    tell: &mut dyn FnMut(News),
+    on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let mut meter = Meter::new(Step::Rewind);
     let mut words = Vec::new();
@@ -66,7 +66,7 @@ pub(super) fn run(
         let excess = words.len().saturating_sub(1 << 16);
         words.drain(..excess);
         if let Some(progress) = meter.read(bytes) {
-            tell(News::Progress(progress));
+            on_news(News::Progress(progress));
         }
     });
     succeeded("pg_rewind", &report)?;
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trial_tells_checkpoint_size_and_missing_wal() {
+    fn a_trial_reports_checkpoint_size_and_missing_wal() {
         let said = "pg_rewind: connected to server\npg_rewind: servers diverged at WAL location 0/3000148 on timeline 1\n\
                     pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1\n\
                     pg_rewind: need to copy 53 MB (total source directory size is 67 MB)\n";

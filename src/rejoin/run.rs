@@ -2,13 +2,13 @@
 //! before it runs, so that the next run can resume from there.
 
 use super::archive::{Archive, setting};
-use super::comparison::{Own, Stands, history_in};
+use super::comparison::{HistoryRelation, Own, history_in};
 use super::controldata::ControlData;
 use super::discard::{self, Diverged};
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
 use super::names::{Names, learn};
-use super::plan::{self, Found, Looked, allowed, begins_at};
+use super::plan::{self, Comparison, Inspection, allowed, begins_at};
 use super::prerequisites::{self, Work};
 use super::primary::Primary;
 use super::removed::Removed;
@@ -37,7 +37,7 @@ pub struct Done {
     pub open_by: Option<String>,
 }
 
-fn nobody_works_in(data_dir: &Path) -> Result<(), RejoinError> {
+fn require_unused(data_dir: &Path) -> Result<(), RejoinError> {
     match confirm_gone(data_dir, Instant::now() + GONE_MAX) {
         Sweep::Gone { .. } => Ok(()),
         Sweep::Remains { left, .. } => {
@@ -56,30 +56,30 @@ struct Run<'r> {
     primary: Primary<'r>,
     lock: &'r Lock,
     names: Names,
-    tell: &'r mut dyn FnMut(News),
+    on_news: &'r mut dyn FnMut(News),
 }
 
 /// Turns the data into a standby of the new primary, or resumes an earlier run. PostgreSQL must be stopped, and the lock keeps
-/// it stopped. `looked` holds the results of planning, from before PostgreSQL was stopped.
+/// it stopped. `inspection` holds the results of planning, from before PostgreSQL was stopped.
 pub fn run(
     job: &Job,
-    looked: Option<&Looked>,
+    inspection: Option<&Inspection>,
     lock: &Lock,
-    tell: &mut dyn FnMut(News),
+    on_news: &mut dyn FnMut(News),
 ) -> Result<Done, RejoinError> {
-    nobody_works_in(&job.data_dir)?;
+    require_unused(&job.data_dir)?;
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
-    let names = looked.map(|looked| looked.names.clone()).unwrap_or_default();
+    let names = inspection.map(|inspection| inspection.names.clone()).unwrap_or_default();
     let unfinished =
         State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
-    let mut run = Run { job, tools: &tools, primary, lock, names, tell };
+    let mut run = Run { job, tools: &tools, primary, lock, names, on_news };
     let done = match unfinished {
         None => run.begin(),
         Some(state) => run.go_on(state),
     }?;
     if let Err(why) = super::timelines::adopt_those_of_primary(&tools, job, &run.primary) {
-        (run.tell)(News::Note(format!(
+        (run.on_news)(News::Note(format!(
             "could not restrict the WAL archive to the primary's timelines, so the standby may follow any timeline in it: {why}"
         )));
     }
@@ -88,7 +88,7 @@ pub fn run(
 
 impl Run<'_> {
     fn step(&mut self, step: Step) {
-        (self.tell)(News::Step(step));
+        (self.on_news)(News::Step(step));
     }
 
     fn begin(&mut self) -> Result<Done, RejoinError> {
@@ -97,21 +97,21 @@ impl Run<'_> {
         // From this point on, PostgreSQL can only start as a standby.
         seal::seal(data).map_err(at("could not create standby.signal in", data))?;
         self.keep_abandoned_work()?;
-        match plan::without_looking(self.tools, job, &self.primary)? {
+        match plan::without_inspection(self.tools, job, &self.primary)? {
             Some((Method::BaseBackup, _)) => return self.rebuild(None, None),
             Some(_) => return self.point_fresh(),
             None => {}
         }
         let (found, diverged) = match self.examine() {
             Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
-                (self.tell)(News::Note(format!(
+                (self.on_news)(News::Note(format!(
                     "the old data is kept, but no loss report could be written: {why}"
                 )));
                 return self.rebuild(None, None);
             }
             examined => examined?,
         };
-        discard::record_if_unknown(job, &found.own, &found.stands)?;
+        discard::record_if_unknown(job, &found.own, &found.relation)?;
         let diverged = diverged.as_ref();
         let protected = diverged.map_or(Ok(false), |d| discard::needs_copy(job, found.method, &d.found))?;
         match (found.method, diverged) {
@@ -125,7 +125,7 @@ impl Run<'_> {
     }
 
     /// Runs crash recovery if necessary, compares the data with the primary's, and reads the WAL that only this member has.
-    fn examine(&mut self) -> Result<(Found, Option<Diverged>), RejoinError> {
+    fn examine(&mut self) -> Result<(Comparison, Option<Diverged>), RejoinError> {
         let job = self.job;
         let control = ControlData::read(self.tools, &job.data_dir)?;
         plan::same_system(job, &self.primary, &control)?;
@@ -133,14 +133,15 @@ impl Run<'_> {
             self.step(Step::Settle);
             settle::run_alone(self.tools, job, |_| {})?;
         }
-        let mut found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
-        if matches!(found.stands, Stands::Behind { loose: Some(_), .. }) && found.own.lacks_first_checkpoint()
+        let mut found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;
+        if matches!(found.relation, HistoryRelation::Behind { loose: Some(_), .. })
+            && found.own.lacks_first_checkpoint()
         {
             self.step(Step::Settle);
             settle::replay_all(self.tools, job)?;
-            found = plan::find(self.tools, job, &self.primary, Own::look(self.tools, job, None)?)?;
+            found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;
         }
-        let diverged = discard::measure(self.tools, job, &found.own, &found.stands)?;
+        let diverged = discard::measure(self.tools, job, &found.own, &found.relation)?;
         Ok((found, diverged))
     }
 
@@ -151,7 +152,10 @@ impl Run<'_> {
         if !data_in(&room.work()).map_err(at("could not read", &room.work()))?.is_empty() {
             let place = room.kept(&format!("{}-abandoned", stamp()));
             std::fs::rename(room.work(), &place).map_err(at("could not move", &room.work()))?;
-            (self.tell)(News::Note(format!("the data of an earlier rejoin is kept in {}", place.display())));
+            (self.on_news)(News::Note(format!(
+                "the data of an earlier rejoin is kept in {}",
+                place.display()
+            )));
         }
         Ok(())
     }
@@ -177,7 +181,7 @@ impl Run<'_> {
             let why = format!("{} does not have enough free space for a copy", room.path().display());
             return Err(discard::waits(self.job, &diverged.found, &why));
         }
-        (self.tell)(News::Note(
+        (self.on_news)(News::Note(
             "there is not enough free space for a copy of the old data, so only its WAL is kept".to_owned(),
         ));
         Ok(())
@@ -206,12 +210,12 @@ impl Run<'_> {
     /// but not replayed is moved into the work area.
     fn follow(
         &mut self,
-        found: &Found,
+        found: &Comparison,
         diverged: Option<&Diverged>,
         protected: bool,
     ) -> Result<Done, RejoinError> {
         let mut left = None;
-        if let Stands::Behind { loose: Some(fork), .. } = &found.stands {
+        if let HistoryRelation::Behind { loose: Some(fork), .. } = &found.relation {
             let room = Room::make(&self.job.data_dir)?;
             let kept = room.kept(&unused_stamp(&room));
             if protected {
@@ -219,7 +223,7 @@ impl Run<'_> {
                 self.keep_copy((&room, &kept), &found.own, 0, diverged)?;
             }
             if let Some(diverged) = diverged {
-                self.tell_loss(diverged, &kept)?;
+                self.report_loss(diverged, &kept)?;
             }
             let into = kept.join("wal");
             let (wal, segment) = (self.job.data_dir.join("pg_wal"), found.own.control.segment_bytes);
@@ -242,7 +246,12 @@ impl Run<'_> {
         }
     }
 
-    fn rewind(&mut self, found: &Found, diverged: &Diverged, protected: bool) -> Result<Done, RejoinError> {
+    fn rewind(
+        &mut self,
+        found: &Comparison,
+        diverged: &Diverged,
+        protected: bool,
+    ) -> Result<Done, RejoinError> {
         let job = self.job;
         // Fail early if the log directory is unknown, because the member's logs could not be protected.
         logs::directory(self.tools, &job.data_dir)?;
@@ -287,7 +296,7 @@ impl Run<'_> {
             self.keep_copy((&room, &kept), &found.own, needed, Some(diverged).filter(|_| protected))?;
         }
         saved::save_wal(&job.data_dir, &kept.join("wal"), redo.0 / segment, segment)?;
-        self.tell_loss(diverged, &kept)?;
+        self.report_loss(diverged, &kept)?;
         saved::note(&job.data_dir, &room)?;
         copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
         let state = State { phase: Phase::Rewinding, ..state };
@@ -306,7 +315,7 @@ impl Run<'_> {
                 Err(why) => return Err(why),
             }
         }
-        let vacated = Room::relocate_if(room.data(), to, || nobody_works_in(room.data()));
+        let vacated = Room::relocate_if(room.data(), to, || require_unused(room.data()));
         if matches!(vacated, Err(RejoinError::Refused(_))) {
             // The data has not been moved.
             logs::put_back(room)?;
@@ -316,8 +325,8 @@ impl Run<'_> {
     }
 
     /// Determines what is lost while the old data is still intact, and writes the report.
-    fn tell_loss(&mut self, diverged: &Diverged, kept: &Path) -> Result<(), RejoinError> {
-        self.step(Step::TellLoss);
+    fn report_loss(&mut self, diverged: &Diverged, kept: &Path) -> Result<(), RejoinError> {
+        self.step(Step::ReportLoss);
         let reading = &diverged.reading;
         self.primary.learn_names(self.job, reading.common(), &mut self.names);
         let mut removed = Removed::named(self.tools, &self.job.primary_connector, reading);
@@ -328,16 +337,18 @@ impl Run<'_> {
             let (tools, names) = (self.tools, &mut self.names);
             let asked = settle::run_alone(tools, self.job, |old| {
                 learn(tools, old, reading.tables.keys(), names);
-                removed.tell_apart(tools, old);
+                removed.mark_dropped(tools, old);
             });
             match asked {
                 Err(why) if self.job.allowed.always_rebuild => {
-                    (self.tell)(News::Note(format!("could not determine the names of some tables: {why}")));
+                    (self.on_news)(News::Note(format!(
+                        "could not determine the names of some tables: {why}"
+                    )));
                 }
                 asked => asked?,
             }
         }
-        removed.sentences().into_iter().for_each(|sentence| (self.tell)(News::Note(sentence)));
+        removed.sentences().into_iter().for_each(|sentence| (self.on_news)(News::Note(sentence)));
         kept::report(kept, &reading.clone().named(diverged.found.fork, diverged.end, &self.names), &removed)
     }
 
@@ -371,7 +382,7 @@ impl Run<'_> {
             }
         }
         self.lock.share(true)?;
-        let rewound = rewind::run(self.tools, job, &work, self.tell);
+        let rewound = rewind::run(self.tools, job, &work, self.on_news);
         self.lock.share(false)?;
         let fork = match rewound.and(fork) {
             Ok(fork) => fork,
@@ -400,7 +411,7 @@ impl Run<'_> {
                 "{why}; PostgreSQL cannot start with the data in its current state: {remedy}"
             )));
         }
-        (self.tell)(News::Note(format!("{why}; taking a new base backup instead")));
+        (self.on_news)(News::Note(format!("{why}; taking a new base backup instead")));
         self.rebuild(diverged, state)
     }
 
@@ -419,14 +430,14 @@ impl Run<'_> {
         self.check(Method::BaseBackup, &old, 0)?;
         if state.is_some() && !kept::is_openable(&kept) {
             let note = "a rewind had already begun to change the old data, so the old data that is kept may be inconsistent";
-            (self.tell)(News::Note(note.to_owned()));
+            (self.on_news)(News::Note(note.to_owned()));
         }
         if let Some(diverged) = diverged {
-            self.tell_loss(diverged, &kept)?;
+            self.report_loss(diverged, &kept)?;
         }
         self.step(Step::BaseBackup);
         self.lock.share(true)?;
-        let taken = backup::take(self.tools, job, &self.primary, &room, &stamp, self.tell);
+        let taken = backup::take(self.tools, job, &self.primary, &room, &stamp, self.on_news);
         self.lock.share(false)?;
         taken?;
         let (phase, primary) = (Phase::MovingAside, job.primary.clone());
@@ -521,7 +532,7 @@ impl Run<'_> {
                 self.begin()
             }
             Phase::PuttingBack if nowhere(&self.job.data_dir, &room) => {
-                (self.tell)(News::Note(
+                (self.on_news)(News::Note(
                     "the data was removed in the meantime, so the rejoin starts over".to_owned(),
                 ));
                 State::forget(&self.job.state_dir)?;
@@ -554,7 +565,7 @@ impl Run<'_> {
                 }
                 // A base backup that was to replace a failed rewind may be incomplete.
                 copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
-                match saved::begin_anew(&room, &room.kept(&state.stamp).join("wal")) {
+                match saved::prepare_another_rewind(&room, &room.kept(&state.stamp).join("wal")) {
                     Ok(()) => {
                         self.check(Method::Rewind, &room.work(), 0)?;
                         self.rewind_in_room(&room, &state)
@@ -583,7 +594,7 @@ impl Run<'_> {
                 return Ok(done);
             };
             allowed(Method::BaseBackup, &why, job, job.allowed)?;
-            (self.tell)(News::Note(format!("{why}; taking a new base backup instead")));
+            (self.on_news)(News::Note(format!("{why}; taking a new base backup instead")));
         }
         // Report the member's original data, which the first run kept.
         let rebuilt = self.rebuild(None, None)?;
@@ -609,7 +620,7 @@ impl Run<'_> {
             Some(slot) => {
                 if let Err(why) = self.primary.make_slot(slot, false) {
                     // The daemon makes sure that the standby streams even without the slot.
-                    (self.tell)(News::Note(format!(
+                    (self.on_news)(News::Note(format!(
                         "could not create the replication slot {slot} on the primary: {why}"
                     )));
                 }

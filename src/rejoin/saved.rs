@@ -110,7 +110,7 @@ pub(super) fn note(data: &Path, room: &Room) -> Result<(), RejoinError> {
 
 /// Prepares partly rewound data for another rewind. Everything that the interrupted rewind added is removed, and the WAL and
 /// the control file are restored.
-pub(super) fn begin_anew(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
+pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
     let (work, before) = (room.work(), room.before());
     let list = fs::read_to_string(before.join(FILES)).map_err(at("could not read", &before.join(FILES)))?;
     let known: BTreeMap<&str, u64> = list
@@ -188,7 +188,7 @@ mod tests {
         fs::write(work.join("backup_label"), "new").unwrap();
         fs::write(work.join("global/pg_control"), "new").unwrap();
         fs::remove_file(work.join("pg_wal").join(wal(5).file_name().unwrap())).unwrap();
-        begin_anew(&room, &saved).unwrap();
+        prepare_another_rewind(&room, &saved).unwrap();
         let read = |path: &str| fs::read_to_string(work.join(path)).unwrap();
         assert_eq!((read("base/1/7").as_str(), read("global/pg_control").as_str()), ("ABCD", "old"));
         assert!(!work.join("base/1/8").exists() && !work.join("backup_label").exists());

@@ -68,7 +68,7 @@ impl State {
 
 /// Whether PostgreSQL may start, as far as a rejoin is concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum RejoinState {
     /// No rejoin prevents the start.
     Free,
     /// A rejoin is working on the data.
@@ -84,17 +84,17 @@ pub enum Standing {
 ///
 /// # Errors
 /// Returns an error if the state cannot be determined. PostgreSQL must not start in that case.
-pub fn standing(state_dir: &Path) -> io::Result<Standing> {
-    let Some(file) = open_lock(state_dir)? else { return Ok(Standing::Free) };
+pub fn rejoin_state(state_dir: &Path) -> io::Result<RejoinState> {
+    let Some(file) = open_lock(state_dir)? else { return Ok(RejoinState::Free) };
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
-        Err(Errno::WOULDBLOCK) => return Ok(Standing::UnderWay),
+        Err(Errno::WOULDBLOCK) => return Ok(RejoinState::UnderWay),
         other => other?,
     }
     Ok(match State::load(state_dir)?.map(|state| state.phase) {
-        None | Some(Phase::Saving) => Standing::Free,
-        Some(Phase::Rewinding) => Standing::Interrupted { doing: "rewinding the data" },
+        None | Some(Phase::Saving) => RejoinState::Free,
+        Some(Phase::Rewinding) => RejoinState::Interrupted { doing: "rewinding the data" },
         Some(Phase::MovingAside | Phase::PuttingBack) => {
-            Standing::Interrupted { doing: "moving the data into place" }
+            RejoinState::Interrupted { doing: "moving the data into place" }
         }
     })
 }
@@ -197,11 +197,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_is_told_whether_postgresql_may_start() {
+    fn a_member_that_asks_is_informed_whether_postgresql_may_start() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(standing(dir.path()).unwrap(), Standing::Free);
+        assert_eq!(rejoin_state(dir.path()).unwrap(), RejoinState::Free);
         let lock = Lock::take(dir.path()).unwrap();
-        assert_eq!(standing(dir.path()).unwrap(), Standing::UnderWay);
+        assert_eq!(rejoin_state(dir.path()).unwrap(), RejoinState::UnderWay);
         let state = State {
             phase: Phase::Rewinding,
             room: "/r".into(),
@@ -210,9 +210,12 @@ mod tests {
         };
         state.save(dir.path()).unwrap();
         drop(lock);
-        assert_eq!(standing(dir.path()).unwrap(), Standing::Interrupted { doing: "rewinding the data" });
+        assert_eq!(
+            rejoin_state(dir.path()).unwrap(),
+            RejoinState::Interrupted { doing: "rewinding the data" }
+        );
         assert_eq!(State::load(dir.path()).unwrap(), Some(state));
         State::forget(dir.path()).unwrap();
-        assert_eq!(standing(dir.path()).unwrap(), Standing::Free);
+        assert_eq!(rejoin_state(dir.path()).unwrap(), RejoinState::Free);
     }
 }

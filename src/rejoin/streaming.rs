@@ -6,8 +6,8 @@ use super::primary::Primary;
 use super::tools::Tools;
 use std::time::{Duration, Instant};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-const LOOK: &str = "SELECT coalesce(w.status, 'nothing'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATE_QUERY: &str = "SELECT coalesce(w.status, 'nothing'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
     pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
@@ -17,7 +17,7 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
     let primary = Primary::open(&tools, job)?;
     let (timeline, _) = primary.position()?;
     let begin = primary.history(timeline)?.last().map_or(crate::events::Lsn(0), |line| line.begin);
-    let sql = LOOK.replace('$', &format!("'{begin}'::pg_lsn"));
+    let sql = STATE_QUERY.replace('$', &format!("'{begin}'::pg_lsn"));
     loop {
         let seen = match tools.open(&job.local).and_then(|link| tools.rows(&link, &sql)) {
             Ok(rows) => {
@@ -39,6 +39,6 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
         if Instant::now() >= until {
             return Ok(Err(seen));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

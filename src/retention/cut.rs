@@ -1,7 +1,7 @@
 //! Extracts an incident from a log that is read as evidence. This module must never write to the log, or begin a file with a
 //! state that was not folded from that log.
 
-use super::state::{Place, open_state, seal_state};
+use super::state::{LogPoint, open_state, seal_state};
 use super::watcher::{IncidentWatcher, Window};
 use crate::core::States;
 use crate::events::{Event, Observation, Record};
@@ -108,8 +108,8 @@ pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, Cu
     let mut folding = Folding::begin(&reader)?;
     let origin = reader.origin();
     let mut batch: Vec<Record> = Vec::new();
-    let mut before: Option<Place> = None;
-    let mut place: Option<Place> = None;
+    let mut before: Option<LogPoint> = None;
+    let mut place: Option<LogPoint> = None;
     while let Some(record) = reader.next() {
         let record = record?;
         if record.cause.is_none() {
@@ -121,7 +121,7 @@ pub fn cut(path: &Path, span: Span, out: &mut impl Write) -> Result<Exported, Cu
             }
         }
         let Some((seq, hash)) = reader.position() else { break };
-        place = Some(Place { seq, hash, boot: record.boot, wall: record.wall });
+        place = Some(LogPoint { seq, hash, boot: record.boot, wall: record.wall });
         // The batch that contains the first record is exported from its beginning, so the state must stay before that batch.
         batch.push(record);
         if seq >= span.first {

@@ -5,7 +5,7 @@
 use super::expiry::{Limits, RETAIN_PACE, RetainError, retain};
 use super::incident::{self, IncidentName};
 use super::recover::{fold_all, states_at};
-use super::state::{Place, seal_state};
+use super::state::{LogPoint, seal_state};
 use super::watcher::{IncidentWatcher, Window};
 use crate::core::States;
 use crate::events::{Event, Incarnation, Settings};
@@ -51,11 +51,11 @@ pub struct Keeper {
 impl Keeper {
     /// Starts the thread.
     pub fn start(config: KeeperConfig) -> std::io::Result<Self> {
-        let (limits, told) = sync_channel(1);
+        let (limits, reported) = sync_channel(1);
         let (saying, trouble) = watch::channel(None);
         let thread = std::thread::Builder::new().name("pgfo-keep".to_string()).spawn(move || {
             let logger = config.logger.clone();
-            if catch_unwind(AssertUnwindSafe(|| run(config, &told, &saying))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| run(config, &reported, &saying))).is_err() {
                 saying.send_replace(Some("the maintenance thread failed".to_owned()));
                 crit!(
                     logger,
@@ -86,7 +86,7 @@ impl Keeper {
     }
 }
 
-fn run(config: KeeperConfig, told: &Receiver<Limits>, saying: &watch::Sender<Option<String>>) {
+fn run(config: KeeperConfig, reported: &Receiver<Limits>, saying: &watch::Sender<Option<String>>) {
     let mut following = match Following::begin(config) {
         Ok(following) => following,
         Err(why) => {
@@ -95,7 +95,7 @@ fn run(config: KeeperConfig, told: &Receiver<Limits>, saying: &watch::Sender<Opt
         }
     };
     loop {
-        let stop = match told.recv_timeout(PACE) {
+        let stop = match reported.recv_timeout(PACE) {
             Ok(limits) => {
                 following.config.limits = limits;
                 following.retained = None;
@@ -121,7 +121,7 @@ struct Following {
     config: KeeperConfig,
     origin: Incarnation,
     states: States,
-    place: Place,
+    place: LogPoint,
     watcher: IncidentWatcher,
     /// The newest checkpoint that is on disk.
     kept: Seq,

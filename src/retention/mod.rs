@@ -17,5 +17,5 @@ pub use expiry::{IncidentLimits, Limits, RetainError, STORE_SHARE, cut_point, re
 pub use incident::{INCIDENTS_DIR, IncidentFile, IncidentName, bound, list, write};
 pub use keeper::{Keeper, KeeperConfig};
 pub use recover::{Recovered, Unrecoverable, fold_all, open_log, recover, states_at};
-pub use state::{LAYOUT, Place, open_state, seal_state};
+pub use state::{LAYOUT, LogPoint, open_state, seal_state};
 pub use watcher::{IncidentWatcher, LEAD_NANOS, SETTLE_NANOS, Window};

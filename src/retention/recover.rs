@@ -1,7 +1,7 @@
 //! Recovers the state of a member at a given record of its log, from the newest usable checkpoint or else from the beginning of
 //! the log. Recovery only folds with `evolve`, and never guesses an initial state.
 
-use super::state::{Place, open_state};
+use super::state::{LogPoint, open_state};
 use crate::core::{CORE_REVISION, States};
 use crate::events::{Event, Incarnation, Record, Settings};
 use crate::log::{
@@ -15,7 +15,7 @@ use std::path::Path;
 pub struct Recovered {
     pub states: States,
     /// The record up to which the state is folded, or `None` if there is no record.
-    pub place: Option<Place>,
+    pub place: Option<LogPoint>,
     /// The record of the checkpoint, if recovery started from one.
     pub from: Option<Seq>,
     /// The number of records folded after that checkpoint.
@@ -55,14 +55,14 @@ pub fn fold_all(
     states: &mut States,
     records: &mut Records<Event>,
     until: Seq,
-    mut each: impl FnMut(&[Record], Place),
-) -> Result<(Option<Place>, u64), Damage> {
+    mut each: impl FnMut(&[Record], LogPoint),
+) -> Result<(Option<LogPoint>, u64), Damage> {
     let mut batch: Vec<Record> = Vec::new();
     let mut place = None;
     let mut folded = 0;
     let mut finish = |batch: &mut Vec<Record>, states: &mut States, hash: Hash| {
         let Some(last) = batch.last() else { return };
-        let at = Place { seq: last.seq, hash, boot: last.boot, wall: last.wall };
+        let at = LogPoint { seq: last.seq, hash, boot: last.boot, wall: last.wall };
         states.fold(batch);
         folded += batch.len() as u64;
         each(batch, at);
@@ -118,9 +118,9 @@ pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<
     Ok(Recovered { states, place, from: None, folded, unused })
 }
 
-fn place_of(checkpoint: &Checkpoint) -> Place {
+fn place_of(checkpoint: &Checkpoint) -> LogPoint {
     let Checkpoint { seq, hash, boot, wall, .. } = *checkpoint;
-    Place { seq, hash, boot, wall }
+    LogPoint { seq, hash, boot, wall }
 }
 
 fn usable(
@@ -172,8 +172,8 @@ pub enum OpenLogError {
 
 impl Recovered {
     /// Returns the position of the state, or the position before the first record if the log is empty.
-    pub fn place_or_begin(&self, origin: Incarnation) -> Place {
-        self.place.unwrap_or(Place {
+    pub fn place_or_begin(&self, origin: Incarnation) -> LogPoint {
+        self.place.unwrap_or(LogPoint {
             seq: Seq(0),
             hash: Hash::genesis(origin),
             boot: BootNanos(0),

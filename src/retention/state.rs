@@ -19,7 +19,7 @@ pub const LAYOUT: u16 = 1;
 
 /// The record up to which a state is folded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LogPoint {
     pub seq: Seq,
     pub hash: Hash,
     pub boot: BootNanos,
@@ -30,11 +30,11 @@ pub struct Place {
 ///
 /// # Errors
 /// Returns a message if the state cannot be serialized, which does not happen for a valid cluster.
-pub fn seal_state(states: &States, at: Place, origin: Incarnation) -> Result<Checkpoint, String> {
+pub fn seal_state(states: &States, at: LogPoint, origin: Incarnation) -> Result<Checkpoint, String> {
     let state = serde_json::to_vec(states).map_err(|error| error.to_string())?;
     // Use the revision that wrote the records, not the current one, because an audit is based on it.
     let core_revision = states.start.as_ref().map_or(CORE_REVISION, |start| start.core_revision);
-    let Place { seq, hash, boot, wall } = at;
+    let LogPoint { seq, hash, boot, wall } = at;
     Ok(Checkpoint { layout: LAYOUT, core_revision, origin, seq, hash, boot, wall, state })
 }
 

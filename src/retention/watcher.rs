@@ -44,7 +44,7 @@ struct Stretch {
     /// The first symptom.
     began: (Seq, WallNanos),
     /// The first symptom that was not retracted, if there is one.
-    stands: Option<(Seq, WallNanos)>,
+    open_symptom: Option<(Seq, WallNanos)>,
     /// The time from which the watcher has been waiting for the end.
     since: i64,
     /// When another member took over. Records are included until the cluster has settled.
@@ -88,11 +88,11 @@ impl IncidentWatcher {
         let reading = &mut self.reading;
         let shown: Vec<(&Record, Shown)> =
             batch.iter().filter_map(|record| Some((record, reading.see(record)?))).collect();
-        for (at, (record, Shown { deed, known, .. })) in shown.iter().enumerate() {
+        for (at, (record, Shown { action, known, .. })) in shown.iter().enumerate() {
             let next = shown.get(at + 1).map(|(next, _)| *next);
-            let Some(known) = known.filter(|_| is_drawn_on(record, deed, next)) else { continue };
-            if let Some(incident) = self.detector.see(self.now, &record.event, deed, known) {
-                self.take(incident, deed.what, first);
+            let Some(known) = known.filter(|_| is_drawn_on(record, action, next)) else { continue };
+            if let Some(incident) = self.detector.see(self.now, &record.event, action, known) {
+                self.take(incident, action.what, first);
             }
         }
         self.last = last.seq;
@@ -133,16 +133,16 @@ impl IncidentWatcher {
             let is_known = |before: &Outcome| [*before, Outcome::Refused].contains(&case.outcome());
             let is_news = !self.complete.get(&incident).is_some_and(is_known);
             let first = self.recent.front().map_or(first.seq, |(seq, _)| *seq);
-            let stretch = Stretch { incident, first, began, stands: None, since: self.now, won: None };
+            let stretch = Stretch { incident, first, began, open_symptom: None, since: self.now, won: None };
             is_news.then(|| self.open.push(stretch))?;
             Some(self.open.len() - 1)
         });
         let Some(stretch) = at.map(|at| &mut self.open[at]) else { return };
         stretch.won = stretch.won.or(case.winner.map(|_| self.now));
-        stretch.stands = match stretch.stands {
+        stretch.open_symptom = match stretch.open_symptom {
             _ if stretch.won.is_none() && case.is_taken_back() => None,
             None if what.is_sign() => Some(began),
-            stands => stands,
+            open_symptom => open_symptom,
         };
     }
 
@@ -182,7 +182,7 @@ impl IncidentWatcher {
             self.complete.insert(stretch.incident, outcome);
             if case.is_serious() {
                 let last = self.next_after(stretch).map_or(self.last, |next| Seq(next.0 - 1));
-                let (began, at) = stretch.stands.unwrap_or(stretch.began);
+                let (began, at) = stretch.open_symptom.unwrap_or(stretch.began);
                 complete.push(Window { first: stretch.first, last, began, at, term, outcome });
             }
         }

@@ -1,6 +1,6 @@
 //! The locations and owners of pgfo's own files, and functions that write them atomically.
 
-use super::marked::{Place, renewed};
+use super::marked::{BlockPosition, renewed};
 use crate::os::{as_user, write_whole_for};
 use anyhow::{Context as _, bail};
 use std::fs;
@@ -96,7 +96,7 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
 
 /// Replaces pgfo's lines in a file that pgfo does not own. The file's owner and mode are preserved, as is a symbolic link that
 /// points to it.
-pub fn edit(path: &Path, lines: &[String], place: Place) -> anyhow::Result<()> {
+pub fn edit(path: &Path, lines: &[String], place: BlockPosition) -> anyhow::Result<()> {
     let edited = || -> io::Result<()> {
         let path: PathBuf = path.canonicalize()?;
         let meta = fs::metadata(&path)?;

@@ -7,7 +7,7 @@ const END: &str = "# End of what pgfo wrote.";
 
 /// Where the lines go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum BlockPosition {
     /// Before all other lines, for files in which the first matching line wins, such as `pg_hba.conf`.
     Top,
     /// After all other lines, for files in which the last line wins, such as `postgresql.conf`.
@@ -15,7 +15,7 @@ pub enum Place {
 }
 
 /// Returns the text with `lines` replacing the lines that pgfo wrote earlier. If `lines` is empty, pgfo's block is removed.
-pub fn renewed(text: &[u8], lines: &[String], place: Place) -> Vec<u8> {
+pub fn renewed(text: &[u8], lines: &[String], place: BlockPosition) -> Vec<u8> {
     let others = match find(text) {
         Some((from, to)) => [&text[..from], &text[to..]].concat(),
         None => text.to_vec(),
@@ -25,8 +25,8 @@ pub fn renewed(text: &[u8], lines: &[String], place: Place) -> Vec<u8> {
     }
     let block = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n")).into_bytes();
     match place {
-        Place::Top => [block, others].concat(),
-        Place::Bottom => {
+        BlockPosition::Top => [block, others].concat(),
+        BlockPosition::Bottom => {
             let ends: &[u8] = if others.is_empty() || others.ends_with(b"\n") { b"" } else { b"\n" };
             [&others, ends, &block].concat()
         }
@@ -65,19 +65,19 @@ mod tests {
     fn lines_come_once_and_leave_no_trace() {
         // The text is not UTF-8, and has CRLF line endings.
         let before = b"# L\xf6sung\r\nport = 5432\r\n".to_vec();
-        for place in [Place::Top, Place::Bottom] {
+        for place in [BlockPosition::Top, BlockPosition::Bottom] {
             let one = renewed(&before, &["a = 1".to_owned()], place);
             let two = renewed(&one, &["a = 2".to_owned(), "b = 3".to_owned()], place);
             assert_eq!(lines(&two), ["a = 2", "b = 3"]);
             assert_eq!(two.len(), renewed(&two, &lines(&two), place).len());
-            assert_eq!(two.starts_with(BEGIN.as_bytes()), place == Place::Top);
+            assert_eq!(two.starts_with(BEGIN.as_bytes()), place == BlockPosition::Top);
             assert_eq!(renewed(&two, &[], place), before);
             // Simulate an editor that saves with Windows line endings.
             let saved = String::from_utf8_lossy(&two).replace("\r\n", "\n").replace('\n', "\r\n");
             assert_eq!(lines(saved.as_bytes()), ["a = 2", "b = 3"]);
             assert!(!String::from_utf8_lossy(&renewed(saved.as_bytes(), &[], place)).contains("pgfo"));
         }
-        let no_end = renewed(b"port = 1", &["a = 1".to_owned()], Place::Bottom);
+        let no_end = renewed(b"port = 1", &["a = 1".to_owned()], BlockPosition::Bottom);
         assert!(no_end.starts_with(b"port = 1\n# Written"));
     }
 }

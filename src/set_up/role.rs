@@ -58,11 +58,12 @@ mod tests {
 
     #[test]
     fn the_statements_are_those_of_the_manual_and_hold_no_password() {
-        let told = statements(15, false).join("\n");
+        let reported = statements(15, false).join("\n");
         assert!(
-            told.contains("\nCREATE ROLE pgfo LOGIN REPLICATION;\n") && told.contains("pg_read_binary_file")
+            reported.contains("\nCREATE ROLE pgfo LOGIN REPLICATION;\n")
+                && reported.contains("pg_read_binary_file")
         );
-        assert!(told.trim_end().ends_with(';') && !told.contains("```"));
+        assert!(reported.trim_end().ends_with(';') && !reported.contains("```"));
         assert!(statements(14, true).join("\n").contains("ALTER ROLE pgfo LOGIN REPLICATION SUPERUSER;"));
         let password = new_password();
         assert!(password.len() == LENGTH && password != new_password());

@@ -2,7 +2,7 @@
 //! configuration files.
 
 use super::instance::Instance;
-use super::marked::{self, Place};
+use super::marked::{self, BlockPosition};
 use super::{files, role};
 use crate::events::StartCheck;
 use crate::postgres::check_start;
@@ -46,7 +46,7 @@ pub struct Wanted {
 
 /// The other inputs that determine the required settings.
 #[derive(Clone, Debug, Default)]
-pub struct Wishes {
+pub struct SetupOptions {
     /// The address at which the other members reach this host.
     pub host: String,
     /// The free space for WAL.
@@ -72,7 +72,7 @@ pub struct Server {
     pub settings: Settings,
 }
 
-const LOOK: &str = "SELECT current_setting('server_version_num')::int / 10000, pg_is_in_recovery(), \
+const STATE_QUERY: &str = "SELECT current_setting('server_version_num')::int / 10000, pg_is_in_recovery(), \
  (SELECT system_identifier FROM pg_control_system()), current_setting('config_file'), current_setting('hba_file'), current_user, \
  (SELECT count(*) FROM pg_database WHERE oid >= 16384) + (SELECT count(*) FROM pg_class WHERE oid >= 16384)";
 const SETTINGS: &str = "SELECT name, setting, context = 'postmaster', \
@@ -80,8 +80,8 @@ const SETTINGS: &str = "SELECT name, setting, context = 'postmaster', \
  FROM pg_settings";
 
 /// Examines a running instance.
-pub fn look(instance: &Instance) -> anyhow::Result<Server> {
-    let mut rows = instance.ask(LOOK)?;
+pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
+    let mut rows = instance.ask(STATE_QUERY)?;
     let [major, in_recovery, system_id, config_file, hba_file, superuser, made] = rows
         .pop()
         .and_then(|row| <[String; 7]>::try_from(row).ok())
@@ -105,18 +105,18 @@ pub fn look(instance: &Instance) -> anyhow::Result<Server> {
 }
 
 /// Returns the settings that must change.
-pub fn wanted(has: &Settings, wishes: &Wishes) -> Vec<Wanted> {
+pub fn wanted(has: &Settings, options: &SetupOptions) -> Vec<Wanted> {
     let value = |name: &str| has.get(name).map_or("", |setting| setting.value.as_str());
     let number = |name: &str| value(name).parse::<i64>().unwrap_or(0);
     let at_least = |name: &str, least: u64| {
-        let theirs = wishes.primary.get(name).copied().unwrap_or(0).max(least);
+        let theirs = options.primary.get(name).copied().unwrap_or(0).max(least);
         (number(name) < i64::try_from(theirs).unwrap_or(i64::MAX)).then(|| theirs.to_string())
     };
     let on = |name: &str| (value(name) == "off").then(|| "on".to_owned());
-    let listens = |address: &str| ["*", "0.0.0.0", "::", &wishes.host].contains(&address.trim());
+    let listens = |address: &str| ["*", "0.0.0.0", "::", &options.host].contains(&address.trim());
     let rewinds = value("wal_log_hints") == "on" || value("data_checksums") == "on";
     // Allow half of the current free space, so that an absent standby cannot fill the disk.
-    let kept = ((wishes.free_bytes / 2 + wishes.held_bytes) / GB).max(1);
+    let kept = ((options.free_bytes / 2 + options.held_bytes) / GB).max(1);
     let lacks = [
         ("listen_addresses", (!value("listen_addresses").split(',').any(listens)).then(|| "'*'".to_owned())),
         ("wal_level", (value("wal_level") == "minimal").then(|| "replica".to_owned())),
@@ -164,8 +164,8 @@ pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
 ///
 /// # Errors
 /// Returns an error if a setting must change but the configuration files cannot override it.
-pub fn changes(server: &Server, wishes: &Wishes, networks: &[String]) -> anyhow::Result<Changes> {
-    let settings = wanted(&server.settings, wishes);
+pub fn changes(server: &Server, options: &SetupOptions, networks: &[String]) -> anyhow::Result<Changes> {
+    let settings = wanted(&server.settings, options);
     let fixed = settings.iter().filter_map(|wanted| {
         let by = &server.settings.get(wanted.name)?.fixed_by;
         let remedy = match by.as_str() {
@@ -232,10 +232,10 @@ impl Changes {
             let mut lines = marked::lines(&there);
             lines.retain(|line| !replaced.contains(&name(line)));
             lines.extend(new);
-            files::edit(&self.config_file, &lines, Place::Bottom)?;
+            files::edit(&self.config_file, &lines, BlockPosition::Bottom)?;
         }
         if !self.clients.is_empty() {
-            files::edit(&self.hba_file, &self.clients, Place::Top)?;
+            files::edit(&self.hba_file, &self.clients, BlockPosition::Top)?;
         }
         Ok(())
     }
@@ -278,8 +278,8 @@ pub fn take_back(server: &Server) -> anyhow::Result<()> {
         .with_context(|| format!("could not read {}", server.config_file.display()))?;
     let mut kept = marked::lines(&there);
     kept.retain(|line| server.in_recovery && ALIKE.iter().any(|name| line.starts_with(&format!("{name} "))));
-    files::edit(&server.config_file, &kept, Place::Bottom)?;
-    files::edit(&server.hba_file, &[], Place::Top)
+    files::edit(&server.config_file, &kept, BlockPosition::Bottom)?;
+    files::edit(&server.hba_file, &[], BlockPosition::Top)
 }
 
 #[cfg(test)]
@@ -308,13 +308,14 @@ mod tests {
 
     #[test]
     fn only_what_is_lacking_changes() {
-        let wishes = Wishes { host: "10.0.0.1".into(), free_bytes: 41 * GB, ..Wishes::default() };
-        let names = |settings: &Settings, wishes: &Wishes| -> Vec<String> {
-            let wanted = wanted(settings, wishes);
+        let options =
+            SetupOptions { host: "10.0.0.1".into(), free_bytes: 41 * GB, ..SetupOptions::default() };
+        let names = |settings: &Settings, options: &SetupOptions| -> Vec<String> {
+            let wanted = wanted(settings, options);
             wanted.iter().map(|wanted| format!("{}={}", wanted.name, wanted.value)).collect()
         };
         assert_eq!(
-            names(&has(&[]), &wishes),
+            names(&has(&[]), &options),
             [
                 "listen_addresses='*'",
                 "wal_log_hints=on",
@@ -328,10 +329,10 @@ mod tests {
             ("wal_keep_size", "2048"),
             ("max_slot_wal_keep_size", "1000"),
         ]);
-        assert!(names(&well, &wishes).is_empty());
+        assert!(names(&well, &options).is_empty());
         let primary =
             BTreeMap::from([("max_connections".to_owned(), 300), ("max_wal_senders".to_owned(), 5)]);
-        assert_eq!(names(&well, &Wishes { primary, ..wishes }), ["max_connections=300"]);
+        assert_eq!(names(&well, &SetupOptions { primary, ..options }), ["max_connections=300"]);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub struct Sources {
 }
 
 /// Queries each member, given as name and connection string, on behalf of the member `me`.
-pub fn look(members: &[(String, String)], me: &str) -> anyhow::Result<Sources> {
+pub fn inspect(members: &[(String, String)], me: &str) -> anyhow::Result<Sources> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut sources = Sources::default();
     for (name, conninfo) in members.iter().filter(|(name, _)| name != me) {

@@ -125,9 +125,9 @@ impl World {
         let connected = nonce.filter(|_| self.connection(peer, member) == original.daemon_run());
         let known = Known { origin: Some(origin), connected, accepted_from: connected.map(|_| ORIGINAL_IP) };
         if let Admission::Refuse(objection) = known.judge(&claim, found) {
-            return self.tell(|_| format!("m{} refuses a clone of m{}: {objection:?}", peer.0, member.0));
+            return self.log_line(|_| format!("m{} refuses a clone of m{}: {objection:?}", peer.0, member.0));
         }
-        self.tell(|_| format!("m{} accepts a clone of m{}", peer.0, member.0));
+        self.log_line(|_| format!("m{} accepts a clone of m{}", peer.0, member.0));
         self.fact(Fact::CloneAccepted { member, by: peer, same_address });
         self.disconnected(peer, member, false);
         if let Some(daemon) = self.node_mut(peer).daemon.as_mut() {

@@ -45,24 +45,24 @@ impl Course {
 
     pub(super) fn decided(&mut self, decision: &Decision) {
         *self.decisions.entry(name(decision)).or_default() += 1;
-        let told = match decision {
-            Decision::FenceOrdered { why, .. } => told("fenced", why),
-            Decision::ElectionAbandoned { why, .. } => told("not elected", why),
-            Decision::CandidacyWithheld { why, .. } => told("did not run", why),
-            Decision::VoteRefused { why, .. } => told("no vote", why),
-            Decision::FreezeRefused { why, .. } => told("no freeze", why),
-            Decision::LeaseRefused { why, .. } => told("no lease", why),
-            Decision::AdoptionRefused { why } => told("not adopted", why),
+        let description = match decision {
+            Decision::FenceOrdered { why, .. } => with_reason("fenced", why),
+            Decision::ElectionAbandoned { why, .. } => with_reason("not elected", why),
+            Decision::CandidacyWithheld { why, .. } => with_reason("did not run", why),
+            Decision::VoteRefused { why, .. } => with_reason("no vote", why),
+            Decision::FreezeRefused { why, .. } => with_reason("no freeze", why),
+            Decision::LeaseRefused { why, .. } => with_reason("no lease", why),
+            Decision::AdoptionRefused { why } => with_reason("not adopted", why),
             Decision::FollowRefused { past_fork_bytes: Some(_), .. } => "past the fork".to_owned(),
             Decision::FollowRefused { past_fork_bytes: None, .. } => "on another history".to_owned(),
             _ => return,
         };
-        *self.reasons.entry(told).or_default() += 1;
+        *self.reasons.entry(description).or_default() += 1;
     }
 }
 
 /// Returns `what` and the variant name of the reason, without the reason's fields.
-fn told(what: &str, why: &dyn Debug) -> String {
+fn with_reason(what: &str, why: &dyn Debug) -> String {
     format!("{what}: {}", name(why))
 }
 

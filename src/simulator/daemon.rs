@@ -1,7 +1,7 @@
 //! Simulates the daemon of a member. The daemon steps the roles, appends to the log, flushes it, performs the effects of
 //! durable decisions, crashes and recovers. Append, flush and effect happen in the same order as in `actors::Sequencer`.
 
-use super::delays::GUARD_LOOKED_FOR;
+use super::delays::GUARD_RECONNECT_INTERVAL;
 use super::draw::Domain;
 use super::fact::{Fact, is_of_interest};
 use super::fault::CrashPoint;
@@ -112,7 +112,7 @@ impl World {
         if let Some(why) = daemon.roles.forbidden.take() {
             // A real daemon exits before it stores a forbidden decision. The simulator continues, so that the consequences are
             // checked too.
-            if self.told {
+            if self.reports_facts {
                 self.facts.push(Fact::Forbidden { member: id, why });
             }
         }
@@ -159,8 +159,8 @@ impl World {
         for record in &batch {
             self.note(id, record);
         }
-        if self.told {
-            self.noted.look(&self.nodes[usize::from(id.0)], &batch);
+        if self.reports_facts {
+            self.noted.examine(&self.nodes[usize::from(id.0)], &batch);
         }
         self.node_mut(id).log.records.append(&mut batch);
         self.scratch.batch = batch;
@@ -183,8 +183,8 @@ impl World {
 
     fn note(&mut self, id: MemberId, record: &Record) {
         self.trace.write_u64(trace_word(self.queue.now(), id));
-        if let Some(telling) = &mut self.telling {
-            telling.record(self.queue.now(), id, record, &self.nodes[usize::from(id.0)].settings);
+        if let Some(narration) = &mut self.narration {
+            narration.record(self.queue.now(), id, record, &self.nodes[usize::from(id.0)].settings);
         }
         let LogEvent::Decided(decision) = &record.event else {
             let LogEvent::Observed(o) = &record.event else { return };
@@ -196,7 +196,7 @@ impl World {
             if self.story.is_some() && !is_routine {
                 let mut text = format!("{o:?}");
                 text.truncate(300);
-                self.tell_machines(&format!("m{} saw {text}", id.0));
+                self.print_machine_line(&format!("m{} saw {text}", id.0));
                 self.transcribe(id, || TranscriptEvent::Observed(o.clone()));
             }
             return;
@@ -219,10 +219,10 @@ impl World {
             course.decided(decision);
         }
         if self.story.is_some() {
-            self.tell_machines(&format!("m{} DECIDED {decision:?}", id.0));
+            self.print_machine_line(&format!("m{} DECIDED {decision:?}", id.0));
             self.transcribe(id, || TranscriptEvent::Decided(decision.clone()));
         }
-        if self.told && is_of_interest(decision) {
+        if self.reports_facts && is_of_interest(decision) {
             self.fact(Fact::Decided { member: id, decision: decision.clone() });
         }
         match decision {
@@ -349,7 +349,7 @@ impl World {
         let number = self.fresh();
         let draw = self.draws.draw(Domain::Crash, &[u64::from(id.0), number]);
         let powered = self.node(id).powered;
-        let judged = self.told;
+        let judged = self.reports_facts;
         let node = self.node_mut(id);
         let Some(daemon) = node.daemon.take() else { return };
         let batches: Vec<usize> = (node.log.flushed..node.log.records.len())
@@ -373,7 +373,7 @@ impl World {
             node.guard.restart(daemon.run);
         }
         self.fact(Fact::DaemonEnded { member: id, differs: differs.flatten() });
-        self.tell(|_| format!("m{} daemon exited", id.0));
+        self.log_line(|_| format!("m{} daemon exited", id.0));
         for peer in self.scenario.ids().filter(|p| *p != id) {
             let known = self.node(peer).daemon.as_ref().and_then(|d| d.connected[usize::from(id.0)]);
             if known == Some(run) {
@@ -393,7 +393,7 @@ impl World {
         }
         if node.guard.gone {
             // The daemon connects to its guard before it does anything else.
-            return self.queue.after(GUARD_LOOKED_FOR, Event::StartDaemon(id));
+            return self.queue.after(GUARD_RECONNECT_INTERVAL, Event::StartDaemon(id));
         }
         let run = self.fresh();
         let nonce = self.identity(id);
@@ -433,8 +433,8 @@ impl World {
             frozen: Frozen::default(),
             thawed_at: SimNanos(0),
             watch,
-            sender_told: None,
-            sight_told: None,
+            reported_sender: None,
+            reported_sight: None,
             budgets: Default::default(),
             turns,
         });
@@ -456,7 +456,7 @@ impl World {
         let node = self.node(id);
         let sees = node.sight == Sight::Whole;
         if let Some((lives, sealed)) = node.postgres.as_ref().map(|p| (p.lives(), p.signal)) {
-            self.tell_guard(id);
+            self.deliver_guard_reports(id);
             let seen = match lives {
                 true => Observation::PostmasterSeen { pid: 1, sealed },
                 false => Observation::PostmasterGone { sealed },
@@ -466,9 +466,9 @@ impl World {
                 self.observe(id, Actor::PostgresController, seen);
             }
             if lives && sees {
-                self.tell_unit(id);
+                self.report_unit(id);
             } else if !lives {
-                self.tell_left(id);
+                self.report_remains(id);
             }
         }
         if now < self.node(id).log.full_until {
@@ -553,12 +553,12 @@ impl World {
                 }
             }
             // The restart is scheduled where its decision is processed.
-            Effect::StayRunning | Effect::StartAnew => {}
+            Effect::StayRunning | Effect::RestartWithNewLog => {}
             Effect::ChangeMembers(ref listed) => self.change_members(id, listed.as_deref()),
             Effect::Start { .. } => self.start_again(id),
             Effect::PrepareSwitchover { drain } => self.prepare_switchover(id, drain),
-            Effect::Restart { .. } => self.restart_in_order(id),
-            Effect::Rejoin(wish) => self.rejoin(id, wish.run),
+            Effect::Restart { .. } => self.restart_cleanly(id),
+            Effect::Rejoin(request) => self.rejoin(id, request.run),
             Effect::AnswerRejoin { run, verdict } => self.obey_verdict(id, run, verdict),
             Effect::SwitchOver { until } => self.switch_over(id, until),
             Effect::Freeze { term } => self.freeze(id, term),
@@ -580,13 +580,13 @@ impl World {
             }
             Effect::StandDownGuard if !self.node(id).guard.reached => {
                 let stood_down = self.node_mut(id).guard.stand_down_for_next();
-                let told = if stood_down { GuardReport::StoodDown } else { GuardReport::Lost };
-                self.for_daemon(id, Nanos(200_000), Happening::GuardReplied(told));
+                let reported = if stood_down { GuardReport::StoodDown } else { GuardReport::Lost };
+                self.for_daemon(id, Nanos(200_000), Happening::GuardReplied(reported));
             }
             Effect::StandDownGuard => {
                 if self.node_mut(id).guard.stand_down() {
-                    let told = Happening::GuardReplied(GuardReport::StoodDown);
-                    self.for_daemon(id, Nanos(200_000), told);
+                    let reported = Happening::GuardReplied(GuardReport::StoodDown);
+                    self.for_daemon(id, Nanos(200_000), reported);
                 }
             }
             Effect::Promote { term, postmaster_started } => {

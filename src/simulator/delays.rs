@@ -5,7 +5,7 @@ use crate::core::Nanos;
 /// The delay before a guard retries a fence that left a process behind.
 pub(super) const FENCE_RETRY: Nanos = Nanos::from_millis(200);
 /// The maximum interval at which a guard that holds a deadline checks the clocks.
-pub(super) const GUARD_LOOKS: Nanos = Nanos::from_millis(200);
+pub(super) const GUARD_CHECK_INTERVAL: Nanos = Nanos::from_millis(200);
 /// The additional time that a slow promotion takes.
 pub(super) const SLOW_PROMOTION: Nanos = Nanos::from_millis(3_000);
 /// The delay before a WAL receiver tries to connect again.
@@ -17,6 +17,6 @@ pub(super) const LINK_IDLE: Nanos = Nanos::from_millis(3_000);
 /// The range of delays, in microseconds, after which systemd restarts a killed guard.
 pub(super) const GUARD_RESTART: (u64, u64) = (100_000, 1_000_000);
 /// The interval at which the daemon tries to reconnect to a guard that it has lost.
-pub(super) const GUARD_LOOKED_FOR: Nanos = Nanos::from_millis(50);
+pub(super) const GUARD_RECONNECT_INTERVAL: Nanos = Nanos::from_millis(50);
 /// The range of delays, in microseconds, between the start of the new guard and the daemon's connection to it.
 pub(super) const GUARD_FOUND: (u64, u64) = (1_000, 550_000);

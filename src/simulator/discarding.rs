@@ -31,7 +31,7 @@ impl World {
         let mut unanswered = None;
         self.at_postgres(id, |p| unanswered = p.measured.replace(Measured { run, source, found }));
         let limit = Some(Limit { bytes, span: Nanos(0) });
-        self.told(id, Observation::DivergenceMeasured { run, found: Arc::new(found), limit });
+        self.deliver_when_running(id, Observation::DivergenceMeasured { run, found: Arc::new(found), limit });
         unanswered.is_none()
     }
 

@@ -86,7 +86,7 @@ impl World {
             Happening::PostmasterGone => {
                 let sealed = self.node(id).postgres.as_ref().is_some_and(|p| p.signal);
                 self.observe(id, hand, Observation::PostmasterGone { sealed });
-                self.tell_left(id);
+                self.report_remains(id);
             }
             Happening::ReceiverEnded => self.observe(id, hand, Observation::ReceiverEnded),
             Happening::Observed(actor, observation) => self.observe(id, actor, *observation),
@@ -183,10 +183,10 @@ impl World {
         let stalled = if thawed > started { now.since(started) } else { Nanos(0) };
         let took = now.since(started);
         if target == id {
-            self.tell_identity(id, &report);
+            self.report_identity(id, &report);
         }
         if target == id && matches!(report, ProbeReport::Answered(a) if a.receiver) {
-            self.tell_sender(id);
+            self.report_sender(id);
         }
         let observed = Observation::ProbeCompleted { target, kind, report, took, stalled };
         self.observe_event(id, Actor::HeartbeatProber, LogEvent::Observed(observed));
@@ -194,17 +194,17 @@ impl World {
             self.check_history(id);
         }
         if id == target && kind == ProbeKind::Heartbeat && !matches!(report, ProbeReport::Failed(_)) {
-            self.look_at_service(id);
+            self.check_service(id);
         }
     }
 
     /// Reports the member that the WAL receiver streams from whenever it changes, as the prober does from
     /// `pg_stat_wal_receiver`.
-    fn tell_sender(&mut self, id: MemberId) {
+    fn report_sender(&mut self, id: MemberId) {
         let node = self.node_mut(id);
         let sender = node.postgres.as_ref().and_then(|p| p.receiver.map(|r| (p.run, r.source)));
         let (Some(daemon), Some((run, source))) = (node.daemon.as_mut(), sender) else { return };
-        if daemon.sender_told.replace((run, source)) != Some((run, source)) {
+        if daemon.reported_sender.replace((run, source)) != Some((run, source)) {
             self.observe(id, Actor::HeartbeatProber, Observation::ReceiverSeen { from: Some(source) });
         }
     }
@@ -218,7 +218,7 @@ impl World {
             message,
             Message::VoteGranted(_) | Message::LeaseGranted(_) | Message::RenewalRequested(_)
         );
-        if self.told && is_judged {
+        if self.reports_facts && is_judged {
             self.fact(Fact::Sent { from: id, to, message: message.clone() });
         }
         let Some(run) = run else { return };
@@ -261,11 +261,11 @@ impl World {
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         // Only a running instance receives the order. An instance that starts later starts its WAL receiver as it was
         // configured.
-        let told = p.process == Process::Up && now >= p.frozen.until;
+        let reported = p.process == Process::Up && now >= p.frozen.until;
         // While replay is paused, the WAL receiver keeps streaming for some time after the order.
-        p.freezes = told && now < unseen_until && p.receiver.is_some();
-        p.held |= told && !p.freezes;
-        let had = told && !p.freezes && p.receiver.take().is_some();
+        p.freezes = reported && now < unseen_until && p.receiver.is_some();
+        p.held |= reported && !p.freezes;
+        let had = reported && !p.freezes && p.receiver.take().is_some();
         let run = p.run;
         if p.freezes {
             self.queue.at(unseen_until, Event::FreezeBites(id, run));
@@ -287,7 +287,7 @@ impl World {
         let Some(p) = &node.postgres else { return };
         let unseen = |why: &str| FreezeOutcome::NotObserved { why: why.to_owned() };
         let late = Nanos(node.settings.freeze_timeout.0.saturating_sub(100_000_000));
-        let looked = match p.process {
+        let checked = match p.process {
             _ if outcome.is_some() => outcome.clone(),
             _ if now < node.freeze_unseen_until || now < p.frozen.until => None,
             Process::Down => Some(FreezeOutcome::NothingRuns),
@@ -301,10 +301,10 @@ impl World {
                 timeline: self.histories.timeline_read(p.branch),
             }),
         };
-        match looked {
+        match checked {
             Some(outcome) => {
                 if outcome == FreezeOutcome::NothingRuns
-                    && node.view().is_some_and(|l| l.primary() == Some(id))
+                    && node.view().is_some_and(|view| view.primary() == Some(id))
                 {
                     let read = Observation::WalEndRead { end: Some(p.lsn) };
                     self.observe(id, Actor::PostgresController, read);

@@ -22,7 +22,7 @@ impl World {
                 node.settings.lease_duration = Nanos::from_millis(lease_ms);
                 let settings = Box::new(node.settings.clone());
                 let changed = Observation::SettingsChanged { settings, configuration_digest: String::new() };
-                self.told(member, changed);
+                self.deliver_when_running(member, changed);
             }
             Fault::StrayDeadlines { member, .. } => self.node_mut(member).stray_until = until,
             Fault::Clog { from, to, .. } => {
@@ -165,7 +165,7 @@ impl World {
         let hears = node.daemon.as_ref().is_some_and(|d| d.connected.iter().any(Option::is_some));
         let early = armed.iter().any(|(d, _)| *d == deadline)
             && armed.iter().all(|(d, at)| *d != deadline || boot < *at)
-            && (hears || deadline != Deadline::TestimonyEnds);
+            && (hears || deadline != Deadline::PreVoteEnds);
         self.observe(id, Actor::Clock, Observation::DeadlinePassed(deadline));
         let records = self.node(id).log.records.get(from..).unwrap_or_default();
         let decided = records.iter().find_map(|r| match &r.event {
@@ -185,7 +185,7 @@ impl World {
             return false;
         }
         self.node_mut(id).crash_at = None;
-        self.tell(|_| format!("-- the daemon of m{} crashes at point {here:?}", id.0));
+        self.log_line(|_| format!("-- the daemon of m{} crashes at point {here:?}", id.0));
         self.crash_daemon(id);
         self.daemon_returns(id, now.plus(RESTART));
         true

@@ -143,7 +143,7 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
             | Decision::PauseConfirmed { .. }
             | Decision::PauseBegun(_)
             | Decision::PauseOver(_)
-            | Decision::PauseVouchedOver(_)
+            | Decision::PauseDeclaredOver(_)
             | Decision::FenceOrdered { .. }
             | Decision::PauseEnded(_)
             | Decision::DownConfirmed { .. }

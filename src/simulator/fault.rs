@@ -41,7 +41,7 @@ pub enum FailingRole {
 
 /// The reports from a member's own actors that can be lost individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Report {
+pub enum ActorReport {
     /// A probe of the member's own PostgreSQL instance.
     Probe,
     /// The position at which a freeze stopped the standby.
@@ -229,7 +229,7 @@ faults! {
     /// the log, and is quarantined if it fails too often.
     RolePanics { member: MemberId, role: FailingRole, on: String, times: u64, for_ms: u64 },
     /// The next reports of one kind never reach the roles.
-    LoseReports { member: MemberId, report: Report, times: u64, for_ms: u64 } = OfPostgres,
+    LoseReports { member: MemberId, report: ActorReport, times: u64, for_ms: u64 } = OfPostgres,
     /// A backend crashes. The postmaster terminates all other backends, runs crash recovery and continues.
     BackendCrashes { member: MemberId } = OfPostgres,
     /// PostgreSQL's disk is full. The instance dies when it writes, and fails to start if the start requires a write.
@@ -363,7 +363,7 @@ impl FailingRole {
     }
 }
 
-impl Report {
+impl ActorReport {
     /// Every kind.
     pub const ALL: [Self; 11] = [
         Self::Probe,

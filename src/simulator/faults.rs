@@ -6,7 +6,7 @@ use super::fact::Fact;
 use super::fault::{Fault, Unserving};
 use super::frozen::Frozen;
 use super::guard::STALL_MAX;
-use super::membership::{wish_for_member, wish_for_voters};
+use super::membership::{member_request, voters_request};
 use super::node::Node;
 use super::postgres::{Fit, Postgres, Process};
 use super::queue::{Event, Happening};
@@ -15,8 +15,8 @@ use super::visibility::Sight;
 use super::world::World;
 use crate::core::{Nanos, Quorum};
 use crate::events::{
-    Actor, BootId, Fencing, Foreseen, Foresight, Incarnation, LogFound, MemberId, Observation,
-    OperatorRequest, PauseWish,
+    Actor, BootId, Fencing, Incarnation, LogFound, MemberId, Observation, OperatorRequest, PauseRequest,
+    Readiness, ReadinessFinding,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl World {
             return;
         }
         self.fact(Fact::FaultBegan(timed.clone()));
-        self.tell(|_| format!("-- fault: {:?}", timed.fault));
+        self.log_line(|_| format!("-- fault: {:?}", timed.fault));
         let (now, until) = (self.now(), self.scenario.end_of(&timed));
         match timed.fault {
             Fault::KillPostgres { member } => self.kill_postgres(member),
@@ -59,7 +59,7 @@ impl World {
                 if matches!(timed.fault, Fault::FencingOff { .. }) {
                     self.node_mut(member).settings.fencing = Fencing::Off;
                 }
-                self.told(member, Observation::OperatorRequested(OperatorRequest::Stop));
+                self.deliver_when_running(member, Observation::OperatorRequested(OperatorRequest::Stop));
                 self.node_mut(member).daemon_down_until = until;
                 self.daemon_returns(member, until);
             }
@@ -101,7 +101,7 @@ impl World {
                 let log = &mut self.node_mut(member).log;
                 log.full_until = until.max(log.full_until);
                 let why = "no space left on device".to_owned();
-                self.told(member, Observation::LogStalled { why });
+                self.deliver_when_running(member, Observation::LogStalled { why });
                 self.queue.at(until, Event::FaultEnds(i));
             }
             Fault::LoseLog { member } => {
@@ -131,9 +131,12 @@ impl World {
                 self.asked(at, OperatorRequest::SwitchOver { to: found.or(to), drain });
             }
             Fault::Pause { at, for_ms } => {
-                let wish =
-                    PauseWish { lasts: Nanos::from_millis(for_ms), by: "dba".to_owned(), why: String::new() };
-                self.asked(at, OperatorRequest::Pause(Arc::new(wish)));
+                let request = PauseRequest {
+                    lasts: Nanos::from_millis(for_ms),
+                    by: "dba".to_owned(),
+                    why: String::new(),
+                };
+                self.asked(at, OperatorRequest::Pause(Arc::new(request)));
             }
             Fault::Restart { at, member } => {
                 let postmaster_started = self.node(member).postgres.as_ref().map_or(0, |p| p.started);
@@ -141,21 +144,21 @@ impl World {
             }
             Fault::StrayTimeline { member, bytes } => self.follow_stray_timeline(member, bytes),
             Fault::Rejoin { at, member } => self.ask_for_rejoin(at, member),
-            Fault::Resume { at } => self.asked(at, OperatorRequest::Resume { vouched: false }),
+            Fault::Resume { at } => self.asked(at, OperatorRequest::Resume { confirmed: false }),
             Fault::ResumeVouched { at } => {
                 if !self.is_primary_left(None) {
-                    self.asked(at, OperatorRequest::Resume { vouched: true });
+                    self.asked(at, OperatorRequest::Resume { confirmed: true });
                 }
             }
             Fault::ChangeVoters { at, voters } => {
                 if let Some(view) = self.node(at).view() {
-                    let list = wish_for_voters(view, |member| voters.contains(&member));
+                    let list = voters_request(view, |member| voters.contains(&member));
                     self.asked(at, OperatorRequest::ChangeMembers(Arc::new(list)));
                 }
             }
             Fault::Remove { at, member, back } => {
                 if let Some(view) = self.node(at).view() {
-                    let list = wish_for_member(view, member, !back);
+                    let list = member_request(view, member, !back);
                     self.asked(at, OperatorRequest::ChangeMembers(Arc::new(list)));
                 }
             }
@@ -168,21 +171,25 @@ impl World {
             }
             Fault::Foresee { member } => {
                 let what = "archive_command fails".to_owned();
-                let found =
-                    Foreseen { hint: false, check: "archive".to_owned(), what, remedy: String::new() };
-                let foresight = Foresight { found: vec![found], ..Foresight::default() };
-                self.told(member, Observation::Foreseen(Arc::new(foresight)));
+                let found = ReadinessFinding {
+                    hint: false,
+                    check: "archive".to_owned(),
+                    what,
+                    remedy: String::new(),
+                };
+                let readiness = Readiness { found: vec![found], ..Readiness::default() };
+                self.deliver_when_running(member, Observation::ReadinessChecked(Arc::new(readiness)));
             }
             Fault::OthersAreGone { member } => {
                 if let Some(view) = self.node(member).view().filter(|_| !self.is_primary_left(Some(member))) {
-                    let list = Arc::new(wish_for_member(view, member, false));
+                    let list = Arc::new(member_request(view, member, false));
                     self.asked(member, OperatorRequest::OthersAreGone { list, replace_history: false });
                 }
             }
             Fault::ReplaceHistory { member } => self.asked(member, OperatorRequest::ReplaceHistory),
             Fault::AdoptVouched { at, member } => {
                 if !self.is_primary_left(Some(member)) && !self.would_spoil(member) {
-                    self.asked(at, OperatorRequest::AdoptVouched { member });
+                    self.asked(at, OperatorRequest::AdoptConfirmed { member });
                 }
             }
             Fault::OutOfSight { member, alone, .. } => {
@@ -211,15 +218,15 @@ impl World {
         match timed.fault {
             Fault::Cut { from, to, .. } => {
                 self.cut(&from, &to, false);
-                self.tell(|_| format!("-- link restored from {:?} to {:?}", from, to));
+                self.log_line(|_| format!("-- link restored from {:?} to {:?}", from, to));
             }
             Fault::Split { one, other, .. } => {
                 self.cut(&one, &other, false);
                 self.cut(&other, &one, false);
-                self.tell(|_| format!("-- link restored between {one:?} and {other:?}"));
+                self.log_line(|_| format!("-- link restored between {one:?} and {other:?}"));
             }
             Fault::DiskFull { member, .. } if self.now() >= self.node(member).log.full_until => {
-                self.told(member, Observation::LogRecovered);
+                self.deliver_when_running(member, Observation::LogRecovered);
             }
             // The instance whose shutdown hung finally exits.
             Fault::NotServing { member, how: Unserving::StopHangs, .. } => {
@@ -245,13 +252,13 @@ impl World {
     pub(super) fn heal(&mut self) {
         self.healed = true;
         self.fact(Fact::Healed);
-        self.tell(|_| "-- all remaining faults end".to_owned());
+        self.log_line(|_| "-- all remaining faults end".to_owned());
         for id in self.scenario.ids() {
             if self.node(id).postgres.as_ref().is_some_and(|p| !p.lives()) {
                 self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
             }
-            if self.node(id).view().is_some_and(|l| l.health.quarantined) {
-                self.tell(|_| {
+            if self.node(id).view().is_some_and(|view| view.health.quarantined) {
+                self.log_line(|_| {
                     format!("-- the operator restarts the daemon of m{} because a role is quarantined", id.0)
                 });
                 self.crash_daemon(id);
@@ -310,12 +317,12 @@ impl World {
     }
 
     /// Delivers an observation to the daemon as soon as the daemon runs.
-    pub(super) fn told(&mut self, id: MemberId, observation: Observation) {
+    pub(super) fn deliver_when_running(&mut self, id: MemberId, observation: Observation) {
         self.for_daemon(id, Nanos(0), Happening::Observed(Actor::Daemon, Box::new(observation)));
     }
 
     fn asked(&mut self, id: MemberId, request: OperatorRequest) {
-        self.told(id, Observation::OperatorRequested(request));
+        self.deliver_when_running(id, Observation::OperatorRequested(request));
     }
 
     pub(super) fn at_postgres(&mut self, id: MemberId, change: impl FnOnce(&mut Postgres)) {
@@ -367,7 +374,7 @@ impl World {
         node.powered = true;
         node.boot_id = boot;
         node.clock = HostClock::new(now, ppm);
-        self.tell(|_| format!("m{} host boots", id.0));
+        self.log_line(|_| format!("m{} host boots", id.0));
         let (first, second) = (Nanos::from_millis(300), Nanos::from_millis(900));
         if self.node(id).postgres.is_some() {
             self.queue_start(id, now.plus(if postgres_first { first } else { second }));
@@ -405,7 +412,7 @@ impl World {
         let Some(p) = self.node(id).postgres.as_ref().filter(|p| p.lives() && sees) else { return };
         let seen = Observation::PostmasterSeen { pid: 1, sealed: p.signal };
         self.observe(id, Actor::PostgresController, seen);
-        self.tell_unit(id);
+        self.report_unit(id);
     }
 
     // ---- logs and rebuilding ----------------------------------------------------------------
@@ -465,7 +472,8 @@ impl World {
         let answers = |n: &Node| n.daemon_holds_until(now) <= now && self.network.both_ways(primary, n.id);
         let heard = |n: &&Node| n.id == primary || answers(n);
         let others = self.nodes.iter().filter(|n| n.id != id && n.settings.votes(n.id)).filter(heard);
-        let grant = others.filter_map(|n| n.view()).filter(|l| l.registered() && l.silence_left().0 == 0);
+        let grant =
+            others.filter_map(|n| n.view()).filter(|view| view.registered() && view.silence_left().0 == 0);
         let quorum = Quorum::of(&self.node(id).settings);
         let enough = if quorum.voters > 2 { quorum.needed() } else { quorum.blocking() };
         !self.node(id).settings.votes(id) || grant.count() >= enough
@@ -475,7 +483,7 @@ impl World {
     /// the operator instead requests a rejoin until the standby streams and its daemon knows that no rejoin is needed.
     pub(super) fn rebuild(&mut self, id: MemberId) {
         let knows = self.node(id).view().is_some_and(|view| !view.needs_rejoin());
-        if self.scenario.rejoins && self.is_whole(id) && knows {
+        if self.scenario.rejoins && self.has_rejoined(id) && knows {
             return self.node_mut(id).rebuild_queued = false;
         }
         let (run, now) = (self.fresh(), self.now());
@@ -487,7 +495,7 @@ impl World {
         let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
             // The source must be the announced primary, so that the operator never copies a stray primary.
             let term = self.node(*s).view().map(crate::core::MemberView::announced_term);
-            self.node(*s).view().is_some_and(|l| l.primary() == Some(*s) && l.lease_stands())
+            self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
                 && self.nodes.iter().all(|n| n.view().map(crate::core::MemberView::announced_term) <= term)
         });
         let Some(source) = source.filter(|_| powered && !leads && !in_use) else {
@@ -504,10 +512,10 @@ impl World {
             }
             return self.queue.after(Nanos(2 * again.0), Event::Rebuild(id));
         }
-        self.tell(|_| format!("-- the operator rebuilds m{} from m{}", id.0, source.0));
+        self.log_line(|_| format!("-- the operator rebuilds m{} from m{}", id.0, source.0));
         let place = self.node(source).postgres.as_ref().map(|p| (p.branch, p.lsn));
         self.crash_daemon(id);
-        if self.telling.is_some() {
+        if self.narration.is_some() {
             let log = &mut self.node_mut(id).log;
             log.moved_away.push(log.records.clone());
         }

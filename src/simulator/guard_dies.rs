@@ -19,7 +19,7 @@ impl World {
         }
         let (boot, asked, reached) = (node.boot(now), node.guard.asked, node.guard.reached);
         node.guard.die(run, boot);
-        self.tell(|_| format!("m{} guard was killed", id.0));
+        self.log_line(|_| format!("m{} guard was killed", id.0));
         if reached {
             self.for_daemon(id, Nanos(100_000), Happening::GuardReplied(GuardReport::Lost));
         }
@@ -40,7 +40,7 @@ impl World {
         }
         let (boot, reserve) = (node.boot(now), node.settings.fence_reserve);
         node.guard.come_back(boot, reserve);
-        self.tell(|w| format!("m{} guard restarted with deadline {:?}", id.0, w.node(id).guard.armed()));
+        self.log_line(|w| format!("m{} guard restarted with deadline {:?}", id.0, w.node(id).guard.armed()));
         self.await_deadline(id);
         let found = self.takes_us(id, GUARD_FOUND.0, GUARD_FOUND.1);
         self.for_daemon(id, found, Happening::GuardFound);
@@ -50,17 +50,17 @@ impl World {
     pub(super) fn guard_found(&mut self, id: MemberId) {
         let guard = &mut self.node_mut(id).guard;
         if !guard.gone && !std::mem::replace(&mut guard.reached, true) {
-            self.tell_guard(id);
+            self.deliver_guard_reports(id);
         }
     }
 
     /// Delivers the reports that a guard sends to a newly connected daemon.
-    pub(super) fn tell_guard(&mut self, id: MemberId) {
+    pub(super) fn deliver_guard_reports(&mut self, id: MemberId) {
         let armed = self.node(id).guard.armed();
-        let told = |report| Observation::GuardReported(report);
-        self.observe(id, Actor::PostgresController, told(GuardReport::Present { armed }));
+        let reported = |report| Observation::GuardReported(report);
+        self.observe(id, Actor::PostgresController, reported(GuardReport::Present { armed }));
         if let Some(term) = self.node(id).guard.fenced() {
-            self.observe(id, Actor::PostgresController, told(GuardReport::Fenced { term }));
+            self.observe(id, Actor::PostgresController, reported(GuardReport::Fenced { term }));
         }
     }
 

@@ -5,20 +5,20 @@ use crate::core::MemberView;
 use crate::events::{ListedMember, MemberId, MemberList};
 
 /// Returns the member list that a member would request from the primary so that the selected members vote.
-pub(super) fn wish_for_voters(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {
-    wish_for(view, |number, m| m.votes = votes(number))
+pub(super) fn voters_request(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {
+    list_request(view, |number, m| m.votes = votes(number))
 }
 
 /// Returns the member list that a member would request from the primary to remove `member` or to add it again.
-pub(super) fn wish_for_member(view: &MemberView, member: MemberId, removed: bool) -> MemberList {
-    wish_for(view, |number, m| {
+pub(super) fn member_request(view: &MemberView, member: MemberId, removed: bool) -> MemberList {
+    list_request(view, |number, m| {
         if number == member {
             (m.removed, m.votes) = (removed, !removed);
         }
     })
 }
 
-fn wish_for(view: &MemberView, change: impl Fn(MemberId, &mut ListedMember)) -> MemberList {
+fn list_request(view: &MemberView, change: impl Fn(MemberId, &mut ListedMember)) -> MemberList {
     let named = view.settings.ids().zip(&view.settings.members);
     let members = named.map(|(number, m)| {
         let mut listed = ListedMember {
@@ -35,5 +35,5 @@ fn wish_for(view: &MemberView, change: impl Fn(MemberId, &mut ListedMember)) -> 
         change(number, &mut listed);
         listed
     });
-    view.wish_for(members.collect(), [0; 32])
+    view.list_request(members.collect(), [0; 32])
 }

@@ -55,14 +55,14 @@ mod world;
 pub use course::Course;
 pub use fact::Fact;
 pub use fault::{
-    CrashPoint, FailingRole, Fault, PromotionFault, Rejection, Report, TimedFault, Trait, Unserving,
+    ActorReport, CrashPoint, FailingRole, Fault, PromotionFault, Rejection, TimedFault, Trait, Unserving,
 };
 pub use marks::{Mark, Marks};
-pub use narration::{Told, named};
+pub use narration::{NarratedLine, named};
 pub use node::Node;
 pub use outcome_run::{Trial, trial};
 pub use profile::{Passing, Profile, Struck};
-pub use run::{Broken, Outcome, Runner, run, run_told, run_with_story};
+pub use run::{Broken, Outcome, Runner, run, run_narrated, run_with_story};
 pub use scenario::{Scenario, ScenarioMember, Timings};
 pub use shrink::shrink_while;
 pub use swarm::{swarm, swarm_lasting};

@@ -7,7 +7,7 @@ use crate::story::{self, Level, StoryMemory};
 
 /// One line of a run's story.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct NarratedLine {
     pub at: SimNanos,
     /// The member that recorded the event, or on whose host it happened. `None` for faults and operator actions.
     pub member: Option<MemberId>,
@@ -19,26 +19,26 @@ pub struct Told {
 
 /// A run's story so far.
 #[derive(Debug)]
-pub(super) struct Telling {
-    told: Vec<Told>,
+pub(super) struct Narration {
+    narrated: Vec<NarratedLine>,
     memories: Vec<StoryMemory>,
 }
 
-impl Telling {
+impl Narration {
     pub(super) fn new(members: usize) -> Self {
-        Self { told: Vec::new(), memories: vec![StoryMemory::new(); members] }
+        Self { narrated: Vec::new(), memories: vec![StoryMemory::new(); members] }
     }
 
-    pub(super) fn into_told(self) -> Vec<Told> {
-        self.told
+    pub(super) fn into_lines(self) -> Vec<NarratedLine> {
+        self.narrated
     }
 
     /// Adds the line for a member's record.
     pub(super) fn record(&mut self, at: SimNanos, member: MemberId, record: &Record, settings: &Settings) {
         let Some(memory) = self.memories.get_mut(usize::from(member.0)) else { return };
-        if let Some(line) = story::tell(record, settings, memory) {
+        if let Some(line) = story::describe_record(record, settings, memory) {
             let (term, level, text) = (line.term, line.level, line.text);
-            self.told.push(Told { at, member: Some(member), term, level, text });
+            self.narrated.push(NarratedLine { at, member: Some(member), term, level, text });
         }
     }
 
@@ -49,7 +49,7 @@ impl Telling {
         let member = number(first);
         let text = named(rest, settings);
         let level = if member.is_some() { Level::Info } else { Level::Warning };
-        self.told.push(Told { at, member, term: None, level, text });
+        self.narrated.push(NarratedLine { at, member, term: None, level, text });
     }
 }
 

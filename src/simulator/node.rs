@@ -1,7 +1,7 @@
 //! The state of a simulated member: host, daemon, log, guard and PostgreSQL instance. This module holds the state, and
 //! [`super::world`] advances it.
 
-use super::fault::{CrashPoint, PromotionFault, Rejection, Report};
+use super::fault::{ActorReport, CrashPoint, PromotionFault, Rejection};
 use super::frozen::Frozen;
 use super::guard::Guard;
 use super::operation_slot::{Turn, Turns};
@@ -48,9 +48,9 @@ pub struct Daemon {
     pub thawed_at: SimNanos,
     pub watch: Watch,
     /// The last reported source of the WAL receiver, and the PostgreSQL run that the report was about.
-    pub sender_told: Option<(Run, MemberId)>,
+    pub reported_sender: Option<(Run, MemberId)>,
     /// The last reported location of the PostgreSQL instance that answers.
-    pub sight_told: Option<Sight>,
+    pub reported_sight: Option<Sight>,
     /// How often each role failed, in the order of delivery.
     pub budgets: [RestartBudget; 4],
     /// The daemon's current operation on its PostgreSQL instance.
@@ -155,7 +155,7 @@ pub struct Node {
     pub crash_at: Option<(CrashPoint, SimNanos)>,
     pub poisons: Vec<Poison>,
     /// The kind of reports that are lost, the remaining number, and the end of that fault.
-    pub losing: Vec<(Report, u64, SimNanos)>,
+    pub losing: Vec<(ActorReport, u64, SimNanos)>,
     /// How connections from other members to the PostgreSQL instance are rejected, and the end of that fault.
     pub rejects: Option<(Rejection, SimNanos)>,
     /// The granularity of the daemon's timers, and the end of that fault.

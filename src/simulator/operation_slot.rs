@@ -71,8 +71,8 @@ impl World {
             let outcome =
                 PromotionOutcome::Failed { why: "PostgreSQL was stopped before it left recovery".to_owned() };
             let ended = Observation::PromotionCompleted { term, outcome, commands: vec![] };
-            let told = Happening::Observed(Actor::PostgresController, Box::new(ended));
-            self.for_daemon(id, Nanos(1_000_000), told);
+            let reported = Happening::Observed(Actor::PostgresController, Box::new(ended));
+            self.for_daemon(id, Nanos(1_000_000), reported);
         }
     }
 

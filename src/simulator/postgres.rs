@@ -197,9 +197,9 @@ pub struct Postgres {
     /// The fault that prevents the running instance from serving clients.
     pub unserved: Option<Unserved>,
     /// Whether the last report to the daemon was that the instance does not serve clients.
-    pub unserved_told: bool,
+    pub unserved_reported: bool,
     /// The last run that was stopped for a switchover.
-    pub ended_in_order: Option<Run>,
+    pub stopped_cleanly: Option<Run>,
     /// The instance receives no WAL until this time.
     pub lags_until: SimNanos,
     /// Backends that outlived their postmaster may write until this time (D3).

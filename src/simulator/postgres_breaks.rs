@@ -37,7 +37,7 @@ impl World {
             self.for_daemon(id, Nanos(200_000), Happening::ReceiverEnded);
         }
         self.fact(Fact::WritabilityChanged);
-        self.tell(|_| format!("m{} PostgreSQL recovers from a crash", id.0));
+        self.log_line(|_| format!("m{} PostgreSQL recovers from a crash", id.0));
         self.lose_streams(id);
         self.queue.after(ready, Event::PostgresReady(id, run));
         if let Some((term, _, turn)) = promoting {
@@ -82,7 +82,7 @@ impl World {
         if !self.node(id).postgres.as_ref().is_some_and(full) {
             return false;
         }
-        self.tell(|_| format!("m{} PostgreSQL crashes because its disk is full", id.0));
+        self.log_line(|_| format!("m{} PostgreSQL crashes because its disk is full", id.0));
         self.postgres_killed(id, run);
         true
     }
@@ -94,7 +94,7 @@ impl World {
             return;
         }
         p.signal = false;
-        self.tell(|_| format!("m{} PostgreSQL crashes during its promotion", id.0));
+        self.log_line(|_| format!("m{} PostgreSQL crashes during its promotion", id.0));
         self.postgres_killed(id, run);
     }
 }

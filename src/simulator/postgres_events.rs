@@ -1,6 +1,6 @@
 //! Simulates the layer below the daemon: PostgreSQL's processes and WAL, the guard, and the clients.
 
-use super::delays::{FENCE_RETRY, GUARD_LOOKS, RECEIVER_RETRY, RECEIVER_TIMEOUT};
+use super::delays::{FENCE_RETRY, GUARD_CHECK_INTERVAL, RECEIVER_RETRY, RECEIVER_TIMEOUT};
 use super::draw::Domain;
 use super::fact::Fact;
 use super::guard::GuardState;
@@ -64,17 +64,17 @@ impl World {
         let guard = &self.node(id).guard;
         if guard.armed().is_some() {
             let run = guard.run;
-            let looks = self.takes_us(id, 0, GUARD_LOOKS.0 / 1_000);
-            self.queue.after(looks, Event::GuardLooks(id, run));
+            let check_delay = self.takes_us(id, 0, GUARD_CHECK_INTERVAL.0 / 1_000);
+            self.queue.after(check_delay, Event::GuardChecksClocks(id, run));
         }
     }
 
     /// L7: a wall clock that jumped ahead may have been corrected after the host was suspended, and no other clock reveals such
     /// a suspension.
-    pub(super) fn guard_looks(&mut self, id: MemberId, run: Run) {
+    pub(super) fn guard_checks_clocks(&mut self, id: MemberId, run: Run) {
         let guard = &self.node(id).guard;
         if guard.run == run && guard.armed().is_some() {
-            self.tell(|_| format!("m{} guard interprets the clock jump as a suspended host", id.0));
+            self.log_line(|_| format!("m{} guard interprets the clock jump as a suspended host", id.0));
             self.fence(id, true);
         }
     }
@@ -90,7 +90,7 @@ impl World {
         let kill = self.takes_us(id, 3_000, (reserve_us * 7 / 10).clamp(3_001, 350_000));
         self.fact(Fact::FenceBegan { member: id, by_guard, was_writable });
         self.transcribe_host(id, HostEvent::FenceBegan { by_guard });
-        self.tell(|_| format!("m{} FENCE by {}", id.0, if by_guard { "guard" } else { "daemon" }));
+        self.log_line(|_| format!("m{} FENCE by {}", id.0, if by_guard { "guard" } else { "daemon" }));
         if by_guard && self.node(id).guard.reached {
             let lease_over = self.node(id).is_lease_over(now);
             self.for_daemon(
@@ -167,7 +167,7 @@ impl World {
         }
         self.fact(Fact::WritabilityChanged);
         self.transcribe_host(id, HostEvent::PostgresExited);
-        self.tell(|_| format!("m{} PostgreSQL exited", id.0));
+        self.log_line(|_| format!("m{} PostgreSQL exited", id.0));
         self.for_daemon(id, Nanos(200_000), Happening::PostmasterGone);
         if let Some((term, _, turn)) = promoting {
             let outcome = Box::new(PromotionOutcome::Unknown { why: "the connection was lost".to_owned() });
@@ -207,10 +207,10 @@ impl World {
         let leased = node.guard.armed().is_some_and(|(_, until)| until.0.saturating_sub(reserve) > boot.0);
         let (marked, fencing, powered) = (node.guard.marked, node.guard.fencing, node.powered);
         let daemon = node.view().filter(|_| now >= node.daemon_frozen_until());
-        let allowed = daemon.is_some_and(|l| {
-            !marked && l.nobody_knows_a_primary()
-                || leased && l.lease_stands() && !l.is_copy()
-                || l.pause_allows_start()
+        let allowed = daemon.is_some_and(|view| {
+            !marked && view.no_member_knows_a_primary()
+                || leased && view.lease_is_valid() && !view.is_copy()
+                || view.pause_allows_start()
         });
         let awaits_peers =
             node.settings.fencing != Fencing::Off && daemon.is_some_and(MemberView::start_awaits_peers);
@@ -239,7 +239,7 @@ impl World {
         self.queue.after(ready, Event::PostgresReady(id, run));
         let how = if sealed { "as a standby" } else { "as a primary" };
         self.transcribe_host(id, HostEvent::PostgresStarted { as_primary: !sealed });
-        self.tell(|_| format!("m{} PostgreSQL starts {how}", id.0));
+        self.log_line(|_| format!("m{} PostgreSQL starts {how}", id.0));
         if let Some(daemon) = self.node(id).daemon_run() {
             self.queue.after(Nanos(1_000_000), Event::PostmasterSeen(id, daemon));
         }
@@ -288,7 +288,7 @@ impl World {
         self.fact(Fact::Promoted { member: id, at });
         self.fact(Fact::WritabilityChanged);
         self.transcribe_host(id, HostEvent::Promoted);
-        self.tell(|_| format!("m{} PROMOTED to timeline {timeline} at {at}", id.0));
+        self.log_line(|_| format!("m{} PROMOTED to timeline {timeline} at {at}", id.0));
         if let Some((term, daemon, turn)) = promoting {
             let outcome = Box::new(PromotionOutcome::Promoted { timeline, switched_at: at, system_id });
             let ended = Happening::PromotionEnded { turn, term, outcome };

@@ -134,7 +134,7 @@ pub enum Event {
     Daemon(MemberId, Run, Happening),
     GuardDeadline(MemberId, Run, BootNanos),
     /// A guard checks the clocks after the wall clock was set forward.
-    GuardLooks(MemberId, Run),
+    GuardChecksClocks(MemberId, Run),
     /// A killed guard is restarted.
     GuardReturns(MemberId, Run),
     /// A fence has ended all processes.

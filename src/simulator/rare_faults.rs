@@ -2,7 +2,7 @@
 //! would without this module. In a seed that has some, all other faults are unchanged too.
 
 use super::draw::Domain;
-use super::fault::{FailingRole, Fault, PromotionFault, Rejection, Report, TimedFault};
+use super::fault::{ActorReport, FailingRole, Fault, PromotionFault, Rejection, TimedFault};
 use super::scenario::Timings;
 use super::swarm::{Dice, Stage};
 
@@ -65,7 +65,7 @@ fn one(m: &mut Dice, kind: u64, stage: &Stage, heartbeat_ms: u64, at_ms: u64, fa
         }
         2 => {
             let times = m.pick(&[1, 1, 1, 3, 30]);
-            let report = m.pick(&Report::ALL);
+            let report = m.pick(&ActorReport::ALL);
             Fault::LoseReports { member: with_postgres, report, times, for_ms: for_ms.max(10_000) }
         }
         3 => Fault::BackendCrashes { member: with_postgres },

@@ -4,7 +4,7 @@
 use super::postgres::{Fit, Postgres};
 use super::world::World;
 use crate::core::Nanos;
-use crate::events::rejoin::{News, Outcome, Report, RunId, Step, Wish};
+use crate::events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId, Step};
 use crate::events::{MemberId, Observation, OperatorRequest};
 use std::sync::Arc;
 
@@ -18,12 +18,16 @@ impl World {
         let run = RunId(self.fresh());
         let announced = self.node(at).view().and_then(|view| view.announced());
         let Some(winner) = announced.filter(|winner| ![at, winner.primary].contains(&member)) else { return };
-        let wish = Wish { run, term: winner.term, dry_run: false, rebuild: true, timeout: Nanos(0) };
-        self.told(at, Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }));
+        let request =
+            RejoinRequest { run, term: winner.term, dry_run: false, rebuild: true, timeout: Nanos(0) };
+        self.deliver_when_running(
+            at,
+            Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }),
+        );
     }
 
     /// Returns whether the standby streams from a primary with a matching history.
-    pub(super) fn is_whole(&self, id: MemberId) -> bool {
+    pub(super) fn has_rejoined(&self, id: MemberId) -> bool {
         let streams = |p: &Postgres| {
             !p.spoilt && p.receiver.is_some_and(|r| !r.loops && self.writers().contains(&r.source))
         };
@@ -40,14 +44,15 @@ impl World {
     /// Runs the rejoin. The command follows the primary that its own daemon names, and refuses in the same cases as the real
     /// command.
     pub(super) fn rejoin(&mut self, id: MemberId, run: RunId) {
-        let Some(view) = self.node(id).view().filter(|view| !view.lease_stands()) else { return };
+        let Some(view) = self.node(id).view().filter(|view| !view.lease_is_valid()) else { return };
         let asked = |p: &MemberId| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id);
         let Some(source) = view.primary().filter(asked) else { return };
         let of = |m: MemberId| self.node(m).postgres.as_ref();
         let Some((own, theirs)) = of(id).zip(of(source)) else { return };
-        if self.is_whole(id) {
-            let report = Report::new(run, News::Result(Outcome { streams: true, ..Outcome::default() }));
-            return self.told(id, Observation::RejoinReported(Arc::new(report)));
+        if self.has_rejoined(id) {
+            let report =
+                RejoinReport::new(run, News::Result(Outcome { streams: true, ..Outcome::default() }));
+            return self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
         }
         if self.is_upstream(id) {
             return;
@@ -56,10 +61,10 @@ impl World {
             !own.spoilt && self.histories.fit(own.branch, own.lsn, theirs.branch, theirs.lsn) == Fit::Streams;
         let (place, running) =
             (if follows { (own.branch, own.lsn) } else { (theirs.branch, theirs.lsn) }, own.run);
-        self.tell(|_| format!("-- m{} rejoins m{}", id.0, source.0));
+        self.log_line(|_| format!("-- m{} rejoins m{}", id.0, source.0));
         let until = self.now().plus(self.takes_us(id, REWINDS_US.0, REWINDS_US.1));
-        let report = Report::new(run, News::Step(if follows { Step::PutBack } else { Step::Rewind }));
-        self.told(id, Observation::RejoinReported(Arc::new(report)));
+        let report = RejoinReport::new(run, News::Step(if follows { Step::PutBack } else { Step::Rewind }));
+        self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
         self.at_postgres(id, |p| (p.signal, p.stopped_until) = (true, p.stopped_until.max(until)));
         self.postgres_killed(id, running);
         self.at_postgres(id, |p| {

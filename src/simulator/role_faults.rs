@@ -2,7 +2,7 @@
 //! the rules of `core::supervision`, as in a daemon. Only the duration of a rebuild is random.
 
 use super::draw::Domain;
-use super::fault::Report;
+use super::fault::ActorReport;
 use super::faults::RESTART;
 use super::node::Node;
 use super::time::SimNanos;
@@ -37,21 +37,21 @@ impl Node {
 }
 
 /// Returns the kind of report, if the observation is a report from the member's own actors.
-fn report_of(id: MemberId, observation: &Observation) -> Option<Report> {
+fn report_of(id: MemberId, observation: &Observation) -> Option<ActorReport> {
     Some(match observation {
         Observation::ProbeCompleted { target, kind: ProbeKind::Heartbeat, .. } if *target == id => {
-            Report::Probe
+            ActorReport::Probe
         }
-        Observation::FreezeCompleted { .. } => Report::Freeze,
-        Observation::PromotionCompleted { .. } => Report::Promotion,
-        Observation::FollowCompleted { .. } => Report::Follow,
-        Observation::CatchUpCompleted { .. } => Report::CatchUp,
-        Observation::FenceCompleted(_) => Report::Fence,
-        Observation::PostmasterGone { .. } => Report::PostmasterGone,
-        Observation::PostmasterSeen { .. } => Report::PostmasterSeen,
-        Observation::ReceiverEnded => Report::ReceiverEnded,
-        Observation::ReceiverSeen { .. } => Report::ReceiverSeen,
-        Observation::GuardReported(_) => Report::Guard,
+        Observation::FreezeCompleted { .. } => ActorReport::Freeze,
+        Observation::PromotionCompleted { .. } => ActorReport::Promotion,
+        Observation::FollowCompleted { .. } => ActorReport::Follow,
+        Observation::CatchUpCompleted { .. } => ActorReport::CatchUp,
+        Observation::FenceCompleted(_) => ActorReport::Fence,
+        Observation::PostmasterGone { .. } => ActorReport::PostmasterGone,
+        Observation::PostmasterSeen { .. } => ActorReport::PostmasterSeen,
+        Observation::ReceiverEnded => ActorReport::ReceiverEnded,
+        Observation::ReceiverSeen { .. } => ActorReport::ReceiverSeen,
+        Observation::GuardReported(_) => ActorReport::Guard,
         _ => return None,
     })
 }
@@ -66,7 +66,7 @@ impl World {
         let Some(kind) = report_of(id, observation) else { return false };
         let Some(losing) = node.losing.iter_mut().find(|(k, ..)| *k == kind) else { return false };
         losing.1 -= 1;
-        self.tell(|_| format!("-- m{} never receives the report {kind:?}", id.0));
+        self.log_line(|_| format!("-- m{} never receives the report {kind:?}", id.0));
         true
     }
 
@@ -116,13 +116,13 @@ impl World {
             batch.advance();
         }
         if rebuilt {
-            self.stands_still_for_a_rebuild(id);
+            self.stall_for_rebuild(id);
         }
         Some(batch.finish())
     }
 
     /// Suspends the daemon, because no event is delivered while a role is rebuilt from the log.
-    fn stands_still_for_a_rebuild(&mut self, id: MemberId) {
+    fn stall_for_rebuild(&mut self, id: MemberId) {
         let now = self.now();
         let number = self.fresh();
         let takes = self.draws.draw(Domain::Start, &[u64::from(id.0), number]).between(2, 300);
@@ -134,7 +134,7 @@ impl World {
 
     /// Ends the process in the middle of a batch, which is lost completely, and restarts the daemon.
     fn process_fails(&mut self, id: MemberId) -> Option<Vec<Record>> {
-        self.tell(|_| format!("-- the daemon of m{} exits because it cannot rebuild a role", id.0));
+        self.log_line(|_| format!("-- the daemon of m{} exits because it cannot rebuild a role", id.0));
         let node = self.node_mut(id);
         let folded = node.log.fold(node.log.records.len(), &node.settings);
         node.daemon.as_mut()?.roles = folded;

@@ -6,7 +6,7 @@ use super::fault::TimedFault;
 use super::invariants::{Invariant, is_live, registry};
 use super::liveness_bound::settles_at;
 use super::marks::{Marks, of_fact};
-use super::narration::{Telling, Told};
+use super::narration::{NarratedLine, Narration};
 use super::scenario::Scenario;
 use super::time::SimNanos;
 use super::transcript::TranscriptEntry;
@@ -17,7 +17,7 @@ use crate::core::Planting;
 use crate::events::Record;
 
 /// The interval between two checks of the invariants that must hold from [`settles_at`] on.
-const LOOKS: Nanos = Nanos::from_millis(1_000);
+const CHECK_INTERVAL: Nanos = Nanos::from_millis(1_000);
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct Outcome {
     /// The typed events, if the story was requested.
     pub transcript: Vec<TranscriptEntry>,
     /// The human-readable lines, if requested.
-    pub told: Vec<Told>,
+    pub narrated: Vec<NarratedLine>,
 }
 
 /// Runs a scenario to its end.
@@ -64,9 +64,9 @@ pub fn run_with_story(scenario: &Scenario) -> (Outcome, World) {
 }
 
 /// Like [`run_with_story`], but also produces the human-readable story.
-pub fn run_told(scenario: &Scenario) -> (Outcome, World) {
+pub fn run_narrated(scenario: &Scenario) -> (Outcome, World) {
     let mut world = World::new(scenario.clone(), &mut Vec::new());
-    world.telling = Some(Telling::new(scenario.members.len()));
+    world.narration = Some(Narration::new(scenario.members.len()));
     play(world, true)
 }
 
@@ -101,7 +101,7 @@ impl Runner {
     #[must_use]
     pub fn again(&mut self, scenario: &Scenario, outcome: &Outcome) -> u64 {
         let mut world = World::new(scenario.clone(), &mut self.logs);
-        world.told = false;
+        world.reports_facts = false;
         #[cfg(feature = "planted-bugs")]
         let _planting = Planting::of(world.scenario.planted);
         let end = SimNanos::from_millis(world.scenario.end_at_ms);
@@ -137,12 +137,12 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
     let mut facts = Vec::new();
     let mut marks = Marks::default();
     let mut events = 0;
-    let mut look_at = settles_at;
+    let mut inspect_process = settles_at;
     while broken.is_none() && world.step(end) {
         events += 1;
-        if world.now() >= look_at {
-            look_at = world.now().plus(LOOKS);
-            broken = judges.look(&world, &Fact::Settled);
+        if world.now() >= inspect_process {
+            inspect_process = world.now().plus(CHECK_INTERVAL);
+            broken = judges.check_fact(&world, &Fact::Settled);
         }
         if world.facts.is_empty() {
             continue;
@@ -155,15 +155,15 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
             }
             marks.add_all(of_fact(&world, &fact));
             if broken.is_none() {
-                broken = judges.look(&world, &fact);
+                broken = judges.check_fact(&world, &fact);
             }
             if matches!(fact, Fact::EveryLogLost) {
-                judges.begin_anew(&world);
+                judges.reset(&world);
             }
         }
     }
-    let broken = broken.or_else(|| judges.look(&world, &Fact::Settled));
-    let broken = broken.or_else(|| judges.look(&world, &Fact::Ended));
+    let broken = broken.or_else(|| judges.check_fact(&world, &Fact::Settled));
+    let broken = broken.or_else(|| judges.check_fact(&world, &Fact::Ended));
     marks.add_all(world.noted.reached);
     let outcome = Outcome {
         broken,
@@ -176,7 +176,7 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
         marks,
         story: world.story.take().unwrap_or_default(),
         transcript: std::mem::take(&mut world.transcript),
-        told: world.telling.take().map(Telling::into_told).unwrap_or_default(),
+        narrated: world.narration.take().map(Narration::into_lines).unwrap_or_default(),
     };
     (outcome, world)
 }
@@ -196,7 +196,7 @@ impl Judges {
 
     /// Resets the invariants after every log was lost. Earlier promises no longer bind any member, but earlier faults still
     /// count as causes.
-    fn begin_anew(&mut self, world: &World) {
+    fn reset(&mut self, world: &World) {
         let before = std::mem::replace(self, Self::new());
         // M6: the member list survives.
         for (now, before) in self.all.iter_mut().zip(before.all).filter(|(now, _)| now.id == "M6") {
@@ -205,11 +205,11 @@ impl Judges {
         let began = |f: &&TimedFault| SimNanos::from_millis(f.at_ms) <= world.now();
         for timed in world.scenario.faults.iter().filter(began) {
             // The start of a fault cannot violate an invariant.
-            let _held = self.look(world, &Fact::FaultBegan(timed.clone()));
+            let _held = self.check_fact(world, &Fact::FaultBegan(timed.clone()));
         }
     }
 
-    fn look(&mut self, world: &World, fact: &Fact) -> Option<Broken> {
+    fn check_fact(&mut self, world: &World, fact: &Fact) -> Option<Broken> {
         let broken = |i: &Invariant, how| Broken { id: i.id, says: i.says, how, at: world.now() };
         if let Fact::Forbidden { member, why } = fact {
             let invariant = self.all.iter().find(|i| i.id == why.invariant)?;
@@ -217,7 +217,7 @@ impl Judges {
         }
         self.hearers[fact.hearing() as usize].iter().find_map(|i| {
             let invariant = &mut self.all[*i];
-            (invariant.look)(world, fact).err().map(|how| broken(invariant, how))
+            (invariant.check)(world, fact).err().map(|how| broken(invariant, how))
         })
     }
 }
@@ -243,6 +243,6 @@ mod tests {
         let too_soon = SimNanos::from_millis(30_005);
         let broken = play_settling(world(), false, too_soon).0.broken.unwrap();
         assert_eq!(broken.id, "V1");
-        assert!((too_soon..too_soon.plus(LOOKS)).contains(&broken.at), "{broken:?}");
+        assert!((too_soon..too_soon.plus(CHECK_INTERVAL)).contains(&broken.at), "{broken:?}");
     }
 }

@@ -34,7 +34,7 @@ impl Postgres {
 impl World {
     /// Checks whether the primary serves clients, as the daemon does whenever something looks wrong. The check reports each
     /// failure, and reports once when service is restored.
-    pub(super) fn look_at_service(&mut self, id: MemberId) {
+    pub(super) fn check_service(&mut self, id: MemberId) {
         let now = self.now();
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         let (service, allowed) = match p.unserving(now) {
@@ -44,10 +44,10 @@ impl World {
             None if p.process == Process::Starting && !p.signal => {
                 (Service::Refused(SignOfLife::StartingUp), RECOVERY_MAX)
             }
-            None if p.unserved_told => (Service::Given, Nanos(0)),
+            None if p.unserved_reported => (Service::Given, Nanos(0)),
             None => return,
         };
-        p.unserved_told = service != Service::Given;
+        p.unserved_reported = service != Service::Given;
         self.observe(id, Actor::HeartbeatProber, Observation::ServiceSeen { service, allowed });
     }
 }

@@ -72,7 +72,7 @@ impl World {
         if !unchanged || !self.nodes.iter_mut().filter(|node| node.id != member).all(has_stored_later) {
             return;
         }
-        self.tell(|_| format!("-- m{} is restored from its snapshot", member.0));
+        self.log_line(|_| format!("-- m{} is restored from its snapshot", member.0));
         self.kill_host(member, self.now());
         let node = self.node_mut(member);
         // A crash since the snapshot may have replaced the log's tail, and a log holds only whole batches.

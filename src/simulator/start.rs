@@ -7,7 +7,7 @@ use crate::core::Nanos;
 use crate::events::{Actor, MemberId, Observation, StartOutcome};
 
 /// The time until two checks have found the same state.
-const LEFT_TOLD: Nanos = Nanos::from_millis(400);
+const REMAINS_REPORTED_AFTER: Nanos = Nanos::from_millis(400);
 /// The time for asking how the instance may start, and for running the command.
 const STARTS: Nanos = Nanos::from_millis(50);
 /// The time for which the command waits until the instance responds.
@@ -15,7 +15,7 @@ const STARTED: Nanos = Nanos::from_millis(2_200);
 
 impl World {
     /// Reports the systemd unit of the postmaster, which the actor that monitors the postmaster determines once.
-    pub(super) fn tell_unit(&mut self, id: MemberId) {
+    pub(super) fn report_unit(&mut self, id: MemberId) {
         if self.scenario.postgres_unit {
             let unit = Some("postgresql.service".to_owned());
             self.observe(id, Actor::PostgresController, Observation::PostmasterUnit { unit });
@@ -24,24 +24,24 @@ impl World {
 
     /// Reports how PostgreSQL was stopped, as the actor that monitors the postmaster does. An instance that the operator
     /// stopped is left for the operator to start.
-    pub(super) fn tell_left(&mut self, id: MemberId) {
+    pub(super) fn report_remains(&mut self, id: MemberId) {
         if !self.scenario.started_by_pgfo {
             return;
         }
         let now = self.now();
         let Some(p) = &self.node(id).postgres else { return };
-        let in_order = now < p.stopped_until || p.ended_in_order == Some(p.run);
-        let left = Box::new(Observation::PostgresLeft { in_order, end: Some(p.lsn) });
-        self.for_daemon(id, LEFT_TOLD, Happening::Observed(Actor::PostgresController, left));
+        let clean_shutdown = now < p.stopped_until || p.stopped_cleanly == Some(p.run);
+        let left = Box::new(Observation::PostgresLeft { clean_shutdown, end: Some(p.lsn) });
+        self.for_daemon(id, REMAINS_REPORTED_AFTER, Happening::Observed(Actor::PostgresController, left));
     }
 
     /// Stops PostgreSQL cleanly for a restart. The component that is responsible for the instance then starts it.
-    pub(super) fn restart_in_order(&mut self, id: MemberId) {
+    pub(super) fn restart_cleanly(&mut self, id: MemberId) {
         let up = |p: &&Postgres| p.process == Process::Up;
         let Some(run) = self.node(id).postgres.as_ref().filter(up).map(|p| p.run) else { return };
         self.postgres_killed(id, run);
         // The exit has assigned a new run number.
-        self.at_postgres(id, |p| p.ended_in_order = Some(p.run));
+        self.at_postgres(id, |p| p.stopped_cleanly = Some(p.run));
     }
 
     pub(super) fn start_again(&mut self, id: MemberId) {

@@ -12,7 +12,8 @@ impl World {
     /// A frozen standby does not read the archive.
     pub(super) fn follow_stray_timeline(&mut self, id: MemberId, bytes: u64) {
         let streams = |p: &&Postgres| p.process == Process::Up && p.in_recovery && !p.held && !p.freezes;
-        let Some(p) = self.node(id).postgres.as_ref().filter(streams).filter(|_| self.is_whole(id)) else {
+        let Some(p) = self.node(id).postgres.as_ref().filter(streams).filter(|_| self.has_rejoined(id))
+        else {
             return;
         };
         if self.is_upstream(id) {
@@ -21,8 +22,8 @@ impl World {
         let (from, at, run) = (p.branch, p.lsn, p.run);
         let stray = self.histories.fork_stray(from, at);
         self.at_postgres(id, |p| (p.branch, p.lsn, p.torn, p.receiver) = (stray, Lsn(at.0 + bytes), 0, None));
-        self.tell(|_| format!("m{} replays a stray timeline from the archive", id.0));
-        self.told(id, Observation::ReceiverEnded);
+        self.log_line(|_| format!("m{} replays a stray timeline from the archive", id.0));
+        self.deliver_when_running(id, Observation::ReceiverEnded);
         self.queue.after(Nanos::from_millis(5_000), Event::ReceiverStarts(id, run));
         self.plan_rebuild(id);
     }

@@ -9,7 +9,7 @@ use super::swarm_copies::{clones, restored_snapshots};
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
     serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
-    torn_records, unseen, untold,
+    torn_records, unreported_fault, unseen,
 };
 use crate::events::{Fencing, MemberId};
 
@@ -106,7 +106,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(more_faults(stage, timings.heartbeat_ms));
     faults.extend(serving_faults(stage));
     faults.extend(unseen(stage));
-    faults.extend(untold(stage));
+    faults.extend(unreported_fault(stage));
     faults.extend(torn_records(stage));
     faults.extend(stale_standbys(stage, primary));
     faults.extend(super::swarm_rare::stray_timeline(stage));

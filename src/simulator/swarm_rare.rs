@@ -137,7 +137,7 @@ pub(super) fn unseen(stage: &Stage) -> Option<TimedFault> {
 }
 
 /// Returns a fault in which a daemon cannot identify the instance that answers, or a promotion is reported too late to count.
-pub(super) fn untold(stage: &Stage) -> Option<TimedFault> {
+pub(super) fn unreported_fault(stage: &Stage) -> Option<TimedFault> {
     let dice = &mut Dice::new(stage.seed ^ 0x0017_701D, Domain::Fault);
     if !dice.one_in(20) {
         return None;
@@ -211,8 +211,8 @@ pub(super) fn pauses(stage: &Stage) -> Vec<TimedFault> {
     let (restarts, member) = (dice.one_in(2), dice.pick(&stage.data));
     let at_ms = paused.at_ms + dice.next().below(for_ms);
     let restarted = restarts.then_some(TimedFault { at_ms, fault: Fault::Restart { at, member } });
-    let vouched = dice.one_in(3).then_some(TimedFault { at_ms, fault: Fault::ResumeVouched { at } });
-    std::iter::once(paused).chain(resumed).chain(restarted).chain(vouched).collect()
+    let confirmed = dice.one_in(3).then_some(TimedFault { at_ms, fault: Fault::ResumeVouched { at } });
+    std::iter::once(paused).chain(resumed).chain(restarted).chain(confirmed).collect()
 }
 
 /// Returns faults in which a guard dies together with its daemon, together with its PostgreSQL instance, repeatedly, or just as

@@ -99,7 +99,7 @@ impl World {
         });
         self.postgres_killed(id, run);
         // The exit has assigned a new run number.
-        self.at_postgres(id, |p| p.ended_in_order = Some(p.run));
+        self.at_postgres(id, |p| p.stopped_cleanly = Some(p.run));
     }
 
     fn goes_wrong(&mut self, id: MemberId, permille: u64) -> bool {

@@ -39,17 +39,17 @@ impl World {
 
     /// Reports the identity of the instance that answered, as the prober does before it reports the response. The simulator
     /// omits reports that contain nothing new.
-    pub(super) fn tell_identity(&mut self, id: MemberId, report: &ProbeReport) {
+    pub(super) fn report_identity(&mut self, id: MemberId, report: &ProbeReport) {
         let ProbeReport::Answered(answer) = report else { return };
         let now = self.now();
         let node = self.node_mut(id);
         let (sight, unknown) = (node.sight, now < node.unidentified_until);
         let Some(daemon) = node.daemon.as_mut() else { return };
-        let new = daemon.sight_told.replace(sight) != Some(sight);
-        let told = &daemon.roles.view().instance.stranger;
+        let new = daemon.reported_sight.replace(sight) != Some(sight);
+        let reported = &daemon.roles.view().instance.unidentified;
         let is_news = match sight {
-            _ if unknown != matches!(told, Some(PostgresIdentity::Unknown { .. })) => true,
-            Sight::Whole => new && told.is_some(),
+            _ if unknown != matches!(reported, Some(PostgresIdentity::Unknown { .. })) => true,
+            Sight::Whole => new && reported.is_some(),
             _ => new,
         };
         if !is_news {
@@ -74,7 +74,9 @@ impl World {
         let node = self.node(id);
         match node.sight {
             Sight::Whole | Sight::OtherCluster => false,
-            Sight::Elsewhere => node.daemon.as_ref().is_none_or(|d| d.sight_told != Some(Sight::Elsewhere)),
+            Sight::Elsewhere => {
+                node.daemon.as_ref().is_none_or(|d| d.reported_sight != Some(Sight::Elsewhere))
+            }
             Sight::Hidden => true,
         }
     }
@@ -84,7 +86,7 @@ impl World {
     pub(super) fn fence_blindly(&mut self, id: MemberId) {
         self.fact(Fact::FenceBegan { member: id, by_guard: false, was_writable: false });
         self.transcribe_host(id, HostEvent::FenceBegan { by_guard: false });
-        self.tell(|_| format!("m{} FENCE finds no PostgreSQL process", id.0));
+        self.log_line(|_| format!("m{} FENCE finds no PostgreSQL process", id.0));
         let took = Nanos(3_000_000);
         let node = self.node_mut(id);
         node.guard.begin_fence();

@@ -8,7 +8,7 @@ use super::fact::Fact;
 use super::frozen::Frozen;
 use super::guard::Guard;
 use super::marks::Noted;
-use super::narration::Telling;
+use super::narration::Narration;
 use super::network::Network;
 use super::node::{Log, Node, Waiting};
 use super::postgres::{Histories, Postgres};
@@ -45,7 +45,7 @@ pub struct World {
     /// Whether a switchover may fail without an injected fault.
     pub has_mishaps: bool,
     /// Whether facts are reported. This is false for the repetition of a run that was already checked.
-    pub(super) told: bool,
+    pub(super) reports_facts: bool,
     /// The facts since the last check of the invariants.
     pub facts: Vec<Fact>,
     /// A hash of the run so far.
@@ -60,7 +60,7 @@ pub struct World {
     /// The typed events. They are recorded only together with the story.
     pub(super) transcript: Vec<TranscriptEntry>,
     /// The human-readable story, if it was requested in addition.
-    pub(super) telling: Option<Telling>,
+    pub(super) narration: Option<Narration>,
     /// The summary of the run, if requested.
     pub(super) course: Option<Course>,
     /// The rare states that were recognized in the members' records.
@@ -101,7 +101,7 @@ impl World {
             histories: Histories::default(),
             every_log_lost: false,
             has_mishaps: true,
-            told: true,
+            reports_facts: true,
             facts: Vec::new(),
             trace: TraceHash::default(),
             counter: 0,
@@ -110,7 +110,7 @@ impl World {
             batches: 0,
             story: None,
             transcript: Vec::new(),
-            telling: None,
+            narration: None,
             course: None,
             noted: Noted::default(),
             scratch: Scratch::default(),
@@ -238,23 +238,23 @@ impl World {
 
     #[inline]
     pub(super) fn fact(&mut self, fact: Fact) {
-        if self.told {
+        if self.reports_facts {
             self.facts.push(fact);
         }
     }
 
     /// Adds an event around the members to the story.
-    pub(super) fn tell(&mut self, line: impl FnOnce(&Self) -> String) {
+    pub(super) fn log_line(&mut self, line: impl FnOnce(&Self) -> String) {
         if self.story.is_some() {
             let (at, line) = (self.now(), line(self));
-            if let (Some(telling), Some(node)) = (&mut self.telling, self.nodes.first()) {
-                telling.happening(at, &line, &node.settings);
+            if let (Some(narration), Some(node)) = (&mut self.narration, self.nodes.first()) {
+                narration.happening(at, &line, &node.settings);
             }
-            self.tell_machines(&line);
+            self.print_machine_line(&line);
         }
     }
 
-    pub(super) fn tell_machines(&mut self, line: &str) {
+    pub(super) fn print_machine_line(&mut self, line: &str) {
         let at_s = self.now().0 as f64 / 1e9;
         if let Some(story) = &mut self.story {
             story.push(format!("{at_s:>10.3} s  {line}"));
@@ -289,7 +289,7 @@ impl World {
         match event {
             Event::Daemon(id, run, happening) => self.handle_daemon(id, run, happening),
             Event::GuardDeadline(id, run, until) => self.guard_deadline(id, run, until),
-            Event::GuardLooks(id, run) => self.guard_looks(id, run),
+            Event::GuardChecksClocks(id, run) => self.guard_checks_clocks(id, run),
             Event::GuardReturns(id, run) => self.guard_returns(id, run),
             Event::FenceDone(id, fence, took) => self.fence_done(id, fence, took),
             Event::PostmasterSeen(id, run) => {
@@ -330,8 +330,8 @@ impl World {
     #[inline]
     fn handle_daemon(&mut self, id: MemberId, run: Run, happening: Happening) {
         let node = self.node(id);
-        let stood_still = node.daemon_holds_until(self.now()).plus(WAKING_MAX) > self.now();
-        if stood_still && !matches!(happening, Happening::ProbeArrives(..)) {
+        let stalled = node.daemon_holds_until(self.now()).plus(WAKING_MAX) > self.now();
+        if stalled && !matches!(happening, Happening::ProbeArrives(..)) {
             let until = self.wakes_at(id, happening.source());
             if self.now() < until {
                 return self.queue.put_off(until, Event::Daemon(id, run, happening));
@@ -394,13 +394,13 @@ impl World {
                     _ => node.frozen.holds_until(now),
                 }
             }
-            Event::GuardDeadline(id, ..) | Event::GuardLooks(id, _)
+            Event::GuardDeadline(id, ..) | Event::GuardChecksClocks(id, _)
                 if self.node(*id).settings.fencing == Fencing::Daemon =>
             {
                 self.node(*id).daemon_holds_until(now)
             }
             Event::GuardDeadline(id, ..)
-            | Event::GuardLooks(id, _)
+            | Event::GuardChecksClocks(id, _)
             | Event::GuardReturns(id, _)
             | Event::PostgresKilled(id, _)
             | Event::FenceDone(id, ..)

@@ -1,6 +1,6 @@
 //! Describes forced adoptions (O1, O2).
 
-use super::{Level, Scene, Told, grouped, told};
+use super::{Description, Level, Scene, description, grouped};
 use crate::events::{MemberId, NoAdoption, Settings, Term};
 
 /// Returns why this member cannot be adopted by force.
@@ -30,12 +30,12 @@ pub fn no_adoption(settings: &Settings, why: NoAdoption) -> String {
     }
 }
 
-pub(super) fn requested(scene: &Scene<'_>, others_gone: bool, replace_history: bool) -> Told {
+pub(super) fn requested(scene: &Scene<'_>, others_gone: bool, replace_history: bool) -> Description {
     let gone = others_gone.then_some("that the other members are lost permanently");
     let replaces = replace_history.then_some("that its data replaces the cluster's history");
     let declared: Vec<&str> = gone.into_iter().chain(replaces).collect();
     let text = format!("the operator declared on {} {}", scene.me(), declared.join(", and "));
-    told(Level::Warning, "operator request", text)
+    description(Level::Warning, "operator request", text)
 }
 
 pub(super) fn others_gone(
@@ -43,7 +43,7 @@ pub(super) fn others_gone(
     removed: &[MemberId],
     above: Term,
     missing_bytes: Option<u64>,
-) -> Told {
+) -> Description {
     let missing = missing_bytes.map_or_else(String::new, |bytes| {
         format!("; it lacks {} bytes of the last known position of the primary", grouped(bytes))
     });
@@ -53,10 +53,10 @@ pub(super) fn others_gone(
         scene.me(),
         scene.words.names(removed)
     );
-    told(Level::Warning, "others declared gone", text)
+    description(Level::Warning, "others declared gone", text)
 }
 
-pub(super) fn refused(scene: &Scene<'_>, why: NoAdoption) -> Told {
+pub(super) fn refused(scene: &Scene<'_>, why: NoAdoption) -> Description {
     let text = format!("{} refuses the forced adoption: {}", scene.me(), scene.words.no_adoption(why));
-    told(Level::Warning, "adoption refused", text)
+    description(Level::Warning, "adoption refused", text)
 }

@@ -1,11 +1,11 @@
 //! Describes decisions: what this member decided, and why.
 
-use super::messages::{candidacy, testimony};
+use super::messages::{candidacy, describe_pre_vote_response};
 use super::wording::{fence_reason, grouped, in_term, left, lineage, position, report, verdict};
-use super::{Level, Scene, Told, elections, membership, pause, rejoin, switchover, told};
+use super::{Description, Level, Scene, description, elections, membership, pause, rejoin, switchover};
 use crate::events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
 
-pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
+pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     match decision {
         // EscalationTracker
@@ -16,11 +16,11 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 report(evidence),
                 w.settings.escalation_attempts
             );
-            told(Level::Warning, "suspicion raised", text)
+            description(Level::Warning, "suspicion raised", text)
         }
         Decision::MassageOrdered { target, attempt } => {
             let text = format!("{me} starts retry {attempt} of the probe of {}", w.name(*target));
-            told(Level::Debug, "massage ordered", text)
+            description(Level::Debug, "massage ordered", text)
         }
         Decision::VerdictChanged { primary, term: _, from, to, evidence } => {
             verdict_changed(scene, *primary, *from, *to, evidence.as_ref())
@@ -29,7 +29,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             let text = format!(
                 "{me} confirms that its PostgreSQL, primary of term {term}, is down: no process is left"
             );
-            told(Level::Warning, "down confirmed", text)
+            description(Level::Warning, "down confirmed", text)
         }
         // Voter
         Decision::LeaseGranted { to, ask, until: _, first } => lease_granted(scene, *to, ask, *first),
@@ -40,7 +40,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 ask.term,
                 w.refusal(me, why)
             );
-            told(Level::Warning, "lease refused", text)
+            description(Level::Warning, "lease refused", text)
         }
         Decision::FreezePromised { term, candidate, .. } => {
             let text = format!(
@@ -48,11 +48,11 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                  follow only a winner of that term or a later one",
                 w.itself(me, w.name(*candidate))
             );
-            told(Level::Info, "freeze promised", text)
+            description(Level::Info, "freeze promised", text)
         }
         Decision::FreezeReported { to, term, position: at, .. } => {
             let at = at.as_ref().map_or("it has no WAL position".to_owned(), position);
-            told(
+            description(
                 Level::Info,
                 "freeze reported",
                 format!(
@@ -67,7 +67,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 w.name(*to),
                 w.refusal(me, why)
             );
-            told(Level::Info, "freeze refused", text)
+            description(Level::Info, "freeze refused", text)
         }
         Decision::VoteGranted { candidate, ask, position: theirs, own, verdict, loss_bytes, until: _ } => {
             let positions = (theirs.as_ref(), own.as_ref());
@@ -80,16 +80,16 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 ask.term,
                 w.refusal(me, why)
             );
-            told(Level::Warning, "vote refused", text)
+            description(Level::Warning, "vote refused", text)
         }
         Decision::PauseAgreed(pause) => {
             let text = format!(
                 "{me} agreed to the pause that {} requested: it will not vote until the pause ends",
                 w.name(pause.primary)
             );
-            told(Level::Info, "pause agreed", text)
+            description(Level::Info, "pause agreed", text)
         }
-        Decision::PauseEnded(pause) => told(
+        Decision::PauseEnded(pause) => description(
             Level::Info,
             "pause ended",
             format!("{me} ended the pause that {} requested, and can vote again", w.name(pause.primary)),
@@ -100,12 +100,12 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 roster.number,
                 w.name(*to)
             );
-            told(Level::Info, "roster accepted", text)
+            description(Level::Info, "roster accepted", text)
         }
         Decision::RosterAdopted(roster) => {
             let registered = roster.incarnations.iter().flatten().count();
             let text = format!("{me} now knows {registered} registered event logs (list {})", roster.number);
-            told(Level::Info, "roster adopted", text)
+            description(Level::Info, "roster adopted", text)
         }
         Decision::RollbackDetected { peer, remembered, own } => {
             let why = if remembered > own {
@@ -120,20 +120,24 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             let text = format!(
                 "the event log of {me} was rolled back: {why}; {me} does not vote until its event log is registered again"
             );
-            told(Level::Critical, "rollback detected", text)
+            description(Level::Critical, "rollback detected", text)
         }
         // Promoter: holder of the lease
         Decision::LeaseRequested(ask) | Decision::RenewalRequested(ask) => {
             let text = format!("{me} requested the lease of term {} (request {})", ask.term, ask.number);
-            told(Level::Debug, "lease requested", text)
+            description(Level::Debug, "lease requested", text)
         }
         Decision::LeaseExtended { term, until } => {
             let rest = left(scene.record, *until);
-            told(Level::Info, "lease extended", format!("{me} holds the lease of term {term} for {rest}"))
+            description(
+                Level::Info,
+                "lease extended",
+                format!("{me} holds the lease of term {term} for {rest}"),
+            )
         }
         Decision::LeaseExpired { term, .. } => {
             let text = format!("the lease of {me} in term {term} ran out: too few voters renewed it in time");
-            told(Level::Critical, "lease expired", text)
+            description(Level::Critical, "lease expired", text)
         }
         Decision::FenceOrdered { term, why } => fence_ordered(me, *term, why),
         Decision::LeaseReleased { term, .. } => {
@@ -141,21 +145,21 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "{me} released the lease of term {term}: it is no longer the primary, and another member can take \
                  over immediately"
             );
-            told(Level::Warning, "lease released", text)
+            description(Level::Warning, "lease released", text)
         }
         Decision::PauseRequested(pause) => {
             let text = format!("{me} asks the other members to pause elections{}", in_term(pause.term));
-            told(Level::Info, "pause requested", text)
+            description(Level::Info, "pause requested", text)
         }
         Decision::PauseConfirmed { agreed, .. } => {
             let text = format!(
                 "a quorum ({}) agreed to the pause: the guard of {me} can be disarmed",
                 w.names(agreed)
             );
-            told(Level::Info, "pause confirmed", text)
+            description(Level::Info, "pause confirmed", text)
         }
         Decision::StopAllowed => {
-            told(Level::Info, "stop allowed", format!("the daemon of {me} can stop now"))
+            description(Level::Info, "stop allowed", format!("the daemon of {me} can stop now"))
         }
         Decision::StopRefused { agreed, needed } => {
             let text = format!(
@@ -163,21 +167,21 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                  {needed} voters, and only these agreed: {}",
                 w.names(agreed)
             );
-            told(Level::Warning, "stop refused", text)
+            description(Level::Warning, "stop refused", text)
         }
         Decision::RosterProposed(roster) => {
             let text = format!("{me} proposes to register a member's new event log (list {})", roster.number);
-            told(Level::Info, "roster proposed", text)
+            description(Level::Info, "roster proposed", text)
         }
         Decision::RosterCommitted(roster) => {
             let text = format!(
                 "list {} of registered event logs is committed: enough members have stored it, and {me} sends it to all members",
                 roster.number
             );
-            told(Level::Info, "roster committed", text)
+            description(Level::Info, "roster committed", text)
         }
         // Promoter: election
-        Decision::TestimonyRequested { about, .. } => {
+        Decision::PreVoteAsked { about, .. } => {
             let text = match about.0 {
                 0 => format!("{me} starts a pre-vote: no primary is known"),
                 _ => {
@@ -187,14 +191,14 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                     )
                 }
             };
-            told(Level::Info, "testimony requested", text)
+            description(Level::Info, "testimony requested", text)
         }
         Decision::ElectionPlanned { at, rank, holders, placements, free_at } => {
             elections::planned(scene, *at, *free_at, *rank, holders, placements)
         }
         Decision::ElectionAbandoned { term, why } => elections::abandoned(scene, *term, why),
         Decision::CandidacyWithheld { why, holders, rank } => elections::withheld(scene, why, holders, *rank),
-        Decision::CandidacyOpened { term, kind, .. } => told(
+        Decision::CandidacyOpened { term, kind, .. } => description(
             Level::Info,
             "candidacy opened",
             format!("{me} runs for election in term {term}: {}", candidacy(*kind)),
@@ -205,7 +209,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "{me} withdrew from the election in term {term} in favor of {to}, which ranks higher and can be promoted: {}",
                 position(at)
             );
-            told(Level::Info, "candidacy yielded", text)
+            description(Level::Info, "candidacy yielded", text)
         }
         Decision::CatchUpOrdered { term, from, until } => {
             let from = w.name(*from);
@@ -213,7 +217,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "{me} withdrew from the election in term {term} to first fetch WAL up to {until} from {from}, which \
                  has more WAL but will not take over"
             );
-            told(Level::Info, "catch-up ordered", text)
+            description(Level::Info, "catch-up ordered", text)
         }
         Decision::VoteRequested(ask) => {
             let at = ask.position.as_ref().map_or(String::new(), |p| format!(", {}", position(p)));
@@ -222,7 +226,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
             } else {
                 ""
             };
-            told(
+            description(
                 Level::Info,
                 "vote requested",
                 format!("{me} requests votes in term {}{at}{loss}", ask.ask.term),
@@ -231,7 +235,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::ElectionWon { term, voters, until, kind, loss_bytes_max } => {
             elections::won(scene, *term, voters, *until, *kind, *loss_bytes_max)
         }
-        Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => told(
+        Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => description(
             Level::Warning,
             "promotion ordered",
             format!("{me} starts the promotion because it won the election in term {term}"),
@@ -245,16 +249,18 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "{me} starts its PostgreSQL{again}: the instance was fenced, crashed, was shut down for a \
                  switchover, or has WAL that the standbys lack{unit}"
             );
-            told(Level::Info, "start ordered", text)
+            description(Level::Info, "start ordered", text)
         }
         Decision::PrimaryAnnounced(winner) => {
-            told(Level::Info, "primary announced", format!("{me} announces: {}", w.winner(winner)))
+            description(Level::Info, "primary announced", format!("{me} announces: {}", w.winner(winner)))
         }
-        Decision::AnnouncementAdopted(winner) => {
-            told(Level::Info, "announcement adopted", format!("{me} learned that {}", w.winner(winner)))
-        }
+        Decision::AnnouncementAdopted(winner) => description(
+            Level::Info,
+            "announcement adopted",
+            format!("{me} learned that {}", w.winner(winner)),
+        ),
         // Promoter: following
-        Decision::FollowOrdered { term, primary } => told(
+        Decision::FollowOrdered { term, primary } => description(
             Level::Info,
             "follow ordered",
             format!("{me} starts to follow {}, primary of term {term}", w.name(*primary)),
@@ -268,41 +274,45 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "{me} cannot follow the primary of term {term} with its current data: {why}; it needs a rewind or a \
                  new base backup"
             );
-            told(Level::Warning, "follow refused", text)
+            description(Level::Warning, "follow refused", text)
         }
         Decision::LineageConfirmed(line) => {
-            told(Level::Info, "lineage confirmed", format!("{me} is on {}", lineage(line)))
+            description(Level::Info, "lineage confirmed", format!("{me} is on {}", lineage(line)))
         }
         // Witness
-        Decision::HeartbeatSent(h) => told(
+        Decision::HeartbeatSent(h) => description(
             Level::Debug,
             "heartbeat sent",
             format!("{me} sends a heartbeat: {}", w.holds(me, h.verdict)),
         ),
-        Decision::Testified { to, testimony: t } => told(
+        Decision::PreVoteAnswered { to, response: t } => description(
             Level::Info,
             "testified",
-            format!("{me} sent {} its pre-vote response: {}", w.name(*to), testimony(scene, me, t)),
+            format!(
+                "{me} sent {} its pre-vote response: {}",
+                w.name(*to),
+                describe_pre_vote_response(scene, me, t)
+            ),
         ),
-        Decision::AdoptionForwarded { to } => told(
+        Decision::AdoptionForwarded { to } => description(
             Level::Info,
             "adoption forwarded",
             format!("{me} forwards the operator's adoption request to {}", w.name(*to)),
         ),
-        Decision::ForesightTold { to, foresight } => {
+        Decision::ReadinessSent { to, readiness } => {
             let whom = to.map_or("all members", |to| w.name(to));
-            let found = foresight.found.len();
+            let found = readiness.found.len();
             let text = format!("{me} sends the result of its readiness checks to {whom} ({found} findings)");
-            told(Level::Debug, "foresight told", text)
+            description(Level::Debug, "foresight told", text)
         }
-        Decision::HistoryRequested => told(
+        Decision::HistoryRequested => description(
             Level::Info,
             "history requested",
             format!(
                 "{me} requests the list of all earlier primaries, because it does not know the first one"
             ),
         ),
-        Decision::VouchForwarded { to } => told(
+        Decision::ConfirmationForwarded { to } => description(
             Level::Info,
             "adoption forwarded",
             format!(
@@ -311,19 +321,19 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 w.name(*to)
             ),
         ),
-        Decision::ResumeRepeated { to, pause } => told(
+        Decision::ResumeRepeated { to, pause } => description(
             Level::Info,
             "resume repeated",
             format!("{me} notifies {} again that the pause of term {} has ended", w.name(*to), pause.term),
         ),
-        Decision::CandidacyClosed { term, .. } => told(
+        Decision::CandidacyClosed { term, .. } => description(
             Level::Info,
             "candidacy closed",
             format!(
                 "{me} withdrew from the election in term {term}: the votes for it no longer bind the voters"
             ),
         ),
-        Decision::RosterShared { to, roster } => told(
+        Decision::RosterShared { to, roster } => description(
             Level::Info,
             "roster shared",
             format!(
@@ -344,9 +354,9 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 w.name(*to),
                 history.len()
             );
-            told(Level::Info, "history shared", text)
+            description(Level::Info, "history shared", text)
         }
-        Decision::AdoptionRefused { why } => told(
+        Decision::AdoptionRefused { why } => description(
             Level::Warning,
             "adoption refused",
             format!("{me} refused the operator's adoption request: {}", w.refusal(me, why)),
@@ -354,13 +364,13 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         Decision::PauseForwarded { primary, .. } | Decision::ResumeForwarded { primary, .. } => {
             pause::forwarded(scene, *primary)
         }
-        Decision::RestartForwarded { to, .. } => told(
+        Decision::RestartForwarded { to, .. } => description(
             Level::Info,
             "restart request forwarded",
             format!("{me} forwards the restart request to {}", w.name(*to)),
         ),
         Decision::RestartNoticeSent(_) => super::restart::sent(scene),
-        Decision::RestartOrdered { .. } => told(
+        Decision::RestartOrdered { .. } => description(
             Level::Warning,
             "restart ordered",
             format!("{me} shuts down its PostgreSQL cleanly and restarts it at the operator's request"),
@@ -370,22 +380,24 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
         }
         Decision::ForcedAdoptionRefused { why } => super::adoption::refused(scene, *why),
         Decision::RejoinForwarded { to, .. } => rejoin::forwarded(scene, *to),
-        Decision::RejoinOrdered(wish) => rejoin::ordered(scene, wish),
-        Decision::RejoinTold(_) => rejoin::passed_on(scene),
+        Decision::RejoinOrdered(request) => rejoin::ordered(scene, request),
+        Decision::RejoinReportSent(_) => rejoin::passed_on(scene),
         Decision::DiscardJudged { verdict, .. } => super::losses::judged(scene, *verdict),
         Decision::LossesShared { losses, .. } => super::losses::shared(scene.me(), losses),
         Decision::PausePlanned(planned) => pause::announced(scene, planned),
         Decision::PauseBegun(_) => pause::begun(scene),
         Decision::StandDownRepeated(_) => pause::stand_down_repeated(scene),
         Decision::PauseNotAgreed { agreed, needed, .. } => pause::not_agreed(scene, agreed, *needed),
-        Decision::PauseTold { to, .. } => pause::told_anew(scene, *to),
+        Decision::PauseNoticeSent { to, .. } => pause::notified_again(scene, *to),
         Decision::PauseOver(_) => pause::over(scene),
-        Decision::PauseVouchedOver(pause) => pause::vouched_over(scene, me, pause.primary),
+        Decision::PauseDeclaredOver(pause) => pause::declared_over(scene, me, pause.primary),
         Decision::SwitchoverForwarded { primary, to, .. } => switchover::forwarded(scene, *primary, *to),
         Decision::SwitchoverRefused { why, .. } => switchover::refused(scene, me, why),
         Decision::SwitchoverOrdered { switchover, drain } => switchover::ordered(scene, switchover, *drain),
         Decision::SwitchoverConfirmed(switchover) => switchover::confirmed(scene, switchover),
-        Decision::SwitchoverTold { to, switchover } => switchover::told_anew(scene, *to, switchover),
+        Decision::SwitchoverNoticeSent { to, switchover } => {
+            switchover::notified_again(scene, *to, switchover)
+        }
         Decision::SwitchoverGivenUp { term, why } => switchover::given_up(scene, me, *term, why),
         // Decided on behalf of any role
         Decision::RoleFailed { role, why, quarantined } => {
@@ -396,7 +408,7 @@ pub(super) fn tell(scene: &Scene<'_>, decision: &Decision) -> Told {
                 "the role was rebuilt from the event log without the record that caused the failure"
             };
             let text = format!("the {role} of {me} failed ({why}); {then}");
-            told(Level::Critical, "role failed", text)
+            description(Level::Critical, "role failed", text)
         }
     }
 }
@@ -407,7 +419,7 @@ fn verdict_changed(
     from: Verdict,
     to: Verdict,
     evidence: Option<&ProbeReport>,
-) -> Told {
+) -> Description {
     let me = scene.me();
     let primary = match scene.words.name(primary) {
         own if own == me => "its own PostgreSQL",
@@ -430,10 +442,10 @@ fn verdict_changed(
         }
     };
     let level = if to.is_down() { Level::Warning } else { Level::Info };
-    told(level, "verdict changed", text)
+    description(level, "verdict changed", text)
 }
 
-fn lease_granted(scene: &Scene<'_>, to: MemberId, ask: &LeaseAsk, first: bool) -> Told {
+fn lease_granted(scene: &Scene<'_>, to: MemberId, ask: &LeaseAsk, first: bool) -> Description {
     let me = scene.me();
     let to = scene.words.itself(me, scene.words.name(to));
     if first {
@@ -441,14 +453,14 @@ fn lease_granted(scene: &Scene<'_>, to: MemberId, ask: &LeaseAsk, first: bool) -
             "{me} granted the lease of term {} to {to}: it will not vote for another member for {}",
             ask.term, ask.duration
         );
-        return told(Level::Info, "lease granted", text);
+        return description(Level::Info, "lease granted", text);
     }
     let text = format!("{me} renewed the lease of term {} for {to} (request {})", ask.term, ask.number);
-    told(Level::Debug, "lease granted", text)
+    description(Level::Debug, "lease granted", text)
 }
 
-fn fence_ordered(me: &str, term: Term, why: &FenceReason) -> Told {
+fn fence_ordered(me: &str, term: Term, why: &FenceReason) -> Description {
     let text =
         format!("{me} fences its PostgreSQL (seals and stops it){}: {}", in_term(term), fence_reason(why));
-    told(Level::Critical, "fence ordered", text)
+    description(Level::Critical, "fence ordered", text)
 }

@@ -2,10 +2,10 @@
 //! starts PostgreSQL. Every record that is not named here is shown.
 
 use super::memory::StoryMemory;
-use crate::events::rejoin::{News, Report};
+use crate::events::rejoin::{News, RejoinReport};
 use crate::events::{
     Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection, Observation,
-    ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Testimony, Unelectable,
+    PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Unelectable,
 };
 use std::mem::discriminant;
 
@@ -41,8 +41,8 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
         Observation::DeadlinePassed(_) => Some(Noise::Step),
         Observation::ProbeCompleted { target, kind, report, .. } => {
             let same = memory.repeats("probe", *target, probe_key(report));
-            let told = matches!((kind, report), (ProbeKind::Massage(_), ProbeReport::Failed(_)));
-            (same && !told).then_some(Noise::Probe)
+            let reported = matches!((kind, report), (ProbeKind::Massage(_), ProbeReport::Failed(_)));
+            (same && !reported).then_some(Noise::Probe)
         }
         Observation::PostmasterSeen { pid, sealed } => {
             if_repeated(memory.repeats("postmaster", LOCAL, (pid, sealed)))
@@ -60,7 +60,9 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             };
             if_repeated(memory.repeats("follow outcome", LOCAL, (term, kind)))
         }
-        Observation::Foreseen(foresight) => if_repeated(memory.repeats("foreseen", LOCAL, &foresight.found)),
+        Observation::ReadinessChecked(readiness) => {
+            if_repeated(memory.repeats("foreseen", LOCAL, &readiness.found))
+        }
         Observation::GuardReported(report) => match report {
             GuardReport::Present { armed } => {
                 if_repeated(memory.repeats("guard", LOCAL, (0, armed.map(|a| a.0))))
@@ -81,7 +83,7 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
 }
 
 /// The progress of a copy is shown in steps of 10 %.
-fn of_rejoin(member: MemberId, report: &Report, memory: &mut StoryMemory) -> Option<Noise> {
+fn of_rejoin(member: MemberId, report: &RejoinReport, memory: &mut StoryMemory) -> Option<Noise> {
     match &report.news {
         News::Busy(_) => Some(Noise::Repeat),
         News::Progress(p) => {
@@ -102,11 +104,13 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
         Message::LeaseRefused(ask, why) => {
             if_repeated(memory.repeats("lease refused to me", from, (ask.term, refusal_key(why))))
         }
-        Message::Foreseen(foresight) => if_repeated(memory.repeats("foreseen", from, &foresight.found)),
+        Message::ReadinessChecked(readiness) => {
+            if_repeated(memory.repeats("foreseen", from, &readiness.found))
+        }
         Message::RejoinReported(report) => of_rejoin(from, report, memory),
-        Message::Testified(t) => if_repeated(memory.repeats("testimony heard", from, testimony_key(t))),
+        Message::PreVoteAnswered(t) => if_repeated(memory.repeats("testimony heard", from, pre_vote_key(t))),
         // This member's response is shown instead.
-        Message::TestimonyRequested { .. }
+        Message::PreVoteAsked { .. }
         | Message::FreezeRequested { .. }
         | Message::VoteRequested(_)
         | Message::PrimaryAnnounced(_)
@@ -126,44 +130,44 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
 
 fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
     let mut repeats = |kind, member, what: &dyn HashKey| if_repeated(what.repeats(memory, kind, member));
-    let nobody = MemberId(u8::MAX);
+    let no_member = MemberId(u8::MAX);
     match decision {
         Decision::MassageOrdered { .. } => Some(Noise::Probe),
-        Decision::RejoinTold(_) | Decision::LossesShared { .. } => Some(Noise::Step),
+        Decision::RejoinReportSent(_) | Decision::LossesShared { .. } => Some(Noise::Step),
         Decision::LeaseGranted { first: false, .. }
         | Decision::LeaseRequested(_)
         | Decision::RenewalRequested(_) => Some(Noise::Renewal),
         Decision::LeaseExtended { term, .. } => {
-            memory.repeats("lease extended", nobody, term).then_some(Noise::Renewal)
+            memory.repeats("lease extended", no_member, term).then_some(Noise::Renewal)
         }
         Decision::LeaseRefused { to, ask, why } => {
             repeats("lease refused", *to, &(ask.term, refusal_key(why)))
         }
         Decision::RosterAccepted { to, roster, .. } => repeats("roster accepted", *to, roster),
-        Decision::RosterProposed(roster) => repeats("roster proposed", nobody, roster),
+        Decision::RosterProposed(roster) => repeats("roster proposed", no_member, roster),
         Decision::MembersAccepted { to, listed, .. } => repeats("members accepted", *to, listed),
-        Decision::MembersProposed(listed) => repeats("members proposed", nobody, listed),
+        Decision::MembersProposed(listed) => repeats("members proposed", no_member, listed),
         Decision::MembersShared { to, listed } => repeats("members told", *to, listed),
-        Decision::PauseTold { to, planned } => repeats("pause told", *to, planned),
+        Decision::PauseNoticeSent { to, planned } => repeats("pause told", *to, planned),
         Decision::RosterShared { to, roster } => repeats("roster shared", *to, roster),
         Decision::ResumeRepeated { to, pause } => repeats("resume repeated", *to, pause),
         Decision::HistoryShared { to, history } => repeats("history shared", *to, history),
-        Decision::TestimonyRequested { about, .. } => repeats("testimony asked", nobody, about),
-        Decision::Testified { to, testimony } => repeats("testified", *to, &testimony_key(testimony)),
+        Decision::PreVoteAsked { about, .. } => repeats("testimony asked", no_member, about),
+        Decision::PreVoteAnswered { to, response } => repeats("testified", *to, &pre_vote_key(response)),
         Decision::ElectionAbandoned { term, why } => {
-            repeats("abandoned", nobody, &(term.is_some(), abandonment_key(why)))
+            repeats("abandoned", no_member, &(term.is_some(), abandonment_key(why)))
         }
         Decision::CandidacyWithheld { why, holders, rank } => {
-            repeats("withheld", nobody, &(unelectable_key(why), holders, rank))
+            repeats("withheld", no_member, &(unelectable_key(why), holders, rank))
         }
         Decision::FollowOrdered { term, primary } => repeats("follow", *primary, term),
         Decision::FollowRefused { term, past_fork_bytes } => {
-            repeats("follow refused", nobody, &(term, past_fork_bytes.is_some()))
+            repeats("follow refused", no_member, &(term, past_fork_bytes.is_some()))
         }
-        Decision::AdoptionRefused { why } => repeats("adoption refused", nobody, &refusal_key(why)),
+        Decision::AdoptionRefused { why } => repeats("adoption refused", no_member, &refusal_key(why)),
         Decision::HeartbeatSent(_) => Some(Noise::Heartbeat),
         // The findings are shown when they are observed.
-        Decision::ForesightTold { .. } => Some(Noise::Step),
+        Decision::ReadinessSent { .. } => Some(Noise::Step),
         _ => None,
     }
 }
@@ -198,7 +202,7 @@ fn heartbeat_key(h: &Heartbeat) -> impl std::hash::Hash + use<> {
     (h.verdict, able, unelectable_of(&h.electable), postgres, h.paused)
 }
 
-fn testimony_key(t: &Testimony) -> impl std::hash::Hash + use<> {
+fn pre_vote_key(t: &PreVoteResponse) -> impl std::hash::Hash + use<> {
     let able = t.able.as_ref().err().map(discriminant);
     let promised = t.promise.map(|(holder, _)| holder);
     (t.about, t.verdict, able, unelectable_of(&t.electable), promised)
@@ -215,7 +219,7 @@ fn unelectable_key(why: &Unelectable) -> impl std::hash::Hash + use<> {
 /// Returns the reason without the remaining time.
 fn refusal_key(why: &Refusal) -> impl std::hash::Hash + use<> {
     match why {
-        Refusal::PromiseStands { holder, .. } => (Some(*holder), None),
+        Refusal::PromiseValid { holder, .. } => (Some(*holder), None),
         Refusal::SilentAfterRestart { .. } => (None, None),
         other => (None, Some(*other)),
     }

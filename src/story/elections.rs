@@ -1,7 +1,7 @@
 //! Describes elections: the candidates, the votes, the winner, and the reasons for a failed election.
 
 use super::wording::{electable, grouped, left, lineage, position, report, unelectable};
-use super::{Level, Scene, Told, told};
+use super::{Description, Level, Scene, description};
 use crate::events::{
     CandidacyKind, MemberId, NoElection, Placement, Position, Refusal, Term, Unelectable, Verdict,
     preference_words,
@@ -17,7 +17,7 @@ pub(super) fn voted(
     (theirs, own): (Option<&Position>, Option<&Position>),
     verdict: Verdict,
     loss_bytes: u64,
-) -> Told {
+) -> Description {
     let (me, name) = (scene.me(), scene.words.name(candidate));
     let whose = if candidate == scene.words.settings.me { "itself" } else { name };
     let compared = match (theirs, own) {
@@ -55,7 +55,7 @@ pub(super) fn voted(
         Some(CandidacyKind::NewHistory) => {
             format!("the operator declared the data of {name} to be the cluster's")
         }
-        Some(CandidacyKind::OperatorVouched) => {
+        Some(CandidacyKind::OperatorConfirmed) => {
             format!(
                 "the operator chose {name} as the primary, and confirmed that no process of the paused primary is left"
             )
@@ -66,7 +66,7 @@ pub(super) fn voted(
         Some(CandidacyKind::Failover) | None => held(scene, me, verdict),
     };
     let text = format!("{me} voted for {whose} in term {term}: {compared}; {down}");
-    told(Level::Info, "vote granted", text)
+    description(Level::Info, "vote granted", text)
 }
 
 fn held(scene: &Scene<'_>, me: &str, verdict: Verdict) -> String {
@@ -84,7 +84,7 @@ pub(super) fn planned(
     rank: u8,
     holders: &[MemberId],
     placements: &[Placement],
-) -> Told {
+) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let wait = left(scene.record, at);
     let promises = left(scene.record, free_at);
@@ -98,7 +98,7 @@ pub(super) fn planned(
         w.hold_down(holders),
         placements_words(scene, placements)
     );
-    told(Level::Warning, "election planned", text)
+    description(Level::Warning, "election planned", text)
 }
 
 fn placements_words(scene: &Scene<'_>, placements: &[Placement]) -> String {
@@ -118,7 +118,7 @@ fn placements_words(scene: &Scene<'_>, placements: &[Placement]) -> String {
     words.join("; ")
 }
 
-pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection) -> Told {
+pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let what = match term {
         None => format!("{me} did not run for election"),
@@ -167,7 +167,7 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
             )
         }
     };
-    told(Level::Warning, "election abandoned", format!("{what}: {why}"))
+    description(Level::Warning, "election abandoned", format!("{what}: {why}"))
 }
 
 /// Returns a text such as `only 1 of 3 voters reports node1 as down (node2); witness1 can still reach it; 2 are needed`.
@@ -202,7 +202,7 @@ fn refusals(scene: &Scene<'_>, refused: &[(MemberId, Refusal)]) -> String {
     words.join("; ")
 }
 
-pub(super) fn withheld(scene: &Scene<'_>, why: &Unelectable, holders: &[MemberId], rank: u8) -> Told {
+pub(super) fn withheld(scene: &Scene<'_>, why: &Unelectable, holders: &[MemberId], rank: u8) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let down = w.hold_down(holders);
     let text = match why {
@@ -212,7 +212,7 @@ pub(super) fn withheld(scene: &Scene<'_>, why: &Unelectable, holders: &[MemberId
         ),
         why => format!("{me} does not run for election: {}; {down}", unelectable(why)),
     };
-    told(Level::Warning, "candidacy withheld", text)
+    description(Level::Warning, "candidacy withheld", text)
 }
 
 pub(super) fn won(
@@ -222,7 +222,7 @@ pub(super) fn won(
     until: BootNanos,
     kind: CandidacyKind,
     loss_bytes_max: Option<u64>,
-) -> Told {
+) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let loss = match (kind, loss_bytes_max) {
         (CandidacyKind::Failover, Some(0)) => {
@@ -241,7 +241,7 @@ pub(super) fn won(
             CandidacyKind::Incumbent
             | CandidacyKind::FirstAdoption
             | CandidacyKind::OperatorAdoption
-            | CandidacyKind::OperatorVouched
+            | CandidacyKind::OperatorConfirmed
             | CandidacyKind::NewHistory,
             _,
         ) => String::new(),
@@ -254,5 +254,5 @@ pub(super) fn won(
         left(scene.record, until)
     );
     let level = if kind == CandidacyKind::Failover { Level::Warning } else { Level::Info };
-    told(level, "election won", text)
+    description(level, "election won", text)
 }

@@ -1,6 +1,6 @@
 //! Describes lost commits, and the verdict on discarding them.
 
-use super::{Level, Scene, Told, grouped, told};
+use super::{Description, Level, Scene, description, grouped};
 use crate::events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection, UNKNOWN_FORK};
 
 /// Returns a phrase such as `at least 200 committed transactions`.
@@ -62,39 +62,47 @@ pub fn protection(why: Protection) -> String {
     }
 }
 
-pub(super) fn measured(scene: &Scene<'_>, found: &Divergence) -> Told {
+pub(super) fn measured(scene: &Scene<'_>, found: &Divergence) -> Description {
     if found.fork == UNKNOWN_FORK {
         let text =
             format!("the WAL of {} does not show whether it has commits that the primary lacks", scene.me());
-        return told(Level::Info, "divergence measured", text);
+        return description(Level::Info, "divergence measured", text);
     }
     let level = if found.count() == Count::Exactly(0) { Level::Info } else { Level::Warning };
     let (me, lost) = (scene.me(), lost_transactions(found.count()));
-    told(level, "divergence measured", format!("the primary lacks {lost} that {me} has after {}", found.fork))
+    description(
+        level,
+        "divergence measured",
+        format!("the primary lacks {lost} that {me} has after {}", found.fork),
+    )
 }
 
-pub(super) fn judged(scene: &Scene<'_>, verdict: DiscardVerdict) -> Told {
+pub(super) fn judged(scene: &Scene<'_>, verdict: DiscardVerdict) -> Description {
     let me = scene.me();
     match verdict {
         DiscardVerdict::Allowed => {
             let text = format!("the rejoin of {me} may discard its diverged WAL, which is within the limit");
-            told(Level::Info, "discard allowed", text)
+            description(Level::Info, "discard allowed", text)
         }
         DiscardVerdict::Protected(why) => {
             let text = format!("the rejoin of {me} must not discard its diverged WAL: {}", protection(why));
-            told(Level::Warning, "discard refused", text)
+            description(Level::Warning, "discard refused", text)
         }
     }
 }
 
-pub(super) fn acknowledged(scene: &Scene<'_>, losses: &[LostCommits]) -> Told {
+pub(super) fn acknowledged(scene: &Scene<'_>, losses: &[LostCommits]) -> Description {
     let each: Vec<String> =
         losses.iter().map(|loss| lost_commits(scene.words.name(loss.member), loss)).collect();
-    told(Level::Warning, "loss acknowledged", format!("the operator acknowledged that {}", each.join("; ")))
+    description(
+        Level::Warning,
+        "loss acknowledged",
+        format!("the operator acknowledged that {}", each.join("; ")),
+    )
 }
 
-pub(super) fn shared(by: &str, losses: &[LostCommits]) -> Told {
+pub(super) fn shared(by: &str, losses: &[LostCommits]) -> Description {
     let open = losses.iter().filter(|loss| loss.is_open()).count();
     let text = format!("{by} sends its list of lost commits; entries that are not acknowledged: {open}");
-    told(if open == 0 { Level::Debug } else { Level::Info }, "losses shared", text)
+    description(if open == 0 { Level::Debug } else { Level::Info }, "losses shared", text)
 }

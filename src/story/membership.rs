@@ -1,6 +1,6 @@
 //! Describes the membership changes that an operator requests (M6).
 
-use super::{Level, Scene, Told, told};
+use super::{Description, Level, Scene, description};
 use crate::events::{ListedRoster, MemberId, MemberList};
 
 /// Returns the names of the members, and marks witnesses and non-voters.
@@ -14,16 +14,20 @@ pub fn named(list: &MemberList) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn kept(scene: &Scene<'_>, list: &MemberList) -> Told {
+pub(super) fn kept(scene: &Scene<'_>, list: &MemberList) -> Description {
     let text = format!(
         "{} loaded the members from its membership file, because its event log is new or older than the file: {}",
         scene.me(),
         named(list)
     );
-    told(Level::Info, "members kept", text)
+    description(Level::Info, "members kept", text)
 }
 
-pub(super) fn wished(scene: &Scene<'_>, list: &MemberList, passed_on_by: Option<MemberId>) -> Told {
+pub(super) fn describe_request(
+    scene: &Scene<'_>,
+    list: &MemberList,
+    passed_on_by: Option<MemberId>,
+) -> Description {
     let asked = match list.edition {
         MemberList::WITHDRAWAL => "withdraw the pending membership change".to_owned(),
         _ => format!("change the members to {}", named(list)),
@@ -34,50 +38,50 @@ pub(super) fn wished(scene: &Scene<'_>, list: &MemberList, passed_on_by: Option<
         }
         None => format!("the operator asked {} to {asked}", scene.me()),
     };
-    told(Level::Info, "members requested", text)
+    description(Level::Info, "members requested", text)
 }
 
-pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId) -> Told {
+pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId) -> Description {
     let text =
         format!("{} forwards the membership change to the primary {}", scene.me(), scene.words.name(primary));
-    told(Level::Info, "members request forwarded", text)
+    description(Level::Info, "members request forwarded", text)
 }
 
 /// Describes a proposal. `who` is the proposer, which may be another member.
-pub(super) fn proposed(who: &str, listed: &ListedRoster) -> Told {
+pub(super) fn proposed(who: &str, listed: &ListedRoster) -> Description {
     let text = format!("{who} proposes to change the members to {}{}", named(&listed.list), step(listed));
-    told(Level::Info, "members proposed", text)
+    description(Level::Info, "members proposed", text)
 }
 
-pub(super) fn accepted(who: &str, by: &str, listed: &ListedRoster) -> Told {
+pub(super) fn accepted(who: &str, by: &str, listed: &ListedRoster) -> Description {
     let text =
         format!("{who} accepts the membership change that {by} proposed (list {})", listed.roster.number);
-    told(Level::Info, "members accepted", text)
+    description(Level::Info, "members accepted", text)
 }
 
-pub(super) fn committed(who: &str, listed: &ListedRoster) -> Told {
+pub(super) fn committed(who: &str, listed: &ListedRoster) -> Description {
     let text =
         format!("membership list {} is committed, and {who} sends it to all members", listed.roster.number);
-    told(Level::Info, "members agreed", text)
+    description(Level::Info, "members agreed", text)
 }
 
-pub(super) fn adopted(scene: &Scene<'_>, listed: &ListedRoster) -> Told {
+pub(super) fn adopted(scene: &Scene<'_>, listed: &ListedRoster) -> Description {
     let text = format!(
         "{} applied the membership change: the members are now {}{}",
         scene.me(),
         named(&listed.list),
         step(listed)
     );
-    told(Level::Warning, "members changed", text)
+    description(Level::Warning, "members changed", text)
 }
 
-pub(super) fn shared(scene: &Scene<'_>, to: MemberId) -> Told {
+pub(super) fn shared(scene: &Scene<'_>, to: MemberId) -> Description {
     let text = format!(
         "{} sends {} the membership list, which that member missed",
         scene.me(),
         scene.words.name(to)
     );
-    told(Level::Info, "members told", text)
+    description(Level::Info, "members told", text)
 }
 
 fn step(listed: &ListedRoster) -> &'static str {

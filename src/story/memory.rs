@@ -22,10 +22,10 @@ pub struct StoryMemory {
     evidence: Option<ProbeReport>,
     asked: Option<(MemberId, Term, CandidacyKind)>,
     /// Each member's verdict about the primary in its last pre-vote response.
-    testified: BTreeMap<MemberId, Verdict>,
+    pre_vote_verdicts: BTreeMap<MemberId, Verdict>,
     settings: Option<Settings>,
     /// A digest of the last line, by event kind and by the member that the line was about.
-    last_told: BTreeMap<(&'static str, MemberId), u64>,
+    last_logged: BTreeMap<(&'static str, MemberId), u64>,
     folded: Folded,
 }
 
@@ -75,7 +75,7 @@ impl StoryMemory {
     }
 
     /// Creates a memory that keeps all records. Records without new information get the level debug.
-    pub fn telling_all() -> Self {
+    pub fn keeping_all() -> Self {
         Self { all: true, ..Self::default() }
     }
 
@@ -103,7 +103,7 @@ impl StoryMemory {
         std::mem::take(&mut self.folded)
     }
 
-    pub(super) const fn tells_all(&self) -> bool {
+    pub(super) const fn keeps_all(&self) -> bool {
         self.all
     }
 
@@ -123,7 +123,7 @@ impl StoryMemory {
 
     /// Returns whether a member's last pre-vote response only suspected the primary.
     pub(super) fn suspects(&self, member: MemberId) -> bool {
-        self.testified.get(&member) == Some(&Verdict::Suspect)
+        self.pre_vote_verdicts.get(&member) == Some(&Verdict::Suspect)
     }
 
     /// Returns the most recently recorded settings.
@@ -136,7 +136,7 @@ impl StoryMemory {
         let mut hasher = DefaultHasher::new();
         what.hash(&mut hasher);
         let digest = hasher.finish();
-        self.last_told.insert((kind, member), digest) == Some(digest)
+        self.last_logged.insert((kind, member), digest) == Some(digest)
     }
 
     /// Returns whether a record is omitted, and counts the record if so.
@@ -171,9 +171,11 @@ impl StoryMemory {
                 ..
             }) => self.asked = Some((*from, ask.ask.term, ask.kind)),
             Event::Observed(Observation::MessageReceived {
-                from, message: Message::Testified(t), ..
+                from,
+                message: Message::PreVoteAnswered(t),
+                ..
             }) => {
-                self.testified.insert(*from, t.verdict);
+                self.pre_vote_verdicts.insert(*from, t.verdict);
             }
             Event::Decided(Decision::VoteRequested(ask)) => {
                 let me = self.settings.as_ref().map(|s| s.me);
@@ -199,11 +201,12 @@ impl StoryMemory {
         self.settings = Some(start.settings.clone());
         self.evidence = None;
         self.asked = None;
-        self.last_told.clear();
+        self.last_logged.clear();
     }
 
     /// Lets refusals and abandoned elections be shown again after the verdict or the primary has changed.
     fn forget_repeats(&mut self) {
-        self.last_told.retain(|(kind, _), _| matches!(*kind, "probe" | "heartbeat" | "postmaster" | "guard"));
+        self.last_logged
+            .retain(|(kind, _), _| matches!(*kind, "probe" | "heartbeat" | "postmaster" | "guard"));
     }
 }

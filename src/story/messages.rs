@@ -1,13 +1,13 @@
 //! Describes the messages from other members. This member's responses are decisions, which `decisions.rs` describes.
 
 use super::wording::{electable, position};
-use super::{Level, Scene, Told, membership, pause, rejoin, switchover, told};
+use super::{Description, Level, Scene, description, membership, pause, rejoin, switchover};
 use crate::events::{
-    CandidacyKind, Foresight, Heartbeat, MemberId, Message, PostgresState, Roster, Testimony, Unelectable,
-    preference_words,
+    CandidacyKind, Heartbeat, MemberId, Message, PostgresState, PreVoteResponse, Readiness, Roster,
+    Unelectable, preference_words,
 };
 
-pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told {
+pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Message) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let peer = w.name(from);
     match message {
@@ -15,12 +15,12 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
         Message::LeaseRequested(ask) | Message::RenewalRequested(ask) => {
             let text =
                 format!("{peer} asked {me} for the lease of term {} (request {})", ask.term, ask.number);
-            told(Level::Debug, "lease request heard", text)
+            description(Level::Debug, "lease request heard", text)
         }
         Message::LeaseGranted(ask) => {
             let text =
                 format!("{peer} granted the lease of term {} to {me} (request {})", ask.term, ask.number);
-            told(Level::Debug, "lease grant heard", text)
+            description(Level::Debug, "lease grant heard", text)
         }
         Message::LeaseRefused(ask, why) => {
             let text = format!(
@@ -28,33 +28,33 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
                 ask.term,
                 w.refusal(peer, why)
             );
-            told(Level::Warning, "lease refusal heard", text)
+            description(Level::Warning, "lease refusal heard", text)
         }
         Message::LeaseReleased { term, .. } => {
             let text = format!(
                 "{peer} released the lease of term {term}: the other members do not have to wait for it to expire"
             );
-            told(Level::Info, "lease release heard", text)
+            description(Level::Info, "lease release heard", text)
         }
         Message::ConfirmedDown { term, .. } => {
             let text = format!(
                 "{peer} confirms that its PostgreSQL, primary of term {term}, is down: no process is left"
             );
-            told(Level::Warning, "down confirmation heard", text)
+            description(Level::Warning, "down confirmation heard", text)
         }
-        Message::TestimonyRequested { about, .. } => {
+        Message::PreVoteAsked { about, .. } => {
             let text = format!("{peer} asked {me} whether the primary of term {about} is down");
-            told(Level::Debug, "question heard", text)
+            description(Level::Debug, "question heard", text)
         }
-        Message::Testified(t) => told(
+        Message::PreVoteAnswered(t) => description(
             Level::Info,
             "testimony heard",
-            format!("{peer} sent {me} its pre-vote response: {}", testimony(scene, peer, t)),
+            format!("{peer} sent {me} its pre-vote response: {}", describe_pre_vote_response(scene, peer, t)),
         ),
         Message::FreezeRequested { term, .. } => {
             let text =
                 format!("{peer} runs for election in term {term} and asks {me} to stop its WAL receiver");
-            told(Level::Debug, "freeze request heard", text)
+            description(Level::Debug, "freeze request heard", text)
         }
         Message::FreezeReported { term, position: at, electable: can, priority, .. } => {
             let at = match at {
@@ -66,14 +66,14 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
                 ),
                 None => format!("receives no WAL during the election in term {term}; it has no WAL position"),
             };
-            told(Level::Info, "freeze heard", format!("{peer} {at}"))
+            description(Level::Info, "freeze heard", format!("{peer} {at}"))
         }
         Message::FreezeRefused { term, why, .. } => {
             let text = format!(
                 "{peer} did not stop its WAL receiver for the election in term {term}: {}",
                 w.refusal(peer, why)
             );
-            told(Level::Info, "freeze refusal heard", text)
+            description(Level::Info, "freeze refusal heard", text)
         }
         Message::VoteRequested(ask) => {
             let at = ask.position.as_ref().map_or(String::new(), |p| format!(", {}", position(p)));
@@ -82,31 +82,31 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
                 ask.ask.term,
                 candidacy(ask.kind)
             );
-            told(Level::Debug, "vote request heard", text)
+            description(Level::Debug, "vote request heard", text)
         }
         Message::VoteGranted(ask) => {
-            told(Level::Info, "vote heard", format!("{peer} voted for {me} in term {}", ask.term))
+            description(Level::Info, "vote heard", format!("{peer} voted for {me} in term {}", ask.term))
         }
         Message::VoteRefused(ask, why) => {
             let text =
                 format!("{peer} refused to vote for {me} in term {}: {}", ask.term, w.refusal(peer, why));
-            told(Level::Info, "vote refusal heard", text)
+            description(Level::Info, "vote refusal heard", text)
         }
         Message::CandidacyYielded { term } => {
             let text = format!(
                 "{peer} withdrew from the election in term {term} in favor of {me}, which ranks higher"
             );
-            told(Level::Info, "yielding heard", text)
+            description(Level::Info, "yielding heard", text)
         }
         Message::PrimaryAnnounced(winner) => {
-            told(Level::Debug, "announcement heard", format!("{peer} announces: {}", w.winner(winner)))
+            description(Level::Debug, "announcement heard", format!("{peer} announces: {}", w.winner(winner)))
         }
-        Message::RosterCommitted(roster) => told(
+        Message::RosterCommitted(roster) => description(
             Level::Debug,
             "roster heard",
             format!("{peer} sent list {} of registered event logs", roster.number),
         ),
-        Message::RosterProposed(roster) => told(
+        Message::RosterProposed(roster) => description(
             Level::Debug,
             "roster proposal heard",
             format!("{peer} proposes list {} of registered event logs", roster.number),
@@ -116,9 +116,9 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             let text = format!(
                 "{peer} accepts list {number} of registered event logs; the highest term it voted in is {voted}"
             );
-            told(Level::Debug, "roster acceptance heard", text)
+            description(Level::Debug, "roster acceptance heard", text)
         }
-        Message::MembersWished(list) => membership::wished(scene, list, Some(from)),
+        Message::MembersRequestRelayed(list) => membership::describe_request(scene, list, Some(from)),
         Message::MembersProposed(listed) => membership::proposed(peer, listed),
         Message::MembersAgreed { listed, .. } => membership::accepted(peer, me, listed),
         Message::MembersCommitted(listed) => membership::committed(peer, listed),
@@ -126,47 +126,47 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
             let text = format!(
                 "{peer} withdrew from the election in term {term}: the votes for it no longer bind the voters"
             );
-            told(Level::Info, "candidacy end heard", text)
+            description(Level::Info, "candidacy end heard", text)
         }
         Message::PauseRequested(pause) => {
             let text = format!("{peer} asks {me} to pause elections (term {})", pause.term);
-            told(Level::Debug, "pause request heard", text)
+            description(Level::Debug, "pause request heard", text)
         }
         Message::PauseAgreed(_) => {
-            told(Level::Info, "pause agreement heard", format!("{peer} agreed to pause elections"))
+            description(Level::Info, "pause agreement heard", format!("{peer} agreed to pause elections"))
         }
         Message::Resumed(_) => {
-            told(Level::Debug, "resumption heard", format!("{peer} reports that its pause has ended"))
+            description(Level::Debug, "resumption heard", format!("{peer} reports that its pause has ended"))
         }
-        Message::AdoptionRequested => told(
+        Message::AdoptionRequested => description(
             Level::Info,
             "adoption heard",
             format!("{peer} forwarded the operator's request to make {me} the primary"),
         ),
-        Message::Foreseen(foresight) => foreseen(peer, foresight),
-        Message::PauseWished { wish, .. } => pause::wished(scene, wish, Some(from)),
+        Message::ReadinessChecked(readiness) => describe_readiness(peer, readiness),
+        Message::PauseRequestRelayed { request, .. } => pause::describe_request(scene, request, Some(from)),
         Message::RestartNotice(notice) => super::restart::noticed(scene, peer, notice),
-        Message::RestartWished { .. } => told(
+        Message::RestartRequestRelayed { .. } => description(
             Level::Info,
             "restart requested",
             format!("{peer} forwarded the operator's request to restart PostgreSQL on {me}"),
         ),
-        Message::RejoinWished(wish) => rejoin::wished(scene, peer, wish),
+        Message::RejoinRequestRelayed(request) => rejoin::describe_request(scene, peer, request),
         Message::RejoinReported(report) => rejoin::reported(peer, &report.news),
         Message::Losses(losses) => super::losses::shared(peer, losses),
         Message::PausePlanned(planned) => pause::announced(scene, planned),
-        Message::ResumeWished(_) => pause::resumed(scene, false, Some(from)),
-        Message::PauseVouchedOver(pause) => pause::vouched_over(scene, peer, pause.primary),
+        Message::ResumeRequestRelayed(_) => pause::resumed(scene, false, Some(from)),
+        Message::PauseDeclaredOver(pause) => pause::declared_over(scene, peer, pause.primary),
         Message::SwitchoverRequested { to, .. } => switchover::asked(scene, *to, Some(from)),
         Message::SwitchoverRefused(why) => switchover::refused(scene, peer, why),
         Message::SwitchoverBegun(switchover) => switchover::begun(scene, from, switchover),
         Message::SwitchoverGivenUp { term, why } => switchover::given_up(scene, peer, *term, why),
-        Message::HistoryRequested => told(
+        Message::HistoryRequested => description(
             Level::Info,
             "history asked for",
             format!("{peer} requests the list of all earlier primaries"),
         ),
-        Message::AdoptionVouched => told(
+        Message::AdoptionConfirmed => description(
             Level::Info,
             "adoption heard",
             format!(
@@ -178,9 +178,9 @@ pub(super) fn tell(scene: &Scene<'_>, from: MemberId, message: &Message) -> Told
 }
 
 /// Describes the findings of the readiness checks on the member `who`.
-pub(super) fn foreseen(who: &str, foresight: &Foresight) -> Told {
-    let all: Vec<String> = foresight.found.iter().map(ToString::to_string).collect();
-    let level = match foresight.found.first() {
+pub(super) fn describe_readiness(who: &str, readiness: &Readiness) -> Description {
+    let all: Vec<String> = readiness.found.iter().map(ToString::to_string).collect();
+    let level = match readiness.found.first() {
         None => Level::Debug,
         Some(first) if first.hint => Level::Info,
         Some(_) => Level::Warning,
@@ -189,10 +189,10 @@ pub(super) fn foreseen(who: &str, foresight: &Foresight) -> Told {
         0 => format!("{who} passed all failover readiness checks"),
         _ => format!("the failover readiness checks on {who} found: {}", all.join(" | ")),
     };
-    told(level, "foreseen", text)
+    description(level, "foreseen", text)
 }
 
-fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Told {
+fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Description {
     let w = &scene.words;
     let writes = h.postgres.is_some_and(|p| p.in_recovery == Some(false));
     let held = match h.announced {
@@ -214,7 +214,7 @@ fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Told {
     };
     let able = h.able.as_ref().err().map_or(String::new(), |_| format!("; {}", w.ability(peer, &h.able)));
     let level = if h.verdict.is_down() { Level::Warning } else { Level::Info };
-    told(level, "heartbeat heard", format!("{held}{postgres}{can}{able}{lease}{pause}"))
+    description(level, "heartbeat heard", format!("{held}{postgres}{can}{able}{lease}{pause}"))
 }
 
 fn postgres(p: &PostgresState) -> String {
@@ -231,7 +231,7 @@ fn postgres(p: &PostgresState) -> String {
 }
 
 /// Returns the content of a pre-vote response, as clauses.
-pub(super) fn testimony(scene: &Scene<'_>, who: &str, t: &Testimony) -> String {
+pub(super) fn describe_pre_vote_response(scene: &Scene<'_>, who: &str, t: &PreVoteResponse) -> String {
     let w = &scene.words;
     let promise = t.promise.map_or(String::new(), |(holder, left)| {
         format!(
@@ -264,7 +264,7 @@ pub(super) const fn candidacy(kind: CandidacyKind) -> &'static str {
         CandidacyKind::FirstAdoption => "all members agree on the first primary",
         CandidacyKind::OperatorAdoption => "the operator chose it as the primary",
         CandidacyKind::NewHistory => "the operator declared its data to be the cluster's",
-        CandidacyKind::OperatorVouched => {
+        CandidacyKind::OperatorConfirmed => {
             "the operator chose it as the primary, and confirmed that no process of the paused primary is left"
         }
     }

@@ -75,14 +75,14 @@ pub struct Line {
 }
 
 /// The description of an event, before it becomes a [`Line`].
-struct Told {
+struct Description {
     level: Level,
     subject: &'static str,
     text: String,
 }
 
-const fn told(level: Level, subject: &'static str, text: String) -> Told {
-    Told { level, subject, text }
+const fn description(level: Level, subject: &'static str, text: String) -> Description {
+    Description { level, subject, text }
 }
 
 /// The input for describing an event: the record, the settings in force at that record, and the memory of earlier lines.
@@ -103,9 +103,9 @@ impl Scene<'_> {
 /// records.
 ///
 /// `settings` are the settings in force at the record. A process start is described with the settings that it contains.
-pub fn tell(record: &Record, settings: &Settings, memory: &mut StoryMemory) -> Option<Line> {
+pub fn describe_record(record: &Record, settings: &Settings, memory: &mut StoryMemory) -> Option<Line> {
     let folded = memory.take_in(record);
-    let line = (!folded || memory.tells_all()).then(|| {
+    let line = (!folded || memory.keeps_all()).then(|| {
         let mut line = describe(record, settings, memory);
         if folded {
             line.level = Level::Debug;
@@ -123,9 +123,9 @@ pub fn describe(record: &Record, settings: &Settings, memory: &StoryMemory) -> L
         Event::Observed(_) | Event::Decided(_) => settings,
     };
     let scene = Scene { record, words: Words::new(settings, memory.primary()), memory };
-    let (decision, Told { level, subject, text }) = match &record.event {
-        Event::Observed(observation) => (false, observations::tell(&scene, observation)),
-        Event::Decided(decision) => (true, decisions::tell(&scene, decision)),
+    let (decision, Description { level, subject, text }) = match &record.event {
+        Event::Observed(observation) => (false, observations::describe_record(&scene, observation)),
+        Event::Decided(decision) => (true, decisions::describe_record(&scene, decision)),
     };
     let mut fields = vec![("record", record.seq.0.to_string())];
     if let Some(cause) = record.cause {
@@ -186,7 +186,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::UpstreamRecorded { .. }
-        | Observation::Foreseen(_)
+        | Observation::ReadinessChecked(_)
         | Observation::SettingsChanged { .. } => None,
     }
 }
@@ -208,35 +208,35 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::SwitchoverGivenUp { term, .. }
         | Message::CandidacyEnded { term, .. } => Some(*term),
         Message::SwitchoverBegun(switchover) => Some(switchover.term),
-        Message::TestimonyRequested { about, .. } => Some(*about),
-        Message::Testified(testimony) => Some(testimony.about),
+        Message::PreVoteAsked { about, .. } => Some(*about),
+        Message::PreVoteAnswered(response) => Some(response.about),
         Message::VoteRequested(ask) => Some(ask.ask.term),
         Message::PrimaryAnnounced(winner) => Some(winner.term),
         Message::PauseRequested(pause)
         | Message::PauseAgreed(pause)
         | Message::Resumed(pause)
-        | Message::PauseVouchedOver(pause)
-        | Message::ResumeWished(pause) => Some(pause.term),
+        | Message::PauseDeclaredOver(pause)
+        | Message::ResumeRequestRelayed(pause) => Some(pause.term),
         Message::RosterCommitted(_)
         | Message::RosterProposed(_)
         | Message::RosterAccepted { .. }
         | Message::RosterAgreed { .. }
-        | Message::MembersWished(_)
+        | Message::MembersRequestRelayed(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)
         | Message::AdoptionRequested
-        | Message::AdoptionVouched
+        | Message::AdoptionConfirmed
         | Message::HistoryRequested
         | Message::SwitchoverRequested { .. }
         | Message::SwitchoverRefused(_)
-        | Message::PauseWished { .. }
-        | Message::RestartWished { .. }
+        | Message::PauseRequestRelayed { .. }
+        | Message::RestartRequestRelayed { .. }
         | Message::RestartNotice(_)
-        | Message::RejoinWished(_)
+        | Message::RejoinRequestRelayed(_)
         | Message::Losses(_)
         | Message::RejoinReported(_)
-        | Message::Foreseen(_) => None,
+        | Message::ReadinessChecked(_) => None,
         Message::PausePlanned(planned) => Some(planned.pause.term),
     }
 }
@@ -263,7 +263,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::SwitchoverGivenUp { term, .. }
         | Decision::FollowRefused { term, .. } => Some(*term),
         Decision::SwitchoverOrdered { switchover, .. }
-        | Decision::SwitchoverTold { switchover, .. }
+        | Decision::SwitchoverNoticeSent { switchover, .. }
         | Decision::SwitchoverConfirmed(switchover) => Some(switchover.term),
         Decision::FenceOrdered { term, .. } => (term.0 > 0).then_some(*term),
         Decision::ElectionAbandoned { term, .. } => *term,
@@ -282,11 +282,13 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::StandDownRepeated(pause)
         | Decision::PauseNotAgreed { pause, .. }
         | Decision::PauseOver(pause)
-        | Decision::PauseVouchedOver(pause)
+        | Decision::PauseDeclaredOver(pause)
         | Decision::PauseConfirmed { pause, .. } => Some(pause.term),
-        Decision::PausePlanned(planned) | Decision::PauseTold { planned, .. } => Some(planned.pause.term),
-        Decision::TestimonyRequested { about, .. } => Some(*about),
-        Decision::Testified { testimony, .. } => Some(testimony.about),
+        Decision::PausePlanned(planned) | Decision::PauseNoticeSent { planned, .. } => {
+            Some(planned.pause.term)
+        }
+        Decision::PreVoteAsked { about, .. } => Some(*about),
+        Decision::PreVoteAnswered { response, .. } => Some(response.about),
         Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner) => Some(winner.term),
         Decision::LineageConfirmed(lineage) => Some(lineage.opened),
         Decision::HeartbeatSent(heartbeat) => heartbeat.announced.map(|a| a.term),
@@ -301,7 +303,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::RejoinOrdered(_)
         | Decision::DiscardJudged { .. }
         | Decision::LossesShared { .. }
-        | Decision::RejoinTold(_)
+        | Decision::RejoinReportSent(_)
         | Decision::SwitchoverRefused { .. }
         | Decision::StartOrdered { .. }
         | Decision::RosterAccepted { .. }
@@ -314,11 +316,11 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ElectionPlanned { .. }
         | Decision::CandidacyWithheld { .. }
         | Decision::AdoptionForwarded { .. }
-        | Decision::VouchForwarded { .. }
+        | Decision::ConfirmationForwarded { .. }
         | Decision::OthersDeclaredGone { .. }
         | Decision::ForcedAdoptionRefused { .. }
         | Decision::HistoryRequested
-        | Decision::ForesightTold { .. }
+        | Decision::ReadinessSent { .. }
         | Decision::RosterShared { .. }
         | Decision::MembersForwarded { .. }
         | Decision::MembersProposed(_)

@@ -2,7 +2,9 @@
 
 use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
-use super::{Level, Scene, Told, membership, messages, pause, poolers, rejoin, switchover, told};
+use super::{
+    Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, switchover,
+};
 use crate::events::{
     Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
     OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, Service,
@@ -10,17 +12,19 @@ use crate::events::{
 };
 use pgfo_replay::Nanos;
 
-pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
+pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     match observation {
         Observation::ProcessStarted(start) => started(scene, start),
         Observation::HeartbeatDue { flushed } => {
             let text = format!("heartbeat due; the log is flushed up to {flushed}");
-            told(Level::Debug, "heartbeat due", text)
+            description(Level::Debug, "heartbeat due", text)
         }
-        Observation::DeadlinePassed(deadline) => {
-            told(Level::Debug, "deadline passed", format!("deadline passed: {}", deadline_words(*deadline)))
-        }
+        Observation::DeadlinePassed(deadline) => description(
+            Level::Debug,
+            "deadline passed",
+            format!("deadline passed: {}", deadline_words(*deadline)),
+        ),
         Observation::ProbeCompleted { target, kind, report: seen, took, stalled } => {
             let probe = match kind {
                 ProbeKind::Heartbeat => "probe".to_owned(),
@@ -42,13 +46,13 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 w.itself(me, w.name(*target)),
                 report(seen)
             );
-            told(level, "probe completed", text)
+            description(level, "probe completed", text)
         }
         Observation::ReceiverEnded => {
             let text = format!(
                 "the WAL receiver of {me} exited: {me} lost the replication connection to its upstream server"
             );
-            told(Level::Warning, "receiver ended", text)
+            description(Level::Warning, "receiver ended", text)
         }
         Observation::PostmasterUnit { unit } => {
             let text = match unit {
@@ -59,36 +63,44 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                     "PostgreSQL on {me} has no service unit of its own, so pgfo restarts it when needed"
                 ),
             };
-            told(Level::Info, "postmaster unit", text)
+            description(Level::Info, "postmaster unit", text)
         }
-        Observation::PostgresLeft { in_order: true, .. } => {
+        Observation::PostgresLeft { clean_shutdown: true, .. } => {
             let text = format!(
                 "PostgreSQL on {me} was shut down cleanly: pgfo restarts it only after a switchover, or if no \
                  standby can take over"
             );
-            told(Level::Info, "postgres left", text)
+            description(Level::Info, "postgres left", text)
         }
-        Observation::PostgresLeft { in_order: false, end } => {
+        Observation::PostgresLeft { clean_shutdown: false, end } => {
             let end = end.map_or_else(String::new, |end| format!("; its WAL ends at {end}"));
-            told(Level::Info, "postgres left", format!("PostgreSQL on {me} was killed or crashed{end}"))
+            description(
+                Level::Info,
+                "postgres left",
+                format!("PostgreSQL on {me} was killed or crashed{end}"),
+            )
         }
         Observation::WalEndRead { end: Some(end) } => {
-            told(Level::Info, "wal end read", format!("the WAL of {me} ends at {end}"))
+            description(Level::Info, "wal end read", format!("the WAL of {me} ends at {end}"))
         }
         Observation::WalEndRead { end: None } => {
             let text =
                 format!("the data directory of {me} contains no data that PostgreSQL could start with");
-            told(Level::Warning, "wal end read", text)
+            description(Level::Warning, "wal end read", text)
         }
         Observation::StartCompleted { outcome: StartOutcome::Runs } => {
-            told(Level::Info, "start completed", format!("PostgreSQL on {me} is running again"))
+            description(Level::Info, "start completed", format!("PostgreSQL on {me} is running again"))
         }
-        Observation::StartCompleted { outcome: StartOutcome::Touched { why } } => {
-            told(Level::Warning, "start completed", format!("pgfo did not start PostgreSQL on {me}: {why}"))
-        }
-        Observation::StartCompleted { outcome: StartOutcome::Failed { why } } => {
-            told(Level::Warning, "start completed", format!("could not start PostgreSQL on {me}: {why}"))
-        }
+        Observation::StartCompleted { outcome: StartOutcome::Touched { why } } => description(
+            Level::Warning,
+            "start completed",
+            format!("pgfo did not start PostgreSQL on {me}: {why}"),
+        ),
+        Observation::StartCompleted { outcome: StartOutcome::Failed { why } } => description(
+            Level::Warning,
+            "start completed",
+            format!("could not start PostgreSQL on {me}: {why}"),
+        ),
         Observation::HistoryChecked(check) => {
             let (level, finding) = match check {
                 HistoryCheck::Foreign { why } => {
@@ -101,19 +113,19 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                     (Level::Info, format!("matches the WAL of the primary of term {term}"))
                 }
             };
-            told(level, "history checked", format!("the data of {me} {finding}"))
+            description(level, "history checked", format!("the data of {me} {finding}"))
         }
         Observation::ReceiverSeen { from } => {
             let from = from.map_or("an address that belongs to no known member", |m| w.name(m));
-            told(Level::Info, "receiver seen", format!("the WAL receiver of {me} streams from {from}"))
+            description(Level::Info, "receiver seen", format!("the WAL receiver of {me} streams from {from}"))
         }
         Observation::ServiceSeen { service: seen, .. } => {
             let level = if *seen == Service::Given { Level::Info } else { Level::Warning };
-            told(level, "service seen", format!("PostgreSQL on {me} {}", service(seen)))
+            description(level, "service seen", format!("PostgreSQL on {me} {}", service(seen)))
         }
         Observation::PostmasterSeen { pid, sealed } => {
             let seal = if *sealed { ", read-only because standby.signal exists" } else { "" };
-            told(
+            description(
                 Level::Info,
                 "postmaster seen",
                 format!("PostgreSQL is running on {me} (postmaster {pid}{seal})"),
@@ -121,7 +133,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         }
         Observation::PostgresIdentified { identity: found, .. } => {
             let level = if *found == PostgresIdentity::Own { Level::Info } else { Level::Critical };
-            told(level, "postgres identified", identity(me, found))
+            description(level, "postgres identified", identity(me, found))
         }
         Observation::PostmasterGone { sealed } => {
             let seal = if *sealed {
@@ -130,9 +142,9 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 ""
             };
             let text = format!("the postmaster on {me} is not running{seal}");
-            told(Level::Warning, "postmaster gone", text)
+            description(Level::Warning, "postmaster gone", text)
         }
-        Observation::Foreseen(foresight) => messages::foreseen(me, foresight),
+        Observation::ReadinessChecked(readiness) => messages::describe_readiness(me, readiness),
         Observation::FenceDated(fence) => {
             let (took, ago) = (fence.took, Nanos(scene.record.boot.nanos_since(fence.ended())));
             let left = if fence.complete {
@@ -141,11 +153,13 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 "the fence was incomplete"
             };
             let text = format!("the guard of {me} fenced its PostgreSQL {ago} earlier, in {took}: {left}");
-            told(Level::Warning, "fence dated", text)
+            description(Level::Warning, "fence dated", text)
         }
-        Observation::MessageReceived { from, message, .. } => messages::tell(scene, *from, message),
+        Observation::MessageReceived { from, message, .. } => {
+            messages::describe_record(scene, *from, message)
+        }
         Observation::PeerConnected { member, .. } => {
-            told(Level::Info, "peer connected", format!("{me} is connected to {}", w.name(*member)))
+            description(Level::Info, "peer connected", format!("{me} is connected to {}", w.name(*member)))
         }
         Observation::PeerDisconnected { member, refused } => {
             let why = if *refused {
@@ -154,7 +168,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 ""
             };
             let text = format!("{me} lost its connection to {}{why}", w.name(*member));
-            told(Level::Warning, "peer disconnected", text)
+            description(Level::Warning, "peer disconnected", text)
         }
         Observation::FenceCompleted(outcome) => fenced(me, outcome),
         Observation::FreezeCompleted { term, outcome } => frozen(me, *term, outcome),
@@ -170,7 +184,7 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         Observation::GuardReported(said) => guard(scene, said),
         Observation::OperatorRequested(OperatorRequest::Adopt { member }) => {
             let text = format!("the operator asked {me} to make {} the primary", w.name(*member));
-            told(Level::Info, "operator request", text)
+            description(Level::Info, "operator request", text)
         }
         Observation::OperatorRequested(OperatorRequest::OthersAreGone { replace_history, .. }) => {
             super::adoption::requested(scene, true, *replace_history)
@@ -178,31 +192,33 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
         Observation::OperatorRequested(OperatorRequest::ReplaceHistory) => {
             super::adoption::requested(scene, false, true)
         }
-        Observation::OperatorRequested(OperatorRequest::AdoptVouched { member }) => {
+        Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member }) => {
             let text = format!(
                 "the operator asked {me} to make {} the primary, and confirmed that no process of the paused primary is left",
                 w.name(*member)
             );
-            told(Level::Info, "operator request", text)
+            description(Level::Info, "operator request", text)
         }
         Observation::OperatorRequested(OperatorRequest::SwitchOver { to, .. }) => {
             switchover::asked(scene, *to, None)
         }
         Observation::OperatorRequested(OperatorRequest::ChangeMembers(list)) => {
-            membership::wished(scene, list, None)
+            membership::describe_request(scene, list, None)
         }
-        Observation::OperatorRequested(OperatorRequest::Pause(wish)) => pause::wished(scene, wish, None),
-        Observation::OperatorRequested(OperatorRequest::Resume { vouched }) => {
-            pause::resumed(scene, *vouched, None)
+        Observation::OperatorRequested(OperatorRequest::Pause(request)) => {
+            pause::describe_request(scene, request, None)
+        }
+        Observation::OperatorRequested(OperatorRequest::Resume { confirmed }) => {
+            pause::resumed(scene, *confirmed, None)
         }
         Observation::OperatorRequested(OperatorRequest::Restart { member, .. }) => {
             let text = format!("the operator asked {me} to restart PostgreSQL on {}", w.name(*member));
-            told(Level::Info, "restart requested", text)
+            description(Level::Info, "restart requested", text)
         }
         Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
-        Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish }) => {
-            rejoin::asked(scene, *member, wish)
+        Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {
+            rejoin::asked(scene, *member, request)
         }
         Observation::RejoinBegun => rejoin::begun(scene),
         Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
@@ -217,27 +233,27 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
             let text = format!(
                 "this daemon is a clone of {me}, which runs at {original}: the other members reject its connections"
             );
-            told(Level::Critical, "duplicate member", text)
+            description(Level::Critical, "duplicate member", text)
         }
         Observation::SwitchoverFailed(failure) => switchover::failed(scene, failure),
         Observation::OperatorRequested(OperatorRequest::Stop) => {
-            told(Level::Info, "operator request", format!("the daemon of {me} was asked to stop"))
+            description(Level::Info, "operator request", format!("the daemon of {me} was asked to stop"))
         }
         Observation::LogStalled { why } => {
             let text = format!(
                 "could not write the event log of {me} ({why}): until the log is writable, {me} does not vote or run \
                  for election; free up space on its disk"
             );
-            told(Level::Critical, "log stalled", text)
+            description(Level::Critical, "log stalled", text)
         }
         Observation::LogRecovered => {
-            told(Level::Info, "log recovered", format!("the event log of {me} is writable again"))
+            description(Level::Info, "log recovered", format!("the event log of {me} is writable again"))
         }
         Observation::UpstreamRecorded { primary_conninfo } => {
             let text = format!(
                 "{me} saved its primary_conninfo before stopping its WAL receiver: {primary_conninfo}"
             );
-            told(Level::Info, "upstream recorded", text)
+            description(Level::Info, "upstream recorded", text)
         }
         Observation::SettingsChanged { settings, .. } => {
             let changes =
@@ -248,12 +264,12 @@ pub(super) fn tell(scene: &Scene<'_>, observation: &Observation) -> Told {
                 changes.join(", ")
             };
             let text = format!("{me} reloaded its configuration; changed settings: {what}");
-            told(Level::Info, "settings changed", text)
+            description(Level::Info, "settings changed", text)
         }
     }
 }
 
-fn started(scene: &Scene<'_>, start: &ProcessStart) -> Told {
+fn started(scene: &Scene<'_>, start: &ProcessStart) -> Description {
     let s = &start.settings;
     let kind = if s.has_postgres() { "data member" } else { "witness" };
     let (level, log) = match &start.log {
@@ -290,14 +306,14 @@ fn started(scene: &Scene<'_>, start: &ProcessStart) -> Told {
         preference_words(s.priority),
         fencing_word(s.fencing),
     );
-    told(level, "process started", text)
+    description(level, "process started", text)
 }
 
 const fn deadline_words(deadline: Deadline) -> &'static str {
     match deadline {
         Deadline::MassageDue => "the next retry is due",
-        Deadline::TestimonyEnds => "stop waiting for pre-vote responses",
-        Deadline::StandDue => "time to run for election",
+        Deadline::PreVoteEnds => "stop waiting for pre-vote responses",
+        Deadline::CandidacyDue => "time to run for election",
         Deadline::FreezeEnds => "stop waiting for the WAL positions of the other members",
         Deadline::CandidacyEnds => "stop waiting for votes",
         Deadline::LeaseEnds => "the lease expires",
@@ -308,17 +324,17 @@ const fn deadline_words(deadline: Deadline) -> &'static str {
     }
 }
 
-fn fenced(me: &str, outcome: &FenceOutcome) -> Told {
+fn fenced(me: &str, outcome: &FenceOutcome) -> Description {
     let FenceOutcome { sealed, nothing_left, killed, took, trouble } = outcome;
     let seal = if *sealed { "sealed" } else { "NOT sealed" };
     let rest = if *nothing_left { "no process is left" } else { "processes are STILL RUNNING" };
     let trouble = trouble.as_ref().map_or(String::new(), |why| format!("; error: {why}"));
     let text = format!("fencing of {me} finished in {took}: {seal}, {rest} ({killed} killed){trouble}");
     let level = if *nothing_left { Level::Warning } else { Level::Critical };
-    told(level, "fence completed", text)
+    description(level, "fence completed", text)
 }
 
-fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Told {
+fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Description {
     match outcome {
         FreezeOutcome::Frozen { lsn, settled, .. }
         | FreezeOutcome::FrozenOn { lsn, settled, .. }
@@ -330,13 +346,13 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Told {
                 "; this position is not reliable yet: PostgreSQL was restarted and has not replayed all of its WAL"
             };
             let level = if *settled { Level::Info } else { Level::Warning };
-            told(
+            description(
                 level,
                 "frozen",
                 format!("{me} stopped its WAL receiver at {at} for the election in term {term}{counts}"),
             )
         }
-        FreezeOutcome::NothingRuns => told(
+        FreezeOutcome::NothingRuns => description(
             Level::Info,
             "frozen",
             format!(
@@ -347,111 +363,117 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Told {
             let text = format!(
                 "{me} could not verify that its WAL receiver stopped for the election in term {term}: {why}"
             );
-            told(Level::Warning, "not frozen", text)
+            description(Level::Warning, "not frozen", text)
         }
     }
 }
 
-fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) -> Told {
+fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) -> Description {
     match outcome {
         PromotionOutcome::Promoted { timeline, switched_at, system_id: _ } => {
             let text = format!(
                 "{me} was promoted in term {term}: it writes timeline {timeline}, which starts at {switched_at}{commands}"
             );
-            told(Level::Info, "promoted", text)
+            description(Level::Info, "promoted", text)
         }
         PromotionOutcome::Failed { why } => {
             let text = format!("the promotion of {me} in term {term} failed: {why}{commands}");
-            told(Level::Critical, "promotion failed", text)
+            description(Level::Critical, "promotion failed", text)
         }
         PromotionOutcome::Unknown { why } => {
             let text = format!(
                 "the outcome of the promotion of {me} in term {term} is unknown, and it may have succeeded: {why}{commands}"
             );
-            told(Level::Critical, "promotion unknown", text)
+            description(Level::Critical, "promotion unknown", text)
         }
         PromotionOutcome::Vetoed { why } => {
             let text = format!("the promotion of {me} in term {term} was vetoed: {why}{commands}");
-            told(Level::Warning, "promotion vetoed", text)
+            description(Level::Warning, "promotion vetoed", text)
         }
         PromotionOutcome::Refused { .. } => {
             let text = format!(
                 "the promotion of {me} in term {term} was refused: PostgreSQL was restarted after the promotion was \
                  requested{commands}"
             );
-            told(Level::Warning, "promotion refused", text)
+            description(Level::Warning, "promotion refused", text)
         }
     }
 }
 
-fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Told {
+fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Description {
     match outcome {
         FollowOutcome::Streaming { timeline, lsn } => {
             let at = lsn.map_or(String::new(), |lsn| format!(" at {lsn}"));
             let text =
                 format!("{me} was able to {what}: it is streaming on timeline {timeline}{at}{commands}");
-            told(Level::Info, "streaming", text)
+            description(Level::Info, "streaming", text)
         }
         FollowOutcome::Diverged { why } => {
             let text = format!(
                 "{me} cannot {what} with its current data ({why}): it needs a rewind or a new base backup{commands}"
             );
-            told(Level::Critical, "diverged", text)
+            description(Level::Critical, "diverged", text)
         }
         FollowOutcome::Failed { why } => {
-            told(Level::Warning, "following failed", format!("{me} could not {what}: {why}{commands}"))
+            description(Level::Warning, "following failed", format!("{me} could not {what}: {why}{commands}"))
         }
         FollowOutcome::Unknown { why } => {
             let text = format!("it is not known whether {me} was able to {what}: {why}{commands}");
-            told(Level::Warning, "following unknown", text)
+            description(Level::Warning, "following unknown", text)
         }
     }
 }
 
-fn guard(scene: &Scene<'_>, said: &GuardReport) -> Told {
+fn guard(scene: &Scene<'_>, said: &GuardReport) -> Description {
     let me = scene.me();
     match said {
-        GuardReport::Present { armed: None } => {
-            told(Level::Info, "guard present", format!("the guard of {me} is running and is not armed"))
-        }
+        GuardReport::Present { armed: None } => description(
+            Level::Info,
+            "guard present",
+            format!("the guard of {me} is running and is not armed"),
+        ),
         GuardReport::Present { armed: Some((term, until)) } => {
             let rest = left(scene.record, *until);
             let text = format!(
                 "the guard of {me} is running and holds a deadline for term {term}, which expires in {rest}"
             );
-            told(Level::Info, "guard present", text)
+            description(Level::Info, "guard present", text)
         }
         GuardReport::Armed { term, until } => {
             let rest = left(scene.record, *until);
             let text = format!(
                 "the guard of {me} is armed for term {term}: it fences PostgreSQL in {rest} unless the lease is extended"
             );
-            told(Level::Info, "guard armed", text)
+            description(Level::Info, "guard armed", text)
         }
         GuardReport::Refused { term } => {
             let text = format!(
                 "the guard of {me} refused the deadline of term {term}, so PostgreSQL is not promoted"
             );
-            told(Level::Critical, "guard refused", text)
+            description(Level::Critical, "guard refused", text)
         }
         GuardReport::Lost => {
             let text = format!(
                 "the guard of {me} does not respond; it will still fence PostgreSQL at its current deadline"
             );
-            told(Level::Critical, "guard lost", text)
+            description(Level::Critical, "guard lost", text)
         }
         GuardReport::StoodDown => {
-            told(Level::Info, "guard stood down", format!("the guard of {me} was disarmed"))
+            description(Level::Info, "guard stood down", format!("the guard of {me} was disarmed"))
         }
         GuardReport::Fenced { term } => {
             let text = format!(
                 "the guard of {me} is running, has fenced the primary of term {term}, and keeps it fenced"
             );
-            told(Level::Info, "guard present", text)
+            description(Level::Info, "guard present", text)
         }
         GuardReport::FenceBegun { lease_over } => {
             let why = if *lease_over { ": the lease ran out" } else { "" };
-            told(Level::Critical, "guard fences", format!("the guard of {me} is fencing its PostgreSQL{why}"))
+            description(
+                Level::Critical,
+                "guard fences",
+                format!("the guard of {me} is fencing its PostgreSQL{why}"),
+            )
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Describes rejoins: the request, the steps, and the lost transactions that were found.
 
-use super::{Level, Scene, Told, grouped, told};
-use crate::events::rejoin::{Method, News, Outcome, Plan, Progress, Step, Wish};
+use super::{Description, Level, Scene, description, grouped};
+use crate::events::rejoin::{Method, News, Outcome, Plan, Progress, RejoinRequest, Step};
 use crate::events::{MemberId, RejoinEnd};
 
 /// Returns the description of a rejoin step.
@@ -11,7 +11,7 @@ pub const fn rejoin_step(step: Step) -> &'static str {
         Step::Start => "starting PostgreSQL",
         Step::Settle => "running crash recovery on the old data",
         Step::Save => "saving the diverged WAL",
-        Step::TellLoss => "identifying the lost transactions",
+        Step::ReportLoss => "identifying the lost transactions",
         Step::Checkpoint => "running a checkpoint on the new primary",
         Step::Rewind => "rewinding",
         Step::BaseBackup => "taking a new base backup",
@@ -37,45 +37,45 @@ pub fn rejoin_plan(member: &str, plan: &Plan) -> String {
     format!("{member} {what} {}: {}", plan.primary, plan.why)
 }
 
-const fn what(wish: &Wish) -> &'static str {
-    match (wish.dry_run, wish.rebuild) {
+const fn what(request: &RejoinRequest) -> &'static str {
+    match (request.dry_run, request.rebuild) {
         (true, _) => "a dry run of a rejoin",
         (false, true) => "a rebuild",
         (false, false) => "a rejoin",
     }
 }
 
-pub(super) fn asked(scene: &Scene<'_>, member: MemberId, wish: &Wish) -> Told {
+pub(super) fn asked(scene: &Scene<'_>, member: MemberId, request: &RejoinRequest) -> Description {
     let text =
-        format!("the operator asked {} for {} of {}", scene.me(), what(wish), scene.words.name(member));
-    told(Level::Info, "rejoin requested", text)
+        format!("the operator asked {} for {} of {}", scene.me(), what(request), scene.words.name(member));
+    description(Level::Info, "rejoin requested", text)
 }
 
-pub(super) fn forwarded(scene: &Scene<'_>, to: MemberId) -> Told {
+pub(super) fn forwarded(scene: &Scene<'_>, to: MemberId) -> Description {
     let text = format!("{} forwards the rejoin request to {}", scene.me(), scene.words.name(to));
-    told(Level::Info, "rejoin request forwarded", text)
+    description(Level::Info, "rejoin request forwarded", text)
 }
 
-pub(super) fn wished(scene: &Scene<'_>, by: &str, wish: &Wish) -> Told {
-    let text = format!("{by} forwarded the operator's request for {} of {}", what(wish), scene.me());
-    told(Level::Info, "rejoin requested", text)
+pub(super) fn describe_request(scene: &Scene<'_>, by: &str, request: &RejoinRequest) -> Description {
+    let text = format!("{by} forwarded the operator's request for {} of {}", what(request), scene.me());
+    description(Level::Info, "rejoin requested", text)
 }
 
-pub(super) fn ordered(scene: &Scene<'_>, wish: &Wish) -> Told {
-    let text = format!("{} starts {} at the operator's request", scene.me(), what(wish));
-    told(if wish.dry_run { Level::Info } else { Level::Warning }, "rejoin ordered", text)
+pub(super) fn ordered(scene: &Scene<'_>, request: &RejoinRequest) -> Description {
+    let text = format!("{} starts {} at the operator's request", scene.me(), what(request));
+    description(if request.dry_run { Level::Info } else { Level::Warning }, "rejoin ordered", text)
 }
 
-pub(super) fn begun(scene: &Scene<'_>) -> Told {
+pub(super) fn begun(scene: &Scene<'_>) -> Description {
     let text = format!(
         "{} cannot follow the primary with its current data, and starts `pgfo rejoin` automatically",
         scene.me()
     );
-    told(Level::Warning, "rejoin begun", text)
+    description(Level::Warning, "rejoin begun", text)
 }
 
-pub(super) fn passed_on(scene: &Scene<'_>) -> Told {
-    told(
+pub(super) fn passed_on(scene: &Scene<'_>) -> Description {
+    description(
         Level::Debug,
         "rejoin told",
         format!("{} reports the progress of its rejoin to the other members", scene.me()),
@@ -83,14 +83,14 @@ pub(super) fn passed_on(scene: &Scene<'_>) -> Told {
 }
 
 /// Describes a report from the rejoin of `member`, which may be this member or another one.
-pub(super) fn reported(member: &str, news: &News) -> Told {
-    let step = |level, doing: &str| told(level, "rejoin step", format!("rejoin of {member}: {doing}"));
+pub(super) fn reported(member: &str, news: &News) -> Description {
+    let step = |level, doing: &str| description(level, "rejoin step", format!("rejoin of {member}: {doing}"));
     match news {
         News::Busy(doing) => step(Level::Debug, doing.map_or("determining the required steps", rejoin_step)),
         News::Step(doing) => step(Level::Info, rejoin_step(*doing)),
         News::Progress(progress) => step(Level::Info, &rejoin_progress(progress)),
         News::Note(note) => step(Level::Info, note),
-        News::Plan(plan) => told(Level::Info, "rejoin planned", rejoin_plan(member, plan)),
+        News::Plan(plan) => description(Level::Info, "rejoin planned", rejoin_plan(member, plan)),
         News::Result(Outcome { why: Some(why), .. }) => failed(member, why),
         News::Result(Outcome { streams: true, method, loss, kept, .. })
             if *method != Some(Method::Nothing) =>
@@ -101,7 +101,7 @@ pub(super) fn reported(member: &str, news: &News) -> Told {
     }
 }
 
-pub(super) fn ended(member: &str, end: &RejoinEnd) -> Told {
+pub(super) fn ended(member: &str, end: &RejoinEnd) -> Description {
     match end {
         RejoinEnd::Failed { why } => failed(member, why),
         RejoinEnd::Streams { lost_transactions, kept } => {
@@ -110,15 +110,15 @@ pub(super) fn ended(member: &str, end: &RejoinEnd) -> Told {
     }
 }
 
-fn failed(member: &str, why: &str) -> Told {
-    told(Level::Warning, "rejoin failed", format!("{member} could not rejoin: {why}"))
+fn failed(member: &str, why: &str) -> Description {
+    description(Level::Warning, "rejoin failed", format!("{member} could not rejoin: {why}"))
 }
 
-fn streams(member: &str, lost: u64, kept: Option<&str>) -> Told {
+fn streams(member: &str, lost: u64, kept: Option<&str>) -> Description {
     let kept = kept.map_or_else(String::new, |dir| format!("; the saved part of its old data is in {dir}"));
     let lost = grouped(lost);
     let text = format!(
         "{member} rejoined and is streaming; committed transactions that only this member had: {lost}{kept}"
     );
-    told(Level::Warning, "rejoined", text)
+    description(Level::Warning, "rejoined", text)
 }

@@ -1,10 +1,10 @@
 //! Describes the notices about planned restarts (M8).
 
-use super::{Level, Scene, Told, told};
+use super::{Description, Level, Scene, description};
 use crate::events::{RestartNotice, StartCheck};
 
 /// Describes a notice. `who` is the member that recorded the notice, and may be another member.
-pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> Told {
+pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> Description {
     let (level, text) = match notice {
         RestartNotice::CheckRequested { member, .. } => (
             Level::Info,
@@ -23,11 +23,11 @@ pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> T
             (Level::Warning, format!("PostgreSQL did not start on {who}: {why}"))
         }
     };
-    told(level, "restart notice", text)
+    description(level, "restart notice", text)
 }
 
-pub(super) fn sent(scene: &Scene<'_>) -> Told {
-    told(
+pub(super) fn sent(scene: &Scene<'_>) -> Description {
+    description(
         Level::Debug,
         "restart notice sent",
         format!("{} sends the restart notice to the other members", scene.me()),

@@ -1,7 +1,7 @@
 //! Describes switchovers: the request, the steps, and the reason for a refusal or failure.
 
 use super::wording::unelectable;
-use super::{Level, Scene, Told, told};
+use super::{Description, Level, Scene, description};
 use crate::events::{MemberId, NoSwitchover, Settings, Switchover, SwitchoverFailure, Term, WentOn};
 use pgfo_replay::Nanos;
 
@@ -20,8 +20,8 @@ pub fn no_switchover(settings: &Settings, why: &NoSwitchover) -> String {
         NoSwitchover::TooFewCanVote { able, needed } => {
             format!("only {able} members can vote now, and an election needs {needed}")
         }
-        NoSwitchover::NobodyElse => "no standby can take over".to_owned(),
-        NoSwitchover::NotHeard { member } => format!("{} is unreachable", name(member)),
+        NoSwitchover::NoOtherStandby => "no standby can take over".to_owned(),
+        NoSwitchover::NoHeartbeat { member } => format!("{} is unreachable", name(member)),
         NoSwitchover::NotElectable { member, why } => {
             format!("{} cannot be promoted: {}", name(member), unelectable(why))
         }
@@ -33,7 +33,7 @@ fn whom(scene: &Scene<'_>, to: Option<MemberId>) -> String {
     to.map_or("the highest-ranked standby".to_owned(), |to| scene.words.name(to).to_owned())
 }
 
-pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId>) -> Told {
+pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId>) -> Description {
     let (me, whom) = (scene.me(), whom(scene, to));
     let text = match by {
         Some(by) => {
@@ -41,21 +41,21 @@ pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId
         }
         None => format!("the operator asked {me} for a switchover to {whom}"),
     };
-    told(Level::Info, "switchover requested", text)
+    description(Level::Info, "switchover requested", text)
 }
 
-pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId, to: Option<MemberId>) -> Told {
+pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId, to: Option<MemberId>) -> Description {
     let (primary, whom) = (scene.words.name(primary), whom(scene, to));
     let text = format!("{} asks the primary {primary} to switch over to {whom}", scene.me());
-    told(Level::Info, "switchover forwarded", text)
+    description(Level::Info, "switchover forwarded", text)
 }
 
-pub(super) fn refused(scene: &Scene<'_>, who: &str, why: &NoSwitchover) -> Told {
+pub(super) fn refused(scene: &Scene<'_>, who: &str, why: &NoSwitchover) -> Description {
     let text = format!("{who} refused a switchover: {}", no_switchover(scene.words.settings, why));
-    told(Level::Warning, "switchover refused", text)
+    description(Level::Warning, "switchover refused", text)
 }
 
-pub(super) fn ordered(scene: &Scene<'_>, switchover: &Switchover, drain: Nanos) -> Told {
+pub(super) fn ordered(scene: &Scene<'_>, switchover: &Switchover, drain: Nanos) -> Description {
     let (me, to, term) = (scene.me(), scene.words.name(switchover.to), switchover.term);
     let drained =
         if drain.0 > 0 { format!("open transactions get {drain} to finish") } else { String::new() };
@@ -63,13 +63,13 @@ pub(super) fn ordered(scene: &Scene<'_>, switchover: &Switchover, drain: Nanos) 
     let text = format!(
         "{me}, primary of term {term}, starts a switchover to {to}: {first}its PostgreSQL will be shut down cleanly"
     );
-    told(Level::Warning, "switchover ordered", text)
+    description(Level::Warning, "switchover ordered", text)
 }
 
-pub(super) fn begun(scene: &Scene<'_>, from: MemberId, switchover: &Switchover) -> Told {
+pub(super) fn begun(scene: &Scene<'_>, from: MemberId, switchover: &Switchover) -> Description {
     let (from, to) = (scene.words.name(from), scene.words.name(switchover.to));
     let text = format!("{from}, primary of term {}, is about to switch over to {to}", switchover.term);
-    told(Level::Info, "switchover heard", text)
+    description(Level::Info, "switchover heard", text)
 }
 
 /// Returns why a switchover was cancelled and the primary kept its role.
@@ -80,36 +80,36 @@ pub fn went_on(settings: &Settings, why: &WentOn) -> String {
     }
 }
 
-pub(super) fn prepared(scene: &Scene<'_>) -> Told {
+pub(super) fn prepared(scene: &Scene<'_>) -> Description {
     let text = format!("{} is ready to shut down its PostgreSQL for the switchover", scene.me());
-    told(Level::Info, "switchover prepared", text)
+    description(Level::Info, "switchover prepared", text)
 }
 
-pub(super) fn confirmed(scene: &Scene<'_>, switchover: &Switchover) -> Told {
+pub(super) fn confirmed(scene: &Scene<'_>, switchover: &Switchover) -> Description {
     let (me, to) = (scene.me(), scene.words.name(switchover.to));
     let text = format!("{me} shuts down its PostgreSQL cleanly so that {to} can take over");
-    told(Level::Warning, "switchover confirmed", text)
+    description(Level::Warning, "switchover confirmed", text)
 }
 
-pub(super) fn told_anew(scene: &Scene<'_>, whom: MemberId, switchover: &Switchover) -> Told {
+pub(super) fn notified_again(scene: &Scene<'_>, whom: MemberId, switchover: &Switchover) -> Description {
     let (me, whom, to) = (scene.me(), scene.words.name(whom), scene.words.name(switchover.to));
-    told(
+    description(
         Level::Info,
         "switchover told",
         format!("{me} notifies {whom}, which has just connected, of the switchover to {to}"),
     )
 }
 
-pub(super) fn given_up(scene: &Scene<'_>, who: &str, term: Term, why: &WentOn) -> Told {
+pub(super) fn given_up(scene: &Scene<'_>, who: &str, term: Term, why: &WentOn) -> Description {
     let why = went_on(scene.words.settings, why);
-    told(
+    description(
         Level::Warning,
         "switchover given up",
         format!("{who} cancelled the switchover and remains the primary of term {term}: {why}"),
     )
 }
 
-pub(super) fn failed(scene: &Scene<'_>, failure: &SwitchoverFailure) -> Told {
+pub(super) fn failed(scene: &Scene<'_>, failure: &SwitchoverFailure) -> Description {
     let me = scene.me();
     let text = match failure {
         SwitchoverFailure::GoesOn { why } => {
@@ -119,5 +119,5 @@ pub(super) fn failed(scene: &Scene<'_>, failure: &SwitchoverFailure) -> Told {
             format!("PostgreSQL on {me} did not complete its shutdown for the switchover: {why}")
         }
     };
-    told(Level::Warning, "switchover failed", text)
+    description(Level::Warning, "switchover failed", text)
 }

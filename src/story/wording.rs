@@ -82,7 +82,7 @@ impl<'a> Words<'a> {
             Refusal::VotedInTerm { term, candidate } => {
                 format!("{who} has already voted for {} in term {term}", self.name(*candidate))
             }
-            Refusal::PromiseStands { holder, left } => {
+            Refusal::PromiseValid { holder, left } => {
                 format!("{who} granted a lease to {} and cannot vote for another member for the next {left}", self.name(*holder))
             }
             Refusal::SilentAfterRestart { left } => {
@@ -120,8 +120,8 @@ impl<'a> Words<'a> {
             }
             Refusal::OtherSystem => "the candidate belongs to another PostgreSQL cluster".to_owned(),
             Refusal::HistoryExists => "the cluster has already had a primary".to_owned(),
-            Refusal::NotHeardYet => "the voter has received no heartbeat from the requesting member since the voter's daemon started".to_owned(),
-            Refusal::MemberUnheard { member } => {
+            Refusal::NoHeartbeatYet => "the voter has received no heartbeat from the requesting member since the voter's daemon started".to_owned(),
+            Refusal::MemberUnreachable { member } => {
                 format!("{} is unreachable and may know of a primary", self.name(*member))
             }
             Refusal::PostgresUnknown { member } => {

@@ -31,7 +31,7 @@ fn set_mode(hook: &Path, mode: u32) {
 
 /// A DBA may rely on this: a member without a guard is no healthy one, whoever is asked.
 #[test]
-fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_told_by_every_member() {
+fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_reported_by_every_member() {
     let hooks = tempfile::tempdir().unwrap();
     set_mode(hooks.path(), 0o755);
     let hook = hooks.path().join("check-before");
@@ -69,11 +69,11 @@ fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_told_by_every_member() {
     node.query("SELECT pg_reload_conf()").unwrap();
     let witness = cluster.nodes().iter().find(|n| n.is_witness()).unwrap();
     signal(witness.daemon_pid().unwrap(), Signal::HUP);
-    let told = cluster.wait_until("the witness's word", within(40), || {
+    let reported = cluster.wait_until("the witness's word", within(40), || {
         let said = cluster.node("node1").status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
         let own = said.contains(witness.name()) && said.contains("cannot query PostgreSQL on node2");
         if own { Ok(()) } else { Err(said) }
     });
-    told.unwrap();
+    reported.unwrap();
     finish(cluster);
 }

@@ -15,7 +15,7 @@ const STEPS: [(&str, &str); 13] = [
     ("APPENDED", "VerdictChanged"),
     ("STORED", "FenceOrdered"),
     ("AFTER", "LeaseReleased"),
-    ("BEFORE", "TestimonyRequested"),
+    ("BEFORE", "PreVoteAsked"),
     ("APPENDED", "ElectionPlanned"),
     ("STORED", "CandidacyOpened"),
     ("AFTER", "FreezePromised"),

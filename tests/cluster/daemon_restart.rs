@@ -114,7 +114,7 @@ fn an_orderly_stop_without_a_quorum_is_refused_once() {
 
 /// What systemd does when a host shuts down, in the order of the units: PostgreSQL first, then at once the daemon.
 #[test]
-fn a_host_that_shuts_down_hands_over() {
+fn a_host_that_shuts_down_switches_over() {
     // Longer than the others are given: they need not wait for its end.
     let cluster = support::cluster_with_daemons()
         .data(2)
@@ -162,7 +162,7 @@ fn a_primary_that_is_cut_off_beside_a_guard_that_hangs_is_fenced_all_the_same() 
 /// A DBA may rely on this: a log knows the members by number, in the order of their names. A list of members that gives the
 /// numbers to others is refused before anything is done; one that a single member has is told by the others' status.
 #[test]
-fn a_changed_list_of_members_is_told() {
+fn a_changed_list_of_members_is_reported() {
     let cluster = support::healthy(support::quick_cluster().data(1).witness(2));
     let (primary, changed) = (cluster.node("node1"), cluster.node("witness2"));
     changed.stop_daemon().unwrap();

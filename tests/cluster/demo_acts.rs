@@ -76,15 +76,15 @@ fn every_act_is_played_measured_and_judged() {
         assert!(act.acked >= 400 && act.logs.is_empty());
     }
     assert!(report.good);
-    let told = watcher.short_acts();
-    assert_eq!(told.len(), ACTS.len());
-    for (told, act) in told.iter().zip(&report.acts) {
+    let reported = watcher.short_acts();
+    assert_eq!(reported.len(), ACTS.len());
+    for (reported, act) in reported.iter().zip(&report.acts) {
         let outage = format!("node2 took over in term 2; write outage {} ms\n", act.outage_ms.unwrap());
         // This daemon has no `explain`.
         assert!(
-            told.contains("could not determine which members detected the fault and voted: pgfo explain")
-                && told.contains(&outage),
-            "{told}"
+            reported.contains("could not determine which members detected the fault and voted: pgfo explain")
+                && reported.contains(&outage),
+            "{reported}"
         );
     }
     let json = serde_json::to_value(&report).unwrap();

@@ -4,7 +4,7 @@
 use crate::support;
 
 use pgfo::lab::testbed::floor::{measure, spread};
-use pgfo::lab::testbed::takeover::Fault;
+use pgfo::lab::testbed::takeover::TakeoverFault;
 use pgfo::lab::testbed::{
     Auth, Client, ClientOptions, Cluster, Deadline, LogMark, Node, SandboxOptions, StopMode,
 };
@@ -206,7 +206,7 @@ fn daemons_are_started_asked_and_ended() {
 fn the_floor_is_measured() {
     let retry = Some(Duration::from_millis(100));
     let runs: Vec<_> = (0..3)
-        .map(|_| measure(Fault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap())
+        .map(|_| measure(TakeoverFault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap())
         .collect();
     let (min, median, max) = spread(runs.iter().map(|run| run.outage).collect());
     println!("floor {min:?} / {median:?} / {max:?}");
@@ -219,7 +219,7 @@ fn the_floor_is_measured() {
 #[ignore = "a measurement of a minute or two"]
 fn the_floor_over_many_runs() {
     for interval in [None, Some(Duration::from_millis(100))] {
-        let run = |_| measure(Fault::Postmaster, 2, interval, 0, &SandboxOptions::default()).unwrap();
+        let run = |_| measure(TakeoverFault::Postmaster, 2, interval, 0, &SandboxOptions::default()).unwrap();
         let runs: Vec<_> = (0..12).map(run).collect();
         let outages = spread(runs.iter().map(|run| run.outage).collect());
         let kills = spread(runs.iter().map(|run| run.kill_to_first_ack).collect());

@@ -18,29 +18,32 @@ fn page(cluster: &Cluster) -> Page {
 }
 
 /// Whether the page names this cause for sure, and an outage that holds the one that clients saw, as finely as they look.
-fn tells(page: &Page, why: Why, clients: Outage) {
+fn assert_reports(page: &Page, why: Why, clients: Outage) {
     let cause = page.cause.as_ref().unwrap();
     println!("{}\n{cause:?}; clients: {clients:?}", page.headline);
     assert_eq!((cause.kind, cause.certain), (why, true), "{}", cause.words);
-    let told = page.write_outage.as_ref().unwrap().at_most_ns.unwrap();
-    let told = Duration::from_nanos(u64::try_from(told).unwrap());
-    assert!(told + Duration::from_millis(300) >= clients.service, "{told:?} is less than {clients:?}");
+    let reported = page.write_outage.as_ref().unwrap().at_most_ns.unwrap();
+    let reported = Duration::from_nanos(u64::try_from(reported).unwrap());
+    assert!(
+        reported + Duration::from_millis(300) >= clients.service,
+        "{reported:?} is less than {clients:?}"
+    );
 }
 
 #[test]
-fn an_orderly_stop_is_told_from_a_kill() {
+fn an_orderly_stop_is_distinguished_from_a_kill() {
     let cluster = healthy(support::quick_cluster().data(3));
     let client = writing(&cluster);
     let fault = Instant::now();
     cluster.node("node1").stop_postgres(StopMode::Fast).unwrap();
     cluster.wait_primary(Some("node1"), within(20)).unwrap();
     client.wait_acks(50, within(15)).unwrap();
-    tells(&page(&cluster), Why::Stopped, client.outage(fault));
+    assert_reports(&page(&cluster), Why::Stopped, client.outage(fault));
     finish(&cluster);
 }
 
 #[test]
-fn a_host_that_stood_still_is_named() {
+fn a_host_that_stalled_is_named() {
     let cluster = healthy(support::quick_cluster().data(3));
     let old = cluster.node("node1");
     let client = writing(&cluster);
@@ -51,7 +54,7 @@ fn a_host_that_stood_still_is_named() {
     let outage = client.outage(fault);
     old.thaw_node().unwrap();
     wait_member(&cluster, (new, "node1"), "sealed", within(15), |m| m["sealed"] == true);
-    tells(&page(&cluster), Why::StoodStill, outage);
+    assert_reports(&page(&cluster), Why::Stalled, outage);
     finish(&cluster);
 }
 
@@ -88,7 +91,7 @@ fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
     cluster.reconnect("node1").unwrap();
     wait_member(&cluster, (new, "node1"), "sealed", within(20), |m| m["sealed"] == true);
     let page = page(&cluster);
-    tells(&page, Why::CutOff, outage);
+    assert_reports(&page, Why::CutOff, outage);
     // The client goes over all hosts, and is on no side.
     let near = page.write_outage.as_ref().unwrap().within_reach.as_ref().unwrap();
     let (least, most) = (near.at_least_ns, near.at_most_ns);

@@ -174,7 +174,7 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
     }
     // Whichever daemon is asked, before it comes to a failover; nothing else is wrong.
     for node in cluster.data_nodes() {
-        let told = cluster.wait_until("the setting that is too low to be told", within(20), || {
+        let reported = cluster.wait_until("the setting that is too low to be told", within(20), || {
             let status = node.status().map_err(|e| e.to_string())?;
             let said = status.raw["complaints"].to_string();
             let why = "node3 cannot be promoted: it has paused replay because max_connections = 60";
@@ -182,7 +182,7 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
             let alone = status.raw["complaints"].as_array().is_some_and(|all| all.iter().all(about_it));
             if alone && said.contains(why) && status.exit_code == 1 { Ok(()) } else { Err(said) }
         });
-        told.unwrap();
+        reported.unwrap();
     }
 
     let mark = stuck.log_mark();
@@ -200,21 +200,21 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
 fn a_standby_of_another_cluster_is_never_promoted() {
     let builder = support::quick_cluster().data(3);
     let cluster = healthy(builder.node_toml("node3", "[failover]\npriority = 1000"));
-    let stranger = cluster.node("node3");
+    let outsider = cluster.node("node3");
     {
         // No turn of its own: whoever holds one and waits for another can wait for ever.
         let other = Cluster::builder().slots(u16::MAX).data(1).own_system_id().build().unwrap();
         other.node("node1").stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
-        stranger.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
-        let (from, to) = (other.node("node1").data_directory().unwrap(), stranger.data_directory().unwrap());
-        support::delete_data(&cluster, stranger);
+        outsider.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
+        let (from, to) = (other.node("node1").data_directory().unwrap(), outsider.data_directory().unwrap());
+        support::delete_data(&cluster, outsider);
         assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
         std::fs::write(to.join("standby.signal"), "").unwrap();
     }
-    stranger.start_postgres().unwrap();
-    assert!(stranger.is_in_recovery().unwrap());
+    outsider.start_postgres().unwrap();
+    assert!(outsider.is_in_recovery().unwrap());
     let primary = cluster.node("node1");
-    let mark = stranger.log_mark();
+    let mark = outsider.log_mark();
     wait_member(&cluster, (primary, "node3"), "another cluster's", within(15), |member| {
         member["unelectable_because"].to_string().contains("belongs to another cluster")
     });
@@ -222,8 +222,8 @@ fn a_standby_of_another_cluster_is_never_promoted() {
     primary.kill_node().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(20)).unwrap();
     assert_eq!(new.name(), "node2");
-    wait_said(&cluster, stranger, mark, Reason::OtherSystem, 10);
-    assert!(stranger.is_in_recovery().unwrap());
+    wait_said(&cluster, outsider, mark, Reason::OtherSystem, 10);
+    assert!(outsider.is_in_recovery().unwrap());
     assert_eq!(member_status(new, "node3").unwrap()["electable"], false);
     finish(&cluster);
 }

@@ -112,8 +112,8 @@ fn a_thawed_node_is_fenced_at_once() {
     assert!(late.iter().all(|after| *after < GUARD_INSTANT), "nothing after the guard's instant: {late:?}");
     assert!(client.split_brain(new).unwrap().len() <= 4);
     for node in ["node2", "node3"] {
-        let teller = cluster.node(node);
-        wait_member(&cluster, (teller, "node1"), "sealed", within(15), |m| m["sealed"] == true);
+        let printer = cluster.node(node);
+        wait_member(&cluster, (printer, "node1"), "sealed", within(15), |m| m["sealed"] == true);
     }
     old.start_postgres().unwrap();
     assert!(old.is_in_recovery().unwrap());

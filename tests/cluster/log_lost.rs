@@ -71,15 +71,15 @@ fn a_lost_log_votes_once_it_is_registered() {
     let moved = lost.dir().join("log.old");
     std::fs::rename(lost.dir().join("log"), &moved).unwrap();
     let evidence = || support::pgfo(lost, &["replay", "--quiet", &moved.to_string_lossy()]);
-    let told = evidence();
-    assert!(told.0 == 0 && told.1.contains("identical"), "{told:?}");
+    let reported = evidence();
+    assert!(reported.0 == 0 && reported.1.contains("identical"), "{reported:?}");
     let mark = lost.log_mark();
     lost.start_daemon().unwrap();
     await_said(&cluster, lost, mark, "registered event logs (list 2)");
     // Healthy means that everybody can vote again, after the longest promise.
     let healthy = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(healthy.term, before.term);
-    assert_eq!(evidence(), told);
+    assert_eq!(evidence(), reported);
     // Its vote is needed now, and comes.
     cluster.node("node1").kill_node().unwrap();
     let after = await_primary_above(&cluster, before.term.0, false, within(60));

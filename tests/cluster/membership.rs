@@ -21,7 +21,7 @@ fn refused(node: &Node, arguments: &[&str], says: &str) {
 }
 
 #[test]
-fn members_leave_and_come_back_and_the_lease_stands() {
+fn members_leave_and_come_back_and_the_lease_is_valid() {
     let cluster = support::healthy(support::quick_cluster().data(3).witness(1));
     let client = support::writing(&cluster);
     let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
@@ -120,9 +120,9 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     away.start_daemon().unwrap();
     let learnt = cluster.wait_until("witness2 to know what is in force", within(30), || {
         let (_, text) = run(away, &["member", "list", "--json"]);
-        let told: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
-        let places = told["members"].as_array().unwrap().iter().map(|m| m["location"].as_str().unwrap());
-        if told["edition"] == listed(primary)["edition"] && places.eq(["default"; 3]) {
+        let reported: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        let places = reported["members"].as_array().unwrap().iter().map(|m| m["location"].as_str().unwrap());
+        if reported["edition"] == listed(primary)["edition"] && places.eq(["default"; 3]) {
             Ok(())
         } else {
             Err(text)

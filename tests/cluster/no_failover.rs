@@ -12,7 +12,7 @@ const LASTS: Duration = Duration::from_secs(15);
 /// So long a member is missed: more than a lease, and more than its heartbeats are believed.
 const MISSED: Duration = Duration::from_secs(5);
 /// A status is asked so often meanwhile.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A kept connection is renewed so often, so that the trouble meets it.
 const RENEWAL: &str = "[heartbeat]\nreconnect_interval = \"2s\"\n";
 
@@ -32,7 +32,7 @@ fn stays_primary(cluster: &Cluster, client: &Client, before: &Status, lasts: Dur
         let own = member_status(primary, "node1").unwrap();
         assert!(own["lease_left_ms"].as_u64().is_some_and(|left| left > 0), "{own}");
         client.wait_acks(10, within(5)).unwrap();
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     assert!(client.outage(begun).client < Duration::from_secs(2), "nothing was stopped");
     assert_eq!(postmaster_pid(primary), postmaster);
@@ -126,7 +126,7 @@ fn a_dead_witness_is_no_failover() {
 /// A DBA may rely on this: when PostgreSQL alone dies on a standby, its member still votes, and
 /// `pgfo status` names it.
 #[test]
-fn a_standby_whose_postgres_dies_is_told() {
+fn a_standby_whose_postgres_dies_is_reported() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
     let before = cluster.node("node1").status().unwrap();
     cluster.node("node2").kill_postmaster().unwrap();

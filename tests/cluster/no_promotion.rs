@@ -11,7 +11,7 @@ fn with_failover(builder: Builder, node: &str, failover: &str) -> Builder {
 }
 
 /// Demands that no PostgreSQL of `cluster` leaves recovery, and that no daemon names a primary.
-fn nobody_is_promoted(cluster: &Cluster) {
+fn assert_no_promotion(cluster: &Cluster) {
     let waited = cluster.wait_until::<()>("nobody to be promoted", Deadline::after(LONG_ENOUGH), || {
         assert_eq!(cluster.writable_nodes().len(), 0, "{}", cluster.evidence());
         Err("nobody was".to_owned())
@@ -35,7 +35,7 @@ fn priority_zero_is_never_promoted() {
     // Its host is lost: a PostgreSQL that dies alone is started again.
     cluster.node("node1").kill_node().unwrap();
     wait_said(&cluster, standby, mark, Reason::PriorityZero, 15);
-    nobody_is_promoted(&cluster);
+    assert_no_promotion(&cluster);
     finish(&cluster);
 }
 
@@ -53,7 +53,7 @@ fn manual_mode_never_promotes() {
     for (node, mark) in marks {
         wait_said(&cluster, node, mark, Reason::Manual, 20);
     }
-    nobody_is_promoted(&cluster);
+    assert_no_promotion(&cluster);
     // Who is paged is told what to do, and it works.
     let chosen = cluster.node("node3");
     let said = chosen.status().unwrap().raw["complaints"].to_string();
@@ -78,7 +78,7 @@ fn one_of_two_voters_never_promotes() {
     assert!(standby.status().unwrap().raw["complaints"].to_string().contains("add a witness"));
     cluster.node("node1").kill_node().unwrap();
     wait_said(&cluster, standby, mark, Reason::TooFewHoldItDown, 20);
-    nobody_is_promoted(&cluster);
+    assert_no_promotion(&cluster);
     let said = standby.status().unwrap().raw["complaints"].to_string();
     assert!(said.contains("node2 cannot reach a quorum and does not know the current primary"), "{said}");
     finish(&cluster);

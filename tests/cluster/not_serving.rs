@@ -28,7 +28,7 @@ fn stop_in_vain(cluster: &Cluster, node: &Node) {
 
 /// A DBA may rely on this: a planned stop hands over at once, whatever the archive does.
 #[test]
-fn an_archiver_that_hangs_does_not_hold_up_a_hand_over() {
+fn an_archiver_that_hangs_does_not_hold_up_a_switchover() {
     let cluster = healthy(archiving().data(3));
     let client = writing(&cluster);
     let stopped = Instant::now();
@@ -56,7 +56,7 @@ fn a_deleted_data_directory_is_a_failed_primary() {
 
 /// A DBA may rely on this: pgfo kills no PostgreSQL that nobody would replace, and says what is wrong with it.
 #[test]
-fn a_primary_that_nobody_could_replace_is_left_alone() {
+fn a_primary_that_no_member_could_replace_is_left_alone() {
     let manual = "[failover]\nmode = \"manual\"\n";
     let cluster = healthy(archiving().data(2).witness(1).node_toml("node2", manual));
     let primary = cluster.node("node1");

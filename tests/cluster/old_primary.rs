@@ -108,7 +108,7 @@ fn a_service_manager_cannot_bring_a_fenced_primary_back() {
     assert_eq!(cluster.writable_nodes().len(), 1);
 
     // Either it follows, or the log and the status say why it can't.
-    let told = cluster.wait_until("it to follow, or to say why not", within(20), || {
+    let reported = cluster.wait_until("it to follow, or to say why not", within(20), || {
         let status = old.status().map_err(|error| error.to_string())?;
         let member = member_status(old, "node1")?;
         let says_why = status.raw["complaints"].to_string().contains("it needs a rewind");
@@ -117,7 +117,7 @@ fn a_service_manager_cannot_bring_a_fenced_primary_back() {
             (follows, _) => Ok(follows),
         }
     });
-    println!("it follows: {}; lost: {:?}", told.unwrap(), client.lost(primary).unwrap());
+    println!("it follows: {}; lost: {:?}", reported.unwrap(), client.lost(primary).unwrap());
     finish(&cluster);
 }
 

@@ -70,8 +70,8 @@ fn from_the_first_adoption_to_a_guarded_start() {
     // The third one's file is mended, but its PostgreSQL does not run: nobody adopts a primary by itself, and the
     // operator may.
     node3.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
-    let mended = std::fs::read_to_string(node3.config_file()).unwrap().replace("atempts", "attempts");
-    std::fs::write(node3.config_file(), mended).unwrap();
+    let fixed = std::fs::read_to_string(node3.config_file()).unwrap().replace("atempts", "attempts");
+    std::fs::write(node3.config_file(), fixed).unwrap();
     node3.start_daemon().unwrap();
     cluster
         .wait_until("all members to hear each other", within(30), || {

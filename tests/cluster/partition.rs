@@ -123,7 +123,7 @@ fn a_cut_that_the_witness_does_not_see_is_no_failover() {
     let seen = member_status(cluster.node("node2"), "node2").unwrap();
     assert_eq!(seen["verdict"], "unreachable", "it was cut indeed: {seen}");
 
-    cluster.mend("node1", "node2").unwrap();
+    cluster.restore_link("node1", "node2").unwrap();
     let after = cluster.wait_healthy(within(40)).unwrap();
     assert_eq!((after.primary, after.term), (before.primary, before.term));
     finish(&cluster);
@@ -132,7 +132,7 @@ fn a_cut_that_the_witness_does_not_see_is_no_failover() {
 /// A DBA may rely on this: an isolated standby disturbs nobody, neither while it is alone nor when
 /// it is back.
 #[test]
-fn an_isolated_standby_disturbs_nobody() {
+fn an_isolated_standby_disturbs_no_member() {
     let Some(cluster) = networked(3, 0) else { return };
     let before = cluster.node("node1").status().unwrap();
     cluster.isolate("node3").unwrap();

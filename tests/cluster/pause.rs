@@ -86,7 +86,7 @@ fn a_pause_ends_by_itself_and_a_dead_primary_is_replaced_then() {
 
 /// M3: silence ends no pause, since the paused primary does not fence itself.
 #[test]
-fn a_paused_primary_that_is_not_heard_is_replaced_on_the_operators_word() {
+fn a_paused_primary_that_is_unreachable_is_replaced_on_the_operators_word() {
     let cluster = support::healthy(support::quick_cluster().data(3));
     let (primary, asked) = (cluster.node("node1"), cluster.node("node2"));
     assert_eq!(run(asked, &["pause"]).0, 0);

@@ -20,7 +20,7 @@ fn cluster(builder: Builder) -> Cluster {
 }
 
 /// Tells every member of the pooler, and of another one where nobody listens; waits until the primary drives both.
-fn tell_members(cluster: &Cluster, pooler: &PgBouncer) {
+fn configure_members(cluster: &Cluster, pooler: &PgBouncer) {
     let dead = format!("[[pooler]]\naddress = \"127.0.0.1:{}\"\n", cluster.sandbox().port().unwrap());
     for node in cluster.nodes() {
         let text = std::fs::read_to_string(node.config_file()).unwrap();
@@ -80,7 +80,7 @@ fn a_switchover_costs_no_client_an_error() {
     let cluster = cluster(support::cluster_with_daemons().data(3));
     let (first, second) = (cluster.node("node1"), cluster.node("node2"));
     let pooler = PgBouncer::start(&cluster, "pooler", first);
-    tell_members(&cluster, &pooler);
+    configure_members(&cluster, &pooler);
     let clients = Clients::start(pooler.port, CLIENTS);
     let connected = Instant::now();
     let said = switch_over(first, "node2");
@@ -89,13 +89,13 @@ fn a_switchover_costs_no_client_an_error() {
     let moved = Instant::now();
 
     // What a member finds wrong reaches its status a moment after the poolers' states.
-    let told = cluster.wait_until("the dead pooler to be told", within(30), || {
+    let reported = cluster.wait_until("the dead pooler to be told", within(30), || {
         let (code, status) =
             support::pgfo(second, &["status", "--config", &second.config_file().to_string_lossy()]);
-        let told = code == 1 && status.contains("A pooler does not lead to the primary");
-        if told { Ok(()) } else { Err(format!("exit code {code}: {status}")) }
+        let reported = code == 1 && status.contains("A pooler does not lead to the primary");
+        if reported { Ok(()) } else { Err(format!("exit code {code}: {status}")) }
     });
-    told.unwrap();
+    reported.unwrap();
 
     // A transaction that does not end is cut off, and costs nobody else anything.
     let mut held = pooler.session();
@@ -122,11 +122,11 @@ fn a_switchover_costs_no_client_an_error() {
 }
 
 #[test]
-fn after_a_failover_nobody_stays_behind_or_waits_for_a_login_retry() {
+fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     let cluster = cluster(support::cluster_with_daemons().data(3));
     let old = cluster.node("node1");
     let mut pooler = PgBouncer::start(&cluster, "pooler", old);
-    tell_members(&cluster, &pooler);
+    configure_members(&cluster, &pooler);
     let clients = Clients::start(pooler.port, CLIENTS);
     let killed = Instant::now();
     old.kill_node().unwrap();
@@ -148,8 +148,8 @@ fn after_a_failover_nobody_stays_behind_or_waits_for_a_login_retry() {
     let logs = ["node2", "node3"].map(|name| cluster.node(name).event_log().to_string_lossy().into_owned());
     // What binds nobody goes to the log with the next heartbeat.
     let explained = cluster.wait_until("the explanation to tell of the pooler", within(20), || {
-        let (_, told) = support::pgfo(new, &["explain", &logs[0], &logs[1]]);
-        if told.contains(&format!("was redirected to {}", new.name())) { Ok(()) } else { Err(told) }
+        let (_, reported) = support::pgfo(new, &["explain", &logs[0], &logs[1]]);
+        if reported.contains(&format!("was redirected to {}", new.name())) { Ok(()) } else { Err(reported) }
     });
     explained.unwrap();
 
@@ -163,10 +163,10 @@ fn after_a_failover_nobody_stays_behind_or_waits_for_a_login_retry() {
 }
 
 #[test]
-fn a_pause_is_ended_by_whoever_made_it() {
+fn a_pause_is_ended_by_the_member_that_made_it() {
     let cluster = cluster(support::cluster_with_daemons().data(1).witness(2));
     let pooler = PgBouncer::start(&cluster, "pooler", cluster.node("node1"));
-    tell_members(&cluster, &pooler);
+    configure_members(&cluster, &pooler);
     let leads = || {
         let file = pooler.file();
         if file.ends_with("//node1.ini") || file.ends_with("pooler/node1.ini") { Ok(()) } else { Err(file) }
@@ -189,7 +189,7 @@ fn a_pause_is_ended_by_whoever_made_it() {
 }
 
 #[test]
-fn nobody_waits_for_ever_or_reconnects_in_vain() {
+fn no_member_waits_for_ever_or_reconnects_in_vain() {
     let cluster = support::cluster().data(1).build().unwrap();
     let port = cluster.node("node1").postgres_port().unwrap();
     let bouncer = PgBouncer::start(&cluster, "pooler", cluster.node("node1"));
@@ -249,7 +249,7 @@ fn nobody_waits_for_ever_or_reconnects_in_vain() {
 }
 
 #[test]
-fn each_kind_of_trouble_is_told_apart() {
+fn each_kind_of_trouble_is_distinguished() {
     let cluster = support::cluster().data(1).build().unwrap();
     let pooler = PgBouncer::start(&cluster, "pooler", cluster.node("node1"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -12,21 +12,21 @@ use support::{finish, healthy, networks_possible, postgres, within, writing};
 /// Acts of the demo, then a primary that is cut off, and fenced.
 fn takes_over(major: u32, acts: &[Act]) {
     let postgres = postgres(major);
-    let told = Command::new(postgres.program("postgres")).arg("--version").output().unwrap();
-    assert!(String::from_utf8_lossy(&told.stdout).contains(&format!(") {major}.")), "{told:?}");
+    let reported = Command::new(postgres.program("postgres")).arg("--version").output().unwrap();
+    assert!(String::from_utf8_lossy(&reported.stdout).contains(&format!(") {major}.")), "{reported:?}");
     let pgfo = Some(env!("CARGO_BIN_EXE_pgfo").into());
     let options = DemoOptions { pgfo, postgres_bin: Some(postgres.dir().into()), ..DemoOptions::default() };
     let watcher = Arc::new(Watcher::default());
     let report = run_acts(&options, acts, Some(watcher.clone())).unwrap();
     assert!(report.good, "{report:?}");
-    let told = watcher.short_acts();
-    assert_eq!(told.len(), acts.len());
+    let reported = watcher.short_acts();
+    assert_eq!(reported.len(), acts.len());
     let all =
         ["kill -9 of ", "seen by ", "voted for node", " took over in term ", "(the floor) took ", " lost"];
-    for (told, act) in told.iter().zip(&report.acts) {
-        assert!(all.iter().all(|said| told.contains(said)), "{told}");
-        let awaited_lease = told.contains(", once the lease of node1 had expired\n");
-        assert_eq!(awaited_lease, act.fault == "node_killed", "{told}");
+    for (reported, act) in reported.iter().zip(&report.acts) {
+        assert!(all.iter().all(|said| reported.contains(said)), "{reported}");
+        let awaited_lease = reported.contains(", once the lease of node1 had expired\n");
+        assert_eq!(awaited_lease, act.fault == "node_killed", "{reported}");
     }
 
     if !networks_possible() {
@@ -75,8 +75,8 @@ fn the_demo_runs_anywhere() {
     std::fs::copy(env!("CARGO_BIN_EXE_pgfo"), &program).unwrap();
     std::fs::set_permissions(away.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let demo = Command::new(&program).args(["demo", "--json"]).current_dir(away.path()).output().unwrap();
-    let told = String::from_utf8_lossy(&demo.stdout);
-    assert!(demo.status.success(), "{told}{}", String::from_utf8_lossy(&demo.stderr));
+    let reported = String::from_utf8_lossy(&demo.stdout);
+    assert!(demo.status.success(), "{reported}{}", String::from_utf8_lossy(&demo.stderr));
     let report: serde_json::Value = serde_json::from_slice(&demo.stdout).unwrap();
-    assert!(report["good"] == true && report["acts"].as_array().unwrap().len() == ACTS.len(), "{told}");
+    assert!(report["good"] == true && report["acts"].as_array().unwrap().len() == ACTS.len(), "{reported}");
 }

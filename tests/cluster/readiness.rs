@@ -41,23 +41,23 @@ fn own_line(node: &Node, line: &str) {
 
 struct Case {
     /// What is told: by whom, in which words, with which remedy.
-    told: [&'static str; 3],
+    expected: [&'static str; 3],
     breaks: fn(&Cluster),
-    mends: fn(&Cluster),
+    fix: fn(&Cluster),
 }
 
 const CASES: [Case; 8] = [
     Case {
-        told: [
+        expected: [
             "node1, node2, node3: ",
             "may not set restore_command",
             "GRANT ALTER SYSTEM ON PARAMETER restore_command TO pgfo",
         ],
         breaks: |c| sql(c.node("node1"), &["REVOKE ALTER SYSTEM ON PARAMETER restore_command FROM pgfo"]),
-        mends: |c| sql(c.node("node1"), &["GRANT ALTER SYSTEM ON PARAMETER restore_command TO pgfo"]),
+        fix: |c| sql(c.node("node1"), &["GRANT ALTER SYSTEM ON PARAMETER restore_command TO pgfo"]),
     },
     Case {
-        told: [
+        expected: [
             "node1, node2, node3: ",
             "may not run pg_promote",
             "GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer) TO pgfo",
@@ -65,43 +65,43 @@ const CASES: [Case; 8] = [
         breaks: |c| {
             sql(c.node("node1"), &["REVOKE EXECUTE ON FUNCTION pg_promote(boolean, integer) FROM pgfo"])
         },
-        mends: |c| sql(c.node("node1"), &["GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer) TO pgfo"]),
+        fix: |c| sql(c.node("node1"), &["GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer) TO pgfo"]),
     },
     Case {
-        told: [
+        expected: [
             "node1, node2: if node3 became the primary",
             "no pg_hba.conf entry for replication",
             "`host replication pgfo 127.0.0.1/32",
         ],
         breaks: |c| allow(c.node("node3"), "host all pgfo 127.0.0.1/32 trust"),
-        mends: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
+        fix: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
     },
     Case {
-        told: [
+        expected: [
             "cannot query PostgreSQL on node3",
             "pg_hba.conf rejects connection",
             "to pg_hba.conf on that server",
         ],
         breaks: |c| allow(c.node("node3"), "host all all 127.0.0.1/32 reject"),
-        mends: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
+        fix: |c| allow(c.node("node3"), "host all,replication pgfo 127.0.0.1/32 trust"),
     },
     Case {
-        told: ["if node1 became the primary", "to start", "ALTER ROLE pgfo REPLICATION"],
+        expected: ["if node1 became the primary", "to start", "ALTER ROLE pgfo REPLICATION"],
         breaks: |c| sql(c.node("node1"), &["ALTER ROLE pgfo NOREPLICATION"]),
-        mends: |c| sql(c.node("node1"), &["ALTER ROLE pgfo REPLICATION"]),
+        fix: |c| sql(c.node("node1"), &["ALTER ROLE pgfo REPLICATION"]),
     },
     Case {
-        told: ["node2: ", "applies no configuration changes at a reload", "fix that line"],
+        expected: ["node2: ", "applies no configuration changes at a reload", "fix that line"],
         breaks: |c| own_line(c.node("node2"), "work_mem 4 MB is enough"),
-        mends: |c| own_line(c.node("node2"), ""),
+        fix: |c| own_line(c.node("node2"), ""),
     },
     Case {
-        told: ["node2: ", "would reject its clients' writes", "default_transaction_read_only = off"],
+        expected: ["node2: ", "would reject its clients' writes", "default_transaction_read_only = off"],
         breaks: |c| own_line(c.node("node2"), "default_transaction_read_only = on"),
-        mends: |c| own_line(c.node("node2"), ""),
+        fix: |c| own_line(c.node("node2"), ""),
     },
     Case {
-        told: ["node1: ", "archive_command is failing for WAL file 0000", "command's output"],
+        expected: ["node1: ", "archive_command is failing for WAL file 0000", "command's output"],
         breaks: |c| {
             own_line(c.node("node1"), "archive_command = 'false'");
             sql(
@@ -109,14 +109,14 @@ const CASES: [Case; 8] = [
                 &["SELECT pg_logical_emit_message(true, 'test', 'x')", "SELECT pg_switch_wal()"],
             );
         },
-        mends: |c| {
+        fix: |c| {
             own_line(c.node("node1"), "archive_command = 'true'");
         },
     },
 ];
 
 #[test]
-fn what_would_fail_is_told_beforehand_and_no_more_once_it_is_mended() {
+fn what_would_fail_is_reported_beforehand_and_no_more_once_it_is_fixed() {
     let mut builder =
         support::cluster_with_daemons().setting("archive_mode = on").setting("archive_command = 'true'");
     for statement in grants() {
@@ -135,19 +135,19 @@ fn what_would_fail_is_told_beforehand_and_no_more_once_it_is_mended() {
         Ok((status.exit_code, lines.map(str::to_owned).collect()))
     };
     assert_eq!(said("node1", "hints").unwrap().1, Vec::<String>::new());
-    for Case { told, breaks, mends } in &CASES {
+    for Case { expected, breaks, fix } in &CASES {
         breaks(&cluster);
         round();
         // Any member is asked, and tells what the others found.
-        let found = cluster.wait_until(&format!("{told:?}"), Deadline::secs(40), || {
+        let found = cluster.wait_until(&format!("{expected:?}"), Deadline::secs(40), || {
             let (exit, lines) = said("node1", "complaints")?;
-            let fits = lines.iter().any(|line| told.iter().all(|part| line.contains(part)));
+            let fits = lines.iter().any(|line| expected.iter().all(|part| line.contains(part)));
             if exit == 1 && fits { Ok(()) } else { Err(format!("exit {exit}: {lines:#?}")) }
         });
         found.unwrap_or_else(|e| panic!("{e}"));
-        mends(&cluster);
+        fix(&cluster);
         round();
-        let gone = cluster.wait_until(&format!("the end of {told:?}"), within(90), || {
+        let gone = cluster.wait_until(&format!("the end of {expected:?}"), within(90), || {
             match said("node1", "complaints")? {
                 (0, lines) if lines.is_empty() => Ok(()),
                 other => Err(format!("{other:#?}")),

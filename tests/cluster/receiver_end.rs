@@ -11,7 +11,7 @@ use support::history::records;
 use support::{await_said, cluster_with_daemons, finish, signal, within};
 
 /// A told end is known within this.
-const TOLD_WITHIN: Duration = Duration::from_millis(500);
+const REPORTED_WITHIN: Duration = Duration::from_millis(500);
 /// Heartbeats are rare: what is known sooner was told.
 const RARE: &str = "[heartbeat]\ninterval = \"5s\"\n[lease]\nduration = \"30s\"\n";
 
@@ -35,7 +35,7 @@ fn after(records: &[Record], since: u64, fits: impl Fn(&Event) -> bool) -> Optio
 /// A DBA may rely on this: the end of a WAL receiver is known at once, it is told once, and the one that PostgreSQL starts in
 /// its place is told as well.
 #[test]
-fn the_end_of_a_receiver_is_told_at_once_and_the_next_one_is_seen() {
+fn the_end_of_a_receiver_is_reported_at_once_and_the_next_one_is_seen() {
     let cluster = streaming();
     let standby = cluster.node("node2");
     let pid = standby.query_one("SELECT pid FROM pg_stat_wal_receiver").unwrap().parse().unwrap();
@@ -51,13 +51,13 @@ fn the_end_of_a_receiver_is_told_at_once_and_the_next_one_is_seen() {
     let ended = |event: &Event| matches!(event, Event::Observed(Observation::ReceiverEnded));
     let took = after(&records, killed, ended).unwrap();
     println!("its end was told after {took:?}");
-    assert!(took < TOLD_WITHIN, "a probe alone would be later mostly: {took:?}");
-    let told = records.iter().filter_map(|r| match r.event {
+    assert!(took < REPORTED_WITHIN, "a probe alone would be later mostly: {took:?}");
+    let reported = records.iter().filter_map(|r| match r.event {
         Event::Observed(Observation::ReceiverEnded) => Some("ended"),
         Event::Observed(Observation::ReceiverSeen { .. }) => Some("seen"),
         _ => None,
     });
-    assert_eq!(told.collect::<Vec<_>>(), ["seen", "ended", "seen"]);
+    assert_eq!(reported.collect::<Vec<_>>(), ["seen", "ended", "seen"]);
 }
 
 /// A DBA may rely on this: standbys suspect a primary whose node died as soon as their streams break.
@@ -82,7 +82,7 @@ fn a_dead_primary_is_suspected_when_the_stream_breaks() {
         let took = after(&records, killed, suspicion).unwrap();
         let stream = after(&records, killed, by_stream);
         println!("{name} suspected it after {took:?}, by its stream after {stream:?}");
-        assert!(took < 2 * TOLD_WITHIN, "{name}: {took:?}");
+        assert!(took < 2 * REPORTED_WITHIN, "{name}: {took:?}");
         at_once += usize::from(stream == Some(took));
     }
     assert!(at_once > 0, "a heartbeat that was under way may be first, but not on every standby");

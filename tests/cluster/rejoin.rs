@@ -134,8 +134,8 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
         ("node9", 2, "no member node9"),
     ] {
         let (found, lines) = rejoin(cluster.node("node2"), &[name]);
-        let told = said(&lines, "result")["why"].to_string();
-        assert!(found == code && told.contains(why), "{found}: {told}");
+        let reported = said(&lines, "result")["why"].to_string();
+        assert!(found == code && reported.contains(why), "{found}: {reported}");
     }
     let mark = old.log_mark();
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT generate_series(1, 3)");
@@ -193,15 +193,18 @@ fn a_second_rejoin_waits_for_the_first() {
         let mut second =
             other.spawn_pgfo(&["rejoin", "--json", "--config", &config.to_string_lossy()]).unwrap();
         let mut lines = BufReader::new(second.stdout.take().unwrap()).lines().map(Result::unwrap);
-        let told = lines.find(|line| line.contains("note") || line.contains("step"));
-        let seen = (held, told, other.query_one("SELECT count(*) FROM lost"));
+        let reported = lines.find(|line| line.contains("note") || line.contains("step"));
+        let seen = (held, reported, other.query_one("SELECT count(*) FROM lost"));
         support::signal(checkpointer, Signal::CONT);
         lines.for_each(|line| println!("{line}"));
         (seen, first.join().unwrap(), second.wait().unwrap().code())
     });
-    let (held, told, rows) = seen;
+    let (held, reported, rows) = seen;
     held.unwrap();
-    assert!(told.as_ref().is_some_and(|told| told.contains("waiting for the rejoin of node1")), "{told:?}");
+    assert!(
+        reported.as_ref().is_some_and(|reported| reported.contains("waiting for the rejoin of node1")),
+        "{reported:?}"
+    );
     assert_eq!((rows.unwrap().as_str(), first, second), ("1", 0, Some(0)));
     wait_followed(&cluster, primary, &["node1", "node2"], within(20));
     finish(&cluster);
@@ -295,15 +298,15 @@ pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>,
     let config = node.config_file();
     let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
     let mut child = node.spawn_pgfo(&[&arguments, more].concat()).unwrap();
-    let mut told = String::new();
+    let mut reported = String::new();
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-        told += &(line.unwrap() + "\n");
-        if told.lines().last().is_some_and(|line| word.split('|').any(|word| line.contains(word))) {
+        reported += &(line.unwrap() + "\n");
+        if reported.lines().last().is_some_and(|line| word.split('|').any(|word| line.contains(word))) {
             child.kill().unwrap();
             break;
         }
     }
-    (child.wait().unwrap().code(), told)
+    (child.wait().unwrap().code(), reported)
 }
 
 /// A DBA may rely on this: a rejoin that is killed, wherever it is, leaves nothing that starts as a primary, says so in the status,
@@ -347,8 +350,8 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
         "start",
     ];
     for step in steps {
-        let (code, told) = killed_at(old, step, &[]);
-        assert_eq!(code, None, "it did not get to {step}: {told}");
+        let (code, reported) = killed_at(old, step, &[]);
+        assert_eq!(code, None, "it did not get to {step}: {reported}");
         assert!(data.join("standby.signal").exists(), "{step}");
         let whole = data.join("PG_VERSION").exists();
         println!("killed at {step}; whole: {whole}");
@@ -380,15 +383,15 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
     let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
-    let (code, told) = killed_at(old, "progress", &[]);
+    let (code, reported) = killed_at(old, "progress", &[]);
     let data = old.data_directory().unwrap();
     assert!(
         code.is_none() && !data.join("PG_VERSION").exists() && data.join("postgresql.conf").exists(),
-        "{told}"
+        "{reported}"
     );
     old.kill_node().unwrap();
     old.start_daemon().unwrap();
-    let told = cluster.wait_until("the witness to tell what is left to do", within(30), || {
+    let reported = cluster.wait_until("the witness to tell what is left to do", within(30), || {
         let complaints = witness.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
         if complaints.contains("node1: the rejoin was aborted (rewinding)") {
             Ok(())
@@ -396,7 +399,7 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
             Err(complaints)
         }
     });
-    told.unwrap();
+    reported.unwrap();
     let (code, lines) = rejoin(witness, &["node1", "--dry-run"]);
     assert!(code == 0 && said(&lines, "note").to_string().contains("would continue"), "{lines:?}");
     old.kill_daemon().unwrap();
@@ -461,7 +464,7 @@ fn a_standby_that_was_promoted_by_hand_may_be_elected_after_its_rejoin() {
     let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
     assert_eq!(primary.name(), "node2");
     for node in [stray, first] {
-        await_told_of(&cluster, node, primary);
+        await_notified_of(&cluster, node, primary);
         let (code, lines) = rejoin(node, &["--rebuild"]);
         assert_eq!(code, 0, "{lines:?}");
     }
@@ -474,7 +477,7 @@ fn a_standby_that_was_promoted_by_hand_may_be_elected_after_its_rejoin() {
 }
 
 /// Has node1 fail, and be promoted by hand beside its successor, to write this many rows. Returns that successor.
-fn twin(cluster: &Cluster, rows: u32) -> &Node {
+fn diverge_on_same_timeline(cluster: &Cluster, rows: u32) -> &Node {
     let old = cluster.node("node1");
     old.query("CREATE TABLE common AS SELECT 1 AS id").unwrap();
     support::wait_received(cluster, old, cluster.node("node2"));
@@ -489,7 +492,7 @@ fn twin(cluster: &Cluster, rows: u32) -> &Node {
     primary
 }
 
-fn await_told_of(cluster: &Cluster, node: &Node, primary: &Node) {
+fn await_notified_of(cluster: &Cluster, node: &Node, primary: &Node) {
     let knows = cluster.wait_until("its daemon to know the primary", within(20), || {
         let status = node.status().map_err(|e| e.to_string())?;
         status
@@ -503,9 +506,9 @@ fn await_told_of(cluster: &Cluster, node: &Node, primary: &Node) {
 
 /// R3: a twin that an operator has pointed at the primary shows "streaming", and the primary's WAL in the place of its own.
 #[test]
-fn a_twin_that_streams_is_not_taken_for_whole() {
+fn a_diverged_standby_with_the_same_timeline_id_that_streams_is_not_taken_for_rejoined() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
-    let (old, primary) = (cluster.node("node1"), twin(&cluster, 50_000));
+    let (old, primary) = (cluster.node("node1"), diverge_on_same_timeline(&cluster, 50_000));
     let upstream = format!("host=127.0.0.1 port={} user=pgfo", primary.postgres_port().unwrap());
     old.query(&format!("ALTER SYSTEM SET primary_conninfo = '{upstream}'")).unwrap();
     old.query("CHECKPOINT").unwrap();
@@ -516,7 +519,7 @@ fn a_twin_that_streams_is_not_taken_for_whole() {
     old.start_postgres().unwrap();
     cluster.wait_streaming(primary, 1, within(20)).unwrap();
     old.start_daemon().unwrap();
-    await_told_of(&cluster, old, primary);
+    await_notified_of(&cluster, old, primary);
     let (code, lines) = rejoin(old, &[]);
     let why = said(&lines, "result")["why"].to_string();
     assert!(code == 5 && why.contains("the same timeline ID"), "{code}: {lines:?}");
@@ -526,13 +529,13 @@ fn a_twin_that_streams_is_not_taken_for_whole() {
 /// A DBA may rely on this: a member that was promoted by hand, and so chose the same timeline number as the new primary, is not taken
 /// for one that follows it. It gets a new base backup if that is allowed, and its old data can still be read.
 #[test]
-fn a_twin_of_the_new_primarys_timeline_is_rebuilt() {
+fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
-    let (old, primary) = (cluster.node("node1"), twin(&cluster, 7));
+    let (old, primary) = (cluster.node("node1"), diverge_on_same_timeline(&cluster, 7));
     let data = old.data_directory().unwrap();
     old.stop_postgres(StopMode::Fast).unwrap();
     old.start_daemon().unwrap();
-    await_told_of(&cluster, old, primary);
+    await_notified_of(&cluster, old, primary);
     let (code, lines) = rejoin(old, &[]);
     let why = said(&lines, "result")["why"].as_str().unwrap().to_owned();
     assert!(code == 5 && why.contains("the same timeline ID") && why.contains("--rebuild"), "{code}: {why}");
@@ -546,8 +549,8 @@ fn a_twin_of_the_new_primarys_timeline_is_rebuilt() {
     old.stop_postgres(StopMode::Fast).unwrap();
     support::remove_entries(data);
     // Somebody tidies up what a killed one left.
-    let (code, told) = killed_at(old, "put-back", &["--rebuild"]);
-    assert_eq!(code, None, "{told}");
+    let (code, reported) = killed_at(old, "put-back", &["--rebuild"]);
+    assert_eq!(code, None, "{reported}");
     let room = std::path::PathBuf::from(format!("{}.pgfo", data.display()));
     assert!(room.join("new/base").exists() || data.join("base").exists());
     support::remove_entries(data);

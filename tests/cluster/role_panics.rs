@@ -14,7 +14,7 @@ const FAILURES: [&str; 4] = [
     "voter:VoteRequested",
     "promoter:ElectionWon",
     "escalation-tracker:VerdictChanged",
-    "witness:TestimonyRequested",
+    "witness:PreVoteAsked",
 ];
 
 fn cluster() -> Cluster {
@@ -22,27 +22,27 @@ fn cluster() -> Cluster {
     builder.daemon_environment("PGFO_PANIC", "@{dir}/panic").build().unwrap()
 }
 
-fn arm(node: &Node, wish: &str) {
-    std::fs::write(node.dir().join("panic"), wish).unwrap();
+fn arm(node: &Node, request: &str) {
+    std::fs::write(node.dir().join("panic"), request).unwrap();
 }
 
 #[test]
 fn a_role_that_fails_is_rebuilt() {
     let cluster = cluster();
-    for wish in FAILURES {
+    for request in FAILURES {
         let before = cluster.wait_healthy(within(60)).unwrap();
         let old = cluster.node(before.primary.as_deref().unwrap());
-        println!("{wish}, {} is primary of term {}", old.name(), before.term);
+        println!("{request}, {} is primary of term {}", old.name(), before.term);
         let marks: Vec<_> = cluster.nodes().iter().map(Node::log_mark).collect();
         for node in cluster.nodes() {
-            arm(node, wish);
+            arm(node, request);
         }
         // Killed, it would be started again, and might win.
         old.stop_postgres(StopMode::Fast).unwrap();
         let after = await_primary_above(&cluster, before.term.0, false, within(60));
-        assert_eq!(cluster.writable_nodes().len(), 1, "after {wish}");
+        assert_eq!(cluster.writable_nodes().len(), 1, "after {request}");
         for node in cluster.nodes() {
-            assert!(node.is_daemon_running(), "{wish} ended the daemon of {}", node.name());
+            assert!(node.is_daemon_running(), "{request} ended the daemon of {}", node.name());
             std::fs::remove_file(node.dir().join("panic")).unwrap();
         }
         println!("  {}", after.summary());

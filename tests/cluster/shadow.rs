@@ -28,7 +28,7 @@ fn explained(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn a_shadow_tells_what_it_would_have_done_and_does_nothing() {
+fn a_shadow_reports_what_it_would_have_done_and_does_nothing() {
     let cluster = support::quick_cluster().daemon_argument("--shadow").build().unwrap();
     let all: Vec<&Node> = cluster.data_nodes().collect();
     agree(&cluster, &all, "node1");

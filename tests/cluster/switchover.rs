@@ -1,7 +1,7 @@
 //! `pgfo switchover`: the primary gives over on purpose, and comes back as a standby.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::takeover::{self, Fault};
+use pgfo::lab::testbed::takeover::{self, TakeoverFault};
 use pgfo::lab::testbed::{Node, SandboxOptions};
 use std::time::{Duration, Instant};
 
@@ -123,7 +123,8 @@ fn writes_stop_for_less_than_a_lease() {
     takeover::prepare(&cluster, old).unwrap();
     ready(old, "node2");
     let made =
-        takeover::measure(&cluster, old, Fault::Switchover, 0, Duration::from_secs(30), || Ok(())).unwrap();
+        takeover::measure(&cluster, old, TakeoverFault::Switchover, 0, Duration::from_secs(30), || Ok(()))
+            .unwrap();
     println!("{made:?}");
     assert_eq!(made.lost, 0);
     assert!(made.outage < Duration::from_secs(4), "{made:?}");

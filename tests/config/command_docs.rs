@@ -33,11 +33,11 @@ fn sections() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn every_command_is_told_once_and_no_other() {
+fn every_command_is_documented_once_and_no_other() {
     let all = help(&[]);
-    let told: Vec<&str> = sections().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(told.iter().copied().collect::<BTreeSet<_>>(), listed(&all));
-    assert_eq!(told.len(), listed(&all).len(), "{told:?}");
+    let documented: Vec<&str> = sections().into_iter().map(|(name, _)| name).collect();
+    assert_eq!(documented.iter().copied().collect::<BTreeSet<_>>(), listed(&all));
+    assert_eq!(documented.len(), listed(&all).len(), "{documented:?}");
     for (name, text) in sections() {
         for part in listed(&help(&[name])) {
             assert!(text.contains(&format!("\n#### pgfo {name} {part}\n")), "pgfo {name} {part}");
@@ -53,17 +53,18 @@ fn options_that_are_named_exist() {
         for part in listed(&all.clone()) {
             all += &help(&[name, part]);
         }
-        let (told, there) = (options(text), options(&all));
-        assert!(told.is_subset(&there), "pgfo {name}: {:?}", told.difference(&there));
-        named += told.len();
+        let (documented, there) = (options(text), options(&all));
+        assert!(documented.is_subset(&there), "pgfo {name}: {:?}", documented.difference(&there));
+        named += documented.len();
     }
     assert!(named > 20, "{named}");
 }
 
 #[test]
-fn every_exit_code_is_told_once() {
+fn every_exit_code_is_documented_once() {
     let (_, table) = DOCS.split_once("| code | meaning |\n").unwrap();
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
-    let told: Vec<u8> = rows.map(|row| row.split('|').nth(1).unwrap().trim().parse().unwrap()).collect();
-    assert_eq!(told, Exit::ALL.map(Exit::code));
+    let documented: Vec<u8> =
+        rows.map(|row| row.split('|').nth(1).unwrap().trim().parse().unwrap()).collect();
+    assert_eq!(documented, Exit::ALL.map(Exit::code));
 }

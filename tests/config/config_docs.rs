@@ -72,14 +72,15 @@ fn known(section: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_key_is_told_once_and_no_other() {
+fn every_key_is_documented_once_and_no_other() {
     let sections = known("");
     let keys: BTreeSet<_> = sections
         .iter()
         .flat_map(|name| known(name).into_iter().map(move |key| (name.clone(), key)))
         .collect();
-    let told: BTreeSet<_> = rows().into_keys().map(|(name, key)| (name.to_owned(), key.to_owned())).collect();
-    assert_eq!(told, keys);
+    let documented: BTreeSet<_> =
+        rows().into_keys().map(|(name, key)| (name.to_owned(), key.to_owned())).collect();
+    assert_eq!(documented, keys);
 }
 
 #[test]
@@ -101,8 +102,8 @@ fn every_default_is_the_one_that_counts() {
                 assert_eq!(value, None, "{name}.{key}");
             }
             default => {
-                let mut told: Table = format!("value = {}", default.trim_matches('`')).parse().unwrap();
-                section.insert(key.to_owned(), told.remove("value").unwrap());
+                let mut documented: Table = format!("value = {}", default.trim_matches('`')).parse().unwrap();
+                section.insert(key.to_owned(), documented.remove("value").unwrap());
                 assert_eq!(parse(&file.to_string()).unwrap().effective().text, required, "{name}.{key}");
             }
         }
@@ -128,7 +129,7 @@ fn what_a_change_needs_is_what_a_reload_says() {
 }
 
 #[test]
-fn words_and_bounds_are_told() {
+fn words_and_bounds_are_reported() {
     let rows = rows();
     let mut with_words = Vec::new();
     for ((name, key), row) in &rows {

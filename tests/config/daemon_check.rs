@@ -189,13 +189,13 @@ fn the_daemon_starts_with_what_the_check_passes() {
         .spawn()
         .unwrap();
     let mut buffer = [0; 256];
-    let told = notified.recv(&mut buffer).map(|n| String::from_utf8_lossy(&buffer[..n]).into_owned());
+    let reported = notified.recv(&mut buffer).map(|n| String::from_utf8_lossy(&buffer[..n]).into_owned());
     let reached = std::net::TcpStream::connect(("127.0.0.1", port));
     daemon.kill().unwrap();
     let ended = daemon.wait_with_output().unwrap();
     assert!(
-        told.as_deref().is_ok_and(|t| t.contains("READY=1")),
-        "{told:?} {}",
+        reported.as_deref().is_ok_and(|t| t.contains("READY=1")),
+        "{reported:?} {}",
         String::from_utf8_lossy(&ended.stderr)
     );
     assert!(reached.is_ok(), "{reached:?}");

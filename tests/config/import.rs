@@ -52,13 +52,13 @@ fn repmgr_conf_becomes_a_configuration_however_it_was_saved() {
         ("more", b"reconnect_attempts = 6\n"),
     ]);
     let first = import(dir.path(), &["repmgr.conf", "--nodes", "nodes.csv"]);
-    let (config, told) = (text(&first.stdout), text(&first.stderr));
-    assert_eq!(first.status.code(), Some(0), "{told}");
+    let (config, reported) = (text(&first.stdout), text(&first.stderr));
+    assert_eq!(first.status.code(), Some(0), "{reported}");
     assert_eq!(members(&config), ["node1", "node2", "node3"]);
-    assert!(told.contains("more:1: reconnect_attempts: not copied"), "{told}");
-    assert!(told.contains("repmgr.conf:4: conninfo: the password was not copied"), "{told}");
-    assert!(told.contains("the nodes were read from nodes.csv"), "{told}");
-    assert!(!(config.clone() + &told).contains("s3cret"));
+    assert!(reported.contains("more:1: reconnect_attempts: not copied"), "{reported}");
+    assert!(reported.contains("repmgr.conf:4: conninfo: the password was not copied"), "{reported}");
+    assert!(reported.contains("the nodes were read from nodes.csv"), "{reported}");
+    assert!(!(config.clone() + &reported).contains("s3cret"));
     for other in ["windows.conf", "marked.conf"] {
         let again = import(dir.path(), &[other, "--nodes", "nodes.csv"]);
         assert_eq!(text(&again.stdout), config, "{other}: {}", text(&again.stderr));
@@ -69,10 +69,10 @@ fn repmgr_conf_becomes_a_configuration_however_it_was_saved() {
 fn a_database_that_is_not_there_ends_it_with_the_remedy() {
     let dir = files(&[("repmgr.conf", REPMGR.as_bytes())]);
     let out = import(dir.path(), &["repmgr.conf"]);
-    let told = text(&out.stderr);
-    assert_eq!((out.status.code(), text(&out.stdout).as_str()), (Some(7), ""), "{told}");
-    assert!(told.contains("connection refused") && told.contains("--nodes nodes.csv"), "{told}");
-    assert!(!told.contains("s3cret"), "{told}");
+    let reported = text(&out.stderr);
+    assert_eq!((out.status.code(), text(&out.stdout).as_str()), (Some(7), ""), "{reported}");
+    assert!(reported.contains("connection refused") && reported.contains("--nodes nodes.csv"), "{reported}");
+    assert!(!reported.contains("s3cret"), "{reported}");
 }
 
 #[test]
@@ -135,10 +135,10 @@ fn what_is_no_file_of_theirs_is_refused_with_its_line() {
         (&["patroni.yml", "--member", "a"], "NAME=HOST"),
     ] {
         let out = import(dir.path(), args);
-        let told = text(&out.stderr);
+        let reported = text(&out.stderr);
         assert!(
-            out.status.code() == Some(2) && out.stdout.is_empty() && told.contains(says),
-            "{args:?}: {told}"
+            out.status.code() == Some(2) && out.stdout.is_empty() && reported.contains(says),
+            "{args:?}: {reported}"
         );
     }
 }

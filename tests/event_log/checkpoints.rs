@@ -6,7 +6,9 @@ use crate::replay_support;
 use pgfo::core::{CORE_REVISION, States};
 use pgfo::events::{Event, Incarnation, Observation, Record, Settings};
 use pgfo::log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, PackOptions};
-use pgfo::retention::{LAYOUT, Place, Unrecoverable, open_log, open_state, recover, seal_state, states_at};
+use pgfo::retention::{
+    LAYOUT, LogPoint, Unrecoverable, open_log, open_state, recover, seal_state, states_at,
+};
 use pgfo::simulator::{run_with_story, swarm};
 use pgfo_replay::Seq;
 use replay_support::*;
@@ -31,8 +33,8 @@ fn settings(records: &[Record]) -> Settings {
     }
 }
 
-fn place(record: &Record) -> Place {
-    Place { seq: record.seq, hash: Hash([7; 16]), boot: record.boot, wall: record.wall }
+fn place(record: &Record) -> LogPoint {
+    LogPoint { seq: record.seq, hash: Hash([7; 16]), boot: record.boot, wall: record.wall }
 }
 
 /// Folds the whole log, and from checkpoints between any two batches, about `points` of them.

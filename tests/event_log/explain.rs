@@ -23,7 +23,7 @@ fn is_sound(exit: Exit) -> bool {
     matches!(exit, Exit::Ok | Exit::OtherRevision)
 }
 
-fn told(page: &str) -> &str {
+fn page_summary(page: &str) -> &str {
     &page[page.find("Incident ").unwrap_or_else(|| panic!("no page: {page}"))..]
 }
 
@@ -48,9 +48,9 @@ fn a_real_failover_on_one_page() {
     let logs = recorded();
     let (exit, page, _) = explain(&page_args(&logs));
     assert!(is_sound(exit), "{page}");
-    assert_golden("explain_failover_cluster.txt", told(&page));
+    assert_golden("explain_failover_cluster.txt", page_summary(&page));
     let (_, page, _) = explain(&page_args(&logs[2..]));
-    assert_golden("explain_failover_node3.txt", told(&page));
+    assert_golden("explain_failover_node3.txt", page_summary(&page));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_failover_that_did_not_happen() {
 }
 
 #[test]
-fn one_members_log_tells_of_no_outage_that_there_was_not() {
+fn one_members_log_reports_no_outage_that_there_was_not() {
     let dir = tempfile::tempdir().unwrap();
     let logs = one_sided(dir.path());
     for log in [&logs[0], &logs[2]] {
@@ -112,7 +112,7 @@ fn one_members_log_tells_of_no_outage_that_there_was_not() {
 }
 
 #[test]
-fn a_failover_is_told_before_what_led_to_nothing() {
+fn a_failover_is_reported_before_what_led_to_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = failover();
     for _ in 0..30 {
@@ -139,7 +139,7 @@ fn a_failover_is_told_before_what_led_to_nothing() {
 }
 
 #[test]
-fn several_incidents_are_told_apart() {
+fn several_incidents_are_distinguished() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = failover();
     for _ in 0..30 {
@@ -189,7 +189,7 @@ fn a_crash_that_took_the_end_of_a_log_changes_nothing_of_what_came_before() {
     let before = write_all(&mut cluster, dirs[0].path());
     come_back(&mut cluster);
     let after = write_all(&mut cluster, dirs[1].path());
-    let told = |logs: &[PathBuf]| {
+    let reported = |logs: &[PathBuf]| {
         let (exit, json) = explain_json(&ExplainArgs { term: Some(2), ..page_args(logs) });
         assert_eq!(exit, Exit::Ok, "{json:#}");
         let ahead: Vec<i64> =
@@ -200,9 +200,9 @@ fn a_crash_that_took_the_end_of_a_log_changes_nothing_of_what_came_before() {
         ["began", "headline", "seen", "stood", "candidates", "votes", "write_outage", "loss"]
             .map(|part| page[part].clone())
     };
-    assert_eq!(told(&before), told(&after));
+    assert_eq!(reported(&before), reported(&after));
     let turned: Vec<PathBuf> = after.iter().rev().cloned().collect();
-    assert_eq!(told(&after), told(&turned), "whatever the order of the logs");
+    assert_eq!(reported(&after), reported(&turned), "whatever the order of the logs");
 
     let (_, json) = replay_json(&ReplayArgs { all: true, ..args(&after) });
     assert_eq!(json["contradictions"], 0, "a record that was lost contradicts nobody");
@@ -215,7 +215,7 @@ fn a_crash_that_took_the_end_of_a_log_changes_nothing_of_what_came_before() {
 }
 
 #[test]
-fn a_message_whose_record_was_lost_is_told_by_who_heard_it() {
+fn a_message_whose_record_was_lost_is_reported_by_who_heard_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.begin();
@@ -350,7 +350,7 @@ fn what_became_of_a_primary_that_was_lost_with_its_host() {
 }
 
 #[test]
-fn the_time_without_writes_is_told_beside_the_first_sign() {
+fn the_time_without_writes_is_reported_beside_the_first_sign() {
     let dir = tempfile::tempdir().unwrap();
     let logs = write_all(&mut failover(), dir.path());
     let (_, json) = explain_json(&page_args(&logs));
@@ -381,7 +381,7 @@ fn the_time_without_writes_is_told_beside_the_first_sign() {
 }
 
 #[test]
-fn what_the_winners_log_alone_could_tell_is_told_to_be_missing() {
+fn what_the_winners_log_alone_could_report_is_reported_to_be_missing() {
     let dir = tempfile::tempdir().unwrap();
     let logs = write_all(&mut failover(), dir.path());
     let (_, json) = explain_json(&page_args(&logs[..2]));
@@ -430,7 +430,7 @@ fn who_learns_late_of_a_failover_makes_no_second_one() {
 }
 
 #[test]
-fn logs_that_end_too_early_tell_no_outcome() {
+fn logs_that_end_too_early_report_no_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.begin();
@@ -460,7 +460,7 @@ fn logs_that_end_too_early_tell_no_outcome() {
 }
 
 #[test]
-fn a_folder_stands_for_the_logs_in_it() {
+fn a_folder_represents_the_logs_in_it() {
     let dir = tempfile::tempdir().unwrap();
     let logs = write_all(&mut failover(), dir.path());
     let folder = [dir.path().to_owned()];
@@ -486,7 +486,7 @@ fn what_is_no_log_is_left_out_of_a_folder_and_refused_by_name() {
 }
 
 #[test]
-fn a_path_that_is_no_text_is_told_as_far_as_it_is_one() {
+fn a_path_that_is_no_text_is_reported_as_far_as_it_is_one() {
     use std::os::unix::ffi::OsStringExt as _;
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join(std::ffi::OsString::from_vec(b"n\xff".to_vec()));
@@ -586,7 +586,7 @@ fn a_log_that_can_not_be_relied_on_is_named_first() {
 }
 
 #[test]
-fn nothing_is_told_of_a_calm_log() {
+fn nothing_is_reported_for_a_calm_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.begin();

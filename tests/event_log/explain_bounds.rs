@@ -23,7 +23,7 @@ fn bounds_ms(page: &Value) -> (i64, i64) {
 }
 
 #[test]
-fn a_daemon_that_stood_still_did_not_see_when_its_postgresql_ended() {
+fn a_daemon_that_stalled_did_not_see_when_its_postgresql_ended() {
     let killed = json!({ "at_ms": 14_700, "fault": { "KillPostgres": { "member": 0 } } });
     let frozen = json!({ "at_ms": 14_600, "fault": { "FreezeDaemon": { "member": 0, "for_ms": 1_400 } } });
     let (least, most) = bounds_ms(&page(&json!([frozen, killed]), &["."]));
@@ -43,7 +43,7 @@ fn who_only_hears_of_a_promotion_does_not_know_its_moment() {
 }
 
 #[test]
-fn nobody_waits_for_a_member_whose_log_is_lost_afterwards() {
+fn no_member_waits_for_a_member_whose_log_is_lost_afterwards() {
     // Its new log tells of both failovers as of news.
     for member in [1, 2] {
         let faults = json!([

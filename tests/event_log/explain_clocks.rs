@@ -69,7 +69,7 @@ fn with_clocks_set(dir: &Path, by_nanos: i64) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_clock_that_was_set_meanwhile_is_told_and_moves_nothing() {
+fn a_clock_that_was_set_meanwhile_is_reported_and_moves_nothing() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let plain = with_clocks_set(dirs[0].path(), 0);
     let (_, before) = explain_json(&page_args(&plain));
@@ -82,11 +82,11 @@ fn a_clock_that_was_set_meanwhile_is_told_and_moves_nothing() {
         assert_eq!(after["incidents"][0][part], before["incidents"][0][part], "{part}");
     }
     assert_eq!(before["incidents"][0]["clocks"], serde_json::json!([]));
-    let told =
+    let reported =
         |log: usize| (&after["logs"][log]["clock_ahead_ns"], &after["logs"][log]["clock_set"][0]["by_ns"]);
-    assert_eq!(told(0), (&by.into(), &by.into()));
-    assert_eq!(told(1), (&by.into(), &by.into()));
-    assert_eq!(told(2), (&0.into(), &serde_json::Value::Null));
+    assert_eq!(reported(0), (&by.into(), &by.into()));
+    assert_eq!(reported(1), (&by.into(), &by.into()));
+    assert_eq!(reported(2), (&0.into(), &serde_json::Value::Null));
     let (_, page, _) = explain(&page_args(&logs));
     for says in [
         "\nthe clock of node1 was 2046.000 s behind since node1#",
@@ -97,7 +97,7 @@ fn a_clock_that_was_set_meanwhile_is_told_and_moves_nothing() {
 }
 
 #[test]
-fn no_time_is_told_between_clocks_that_no_message_ties() {
+fn no_time_is_reported_between_clocks_that_no_message_ties() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.node(NODE1).wall_offset_nanos = -900_000_000_000;

@@ -35,7 +35,7 @@ fn came_back(pid_found: u32) -> Cluster {
 }
 
 #[test]
-fn a_daemon_that_starts_anew_does_not_start_the_postgresql_beside_it() {
+fn a_daemon_that_restarts_does_not_start_the_postgresql_beside_it() {
     for (pid, says) in [
         (4_700, "PostgreSQL on node1, the former primary, has followed the new primary since +"),
         (4_701, "PostgreSQL on node1, the former primary, has been running again, read-only, since +"),
@@ -52,7 +52,7 @@ fn a_daemon_that_starts_anew_does_not_start_the_postgresql_beside_it() {
 }
 
 #[test]
-fn nobody_waits_for_the_old_primary() {
+fn no_member_waits_for_the_old_primary() {
     let dir = tempfile::tempdir().unwrap();
     let logs = write_all(&mut came_back(4_700), dir.path());
     let (_, json) = explain_json(&page_args(&logs));
@@ -69,7 +69,7 @@ fn page(logs: &Path) -> Value {
 
 /// The host of node1 is off for a minute: node2 takes over meanwhile.
 #[test]
-fn each_log_alone_tells_of_a_failover_what_its_member_can_know() {
+fn each_log_alone_reports_on_a_failover_what_its_member_can_know() {
     let dir = tempfile::tempdir().unwrap();
     let faults = json!([{ "at_ms": 15_000, "fault": { "KillHost": { "member": 0, "for_ms": 60_000 } } }]);
     let scenario = json!({ "faults": faults, "heal_at_ms": 100_000, "end_at_ms": 120_000 });
@@ -125,7 +125,7 @@ fn a_log_that_begins_after_a_failover_says_so() {
     let (log, before) = (logs.join("node1"), logs.join("node1.before-1"));
     let begins =
         "no incident: no member reported a primary as down in these logs, which begin at 2023-11-14T22:14:";
-    let told = |how: &str| {
+    let reported = |how: &str| {
         let what_if = WhatIfArgs { changes: vec!["lease.duration=8s".to_owned()], ..WhatIfArgs::default() };
         let asked = ReplayArgs { what_if, ..args(std::slice::from_ref(&log)) };
         for (exit, out, _) in [explain(&page_args(std::slice::from_ref(&log))), replay(&asked)] {
@@ -134,12 +134,12 @@ fn a_log_that_begins_after_a_failover_says_so() {
             assert!(out.contains(begins) && out.ends_with(&ends), "{out}");
         }
     };
-    told(&format!(
+    reported(&format!(
         "that takeover is recorded in an earlier event log of node1, {}, or in another member's log",
         before.display()
     ));
     std::fs::rename(&before, dir.path().join("elsewhere")).unwrap();
-    told(
+    reported(
         "that takeover is recorded in an earlier event log of node1, if it was kept, or in another member's log",
     );
     // Who was there from the beginning knows of no other time.
@@ -161,7 +161,7 @@ fn cause(page: &Value) -> (&str, &str) {
 
 /// Whoever asks why is told of all that came together, not of the first that fits.
 #[test]
-fn causes_that_come_together_are_all_told() {
+fn causes_that_come_together_are_all_reported() {
     let kill = |at: u64| json!({ "at_ms": at, "fault": { "KillPostgres": { "member": 0 } } });
     let gone = json!({ "at_ms": 15_000, "fault": { "KillDaemon": { "member": 0, "for_ms": 20_000 } } });
     let split =
@@ -184,7 +184,7 @@ fn causes_that_come_together_are_all_told() {
 
 /// A full disk on one standby, and another that was never asked: the time is not called "undecided" for no reason.
 #[test]
-fn what_kept_the_others_from_voting_is_told_with_the_time_that_it_took() {
+fn what_kept_the_others_from_voting_is_reported_with_the_time_that_it_took() {
     let page = page_of(&json!([
         { "at_ms": 15_000, "fault": { "DiskFull": { "member": 1, "for_ms": 30_000 } } },
         { "at_ms": 16_000, "fault": { "KillHost": { "member": 0, "for_ms": 40_000 } } },

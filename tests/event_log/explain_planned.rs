@@ -42,29 +42,29 @@ fn a_switchover_is_modelled_as_one() {
 }
 
 #[test]
-fn a_pause_is_told_as_the_reason_why_nobody_took_over_sooner() {
+fn a_pause_is_reported_as_the_reason_why_no_member_took_over_sooner() {
     let dir = tempfile::tempdir().unwrap();
     let stopped = json!({ "at_ms": 20_000, "fault": { "StopPostgres": { "member": 0, "for_ms": 35_000 } } });
     let logs = played(&json!([pause(15_000), stopped]), dir.path());
-    let told = page(&logs);
-    let ended_s = told["pause"]["ended_ns"].as_i64().unwrap() / 1_000_000_000;
-    assert!(told["pause"]["by"] == "dba" && (15..20).contains(&ended_s), "{:#}", told["pause"]);
+    let reported = page(&logs);
+    let ended_s = reported["pause"]["ended_ns"].as_i64().unwrap() / 1_000_000_000;
+    assert!(reported["pause"]["by"] == "dba" && (15..20).contains(&ended_s), "{:#}", reported["pause"]);
     assert!(explain(&page_args(&logs)).1.contains("\nPause: the cluster was paused by dba until "));
     assert_eq!(modelled(&logs)["fault"], "the postmaster of node1 ended, within an operator's pause");
 }
 
 #[test]
-fn a_pause_that_was_over_is_not_told() {
+fn a_pause_that_was_over_is_not_reported() {
     let dir = tempfile::tempdir().unwrap();
     let killed = json!({ "at_ms": 45_000, "fault": "KillPrimary" });
-    let told = page(&played(&json!([pause(15_000), killed]), dir.path()));
-    assert!(told["cause"].is_object() && told["pause"].is_null(), "{told:#}");
+    let reported = page(&played(&json!([pause(15_000), killed]), dir.path()));
+    assert!(reported["cause"].is_object() && reported["pause"].is_null(), "{reported:#}");
 }
 
 #[test]
-fn a_restart_is_told_as_pgfos_own() {
+fn a_restart_is_reported_as_pgfos_own() {
     let dir = tempfile::tempdir().unwrap();
     let restarted = json!({ "at_ms": 20_000, "fault": { "Restart": { "at": 1, "member": 0 } } });
-    let told = page(&played(&json!([pause(15_000), restarted]), dir.path()));
-    assert_eq!(told["cause"]["words"], "PostgreSQL on node1 was shut down cleanly by `pgfo restart`");
+    let reported = page(&played(&json!([pause(15_000), restarted]), dir.path()));
+    assert_eq!(reported["cause"]["words"], "PostgreSQL on node1 was shut down cleanly by `pgfo restart`");
 }

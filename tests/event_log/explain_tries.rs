@@ -43,7 +43,7 @@ fn a_failover_whose_first_promotion_fails_is_one_incident() {
 
 /// As node2 stands, nobody hears anybody any more, for 40 s.
 #[test]
-fn a_time_in_which_nobody_stood_is_no_try() {
+fn a_time_in_which_no_member_ran_for_election_is_no_try() {
     let split = |one: Value, other: Value| json!({ "at_ms": 15_030, "fault": { "Split": { "one": one, "other": other, "for_ms": 40_000 } } });
     let pages = pages(&json!({
         "faults": [

@@ -59,12 +59,12 @@ fn an_old_announcement_is_no_take_over() {
     let page = &json["incidents"][0];
     assert_eq!(page["kind"], "nobody-took-over", "{page:#}");
     let taken_over = page["taken_over"].as_array().unwrap();
-    let told = |l: &serde_json::Value| l["text"].as_str().unwrap().contains("is the primary of term 1");
-    assert!(!taken_over.is_empty() && !taken_over.iter().any(told), "{taken_over:#?}");
+    let reported = |l: &serde_json::Value| l["text"].as_str().unwrap().contains("is the primary of term 1");
+    assert!(!taken_over.is_empty() && !taken_over.iter().any(reported), "{taken_over:#?}");
 }
 
 #[test]
-fn what_kept_a_former_primary_from_writing_is_told() {
+fn what_kept_a_former_primary_from_writing_is_reported() {
     let sealed = |cluster: &mut Cluster, member: MemberId| {
         let seen = Observation::PostmasterSeen { pid: 4_700, sealed: true };
         cluster.observe(member, Actor::PostgresController, seen);
@@ -85,7 +85,7 @@ fn what_kept_a_former_primary_from_writing_is_told() {
 }
 
 #[test]
-fn a_cluster_in_which_nobody_knows_of_a_primary_has_a_page() {
+fn a_cluster_in_which_no_member_knows_of_a_primary_has_a_page() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     for member in [NODE1, NODE2, NODE3] {

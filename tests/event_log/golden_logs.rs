@@ -9,7 +9,7 @@ use pgfo::analysis::{AuditOptions, Verdict, audit_reader};
 use pgfo::core::{MemberView, States};
 use pgfo::events::{Decision, Event, Observation, Record};
 use pgfo::log::{Checkpoint, LogReader};
-use pgfo::retention::{LAYOUT, Place, open_state, seal_state};
+use pgfo::retention::{LAYOUT, LogPoint, open_state, seal_state};
 use pgfo_replay::Seq;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -133,7 +133,7 @@ fn record_checkpoints() {
             }
             let states = fold(&all, last.seq);
             let hash = pgfo::log::Hash([7; 16]);
-            let place = Place { seq: last.seq, hash, boot: last.boot, wall: last.wall };
+            let place = LogPoint { seq: last.seq, hash, boot: last.boot, wall: last.wall };
             let origin = states.view.process.incarnation;
             let sealed = seal_state(&states, place, origin).unwrap().seal().unwrap();
             std::fs::write(golden, sealed).unwrap();

@@ -76,7 +76,7 @@ fn what_is_cut_out_is_its_owners_alone() {
 }
 
 #[test]
-fn a_log_without_incidents_is_told_to_have_none() {
+fn a_log_without_incidents_is_reported_to_have_none() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.begin();
@@ -103,8 +103,8 @@ fn the_incident_of_a_term_is_the_one_that_is_explained() {
     for member in ["node1", "node2", "node3"] {
         let output = export(&logs.join(member), &["--term", "2", "--out", out]);
         assert!(output.status.success(), "{}", err(&output));
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(told.contains("-t2-failover.pgfo: records "), "{told}");
+        let reported = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(reported.contains("-t2-failover.pgfo: records "), "{reported}");
     }
     let page = |logs: &Path| {
         let (exit, json) = explain_json(&ExplainArgs { term: Some(2), ..page_args(&[logs.to_owned()]) });
@@ -122,14 +122,18 @@ fn the_incident_of_a_term_is_the_one_that_is_explained() {
     let by_time = tempfile::tempdir().unwrap();
     for member in ["node1", "node2", "node3"] {
         let output = export(&logs.join(member), &["--at", &began, "--out", by_time.path().to_str().unwrap()]);
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(told.contains("-t2-failover.pgfo: records "), "{member} at {began}: {told}{}", err(&output));
+        let reported = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(
+            reported.contains("-t2-failover.pgfo: records "),
+            "{member} at {began}: {reported}{}",
+            err(&output)
+        );
     }
 
     // The other one is found by its time.
     let output = export(&logs.join("node3"), &["--at", "2023-11-14T22:15:00Z", "--out", out]);
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(told.contains("-t2-refused.pgfo: records "), "{told}{}", err(&output));
+    let reported = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(reported.contains("-t2-refused.pgfo: records "), "{reported}{}", err(&output));
     let output = export(&logs.join("node3"), &["--term", "77"]);
     let says = err(&output);
     assert!(

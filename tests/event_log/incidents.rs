@@ -144,8 +144,8 @@ fn explain_and_what_if_take_incidents_as_they_take_logs() {
         let mut out = anstream::StripStream::new(Vec::new());
         let exit = run_to(&asked, &mut out, &mut Vec::new()).unwrap();
         let text = String::from_utf8(out.into_inner()).unwrap();
-        let told = |line: &&str| !line.contains("records") && !line.contains("pgfo ");
-        (exit, text.lines().filter(told).map(str::to_owned).collect::<Vec<_>>())
+        let reported = |line: &&str| !line.contains("records") && !line.contains("pgfo ");
+        (exit, text.lines().filter(reported).map(str::to_owned).collect::<Vec<_>>())
     };
     assert_eq!(page(&logs), page(&files));
     let what_if = |logs: &[PathBuf]| {
@@ -154,9 +154,9 @@ fn explain_and_what_if_take_incidents_as_they_take_logs() {
         let (exit, mut json) = replay_json(&asked);
         (exit, json["cases"][0]["recorded"].take())
     };
-    let (exit, told) = what_if(&files);
-    assert_eq!((exit, &told), (what_if(&logs).0, &what_if(&logs).1));
-    assert!(told.to_string().contains("node3 does not run for election: priority is 0"), "{told:#}");
+    let (exit, reported) = what_if(&files);
+    assert_eq!((exit, &reported), (what_if(&logs).0, &what_if(&logs).1));
+    assert!(reported.to_string().contains("node3 does not run for election: priority is 0"), "{reported:#}");
 }
 
 /// node3 took over in term 2, and fails itself before all has settled.
@@ -255,13 +255,14 @@ fn every_incident_of_simulated_members_replays_as_identical() {
             let log = dir.path().join("log");
             write_records(records, &log);
             // What the daemon keeps as files is what `pgfo explain` tells of afterwards.
-            let told = incidents(&gather(std::slice::from_ref(&log)).unwrap());
-            let told = told.iter().filter(|incident| incident.is_serious());
-            let mut told: Vec<_> = told.map(|incident| (incident.term(), incident.outcome())).collect();
+            let reported = incidents(&gather(std::slice::from_ref(&log)).unwrap());
+            let reported = reported.iter().filter(|incident| incident.is_serious());
+            let mut reported: Vec<_> =
+                reported.map(|incident| (incident.term(), incident.outcome())).collect();
             let mut kept: Vec<_> = found.iter().map(|window| (window.term, window.outcome)).collect();
-            told.sort_unstable();
+            reported.sort_unstable();
             kept.sort_unstable();
-            assert_eq!(kept, told, "seed {seed}, member {at}");
+            assert_eq!(kept, reported, "seed {seed}, member {at}");
             for window in found {
                 *outcomes.entry(window.outcome).or_insert(0) += 1;
                 let path = cut_to(&log, &window, dir.path());

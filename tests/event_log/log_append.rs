@@ -218,7 +218,7 @@ fn a_live_log_can_be_audited_by_copy() {
 }
 
 #[test]
-fn a_second_opener_is_told_which_directory_is_taken() {
+fn a_second_opener_is_informed_which_directory_is_taken() {
     let dir = tempfile::tempdir().unwrap();
     let opened = open(dir.path());
     let error = EventLog::<Event>::open(dir.path(), LogOptions::default()).err().unwrap();

@@ -292,8 +292,11 @@ fn a_store_without_its_head_is_never_called_whole_when_it_is_not() {
             for is_cut in [true, false] {
                 let damage = |bytes: &mut Vec<u8>| if is_cut { bytes.truncate(at) } else { bytes[at] ^= 4 };
                 let (verified, found) = copy_of_store(&store, damage, has_head);
-                let is_whole = has_head && verified == LAST;
-                assert!(found.is_some() || is_whole, "byte {at}, cut {is_cut}, head {has_head}: {verified}");
+                let has_rejoined = has_head && verified == LAST;
+                assert!(
+                    found.is_some() || has_rejoined,
+                    "byte {at}, cut {is_cut}, head {has_head}: {verified}"
+                );
                 lost += usize::from(!has_head && !is_cut && (1..LAST).contains(&verified));
                 seen += usize::from(!has_head && !is_cut && found == Some(DamageKind::MoreBehind));
             }

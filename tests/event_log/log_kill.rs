@@ -111,7 +111,7 @@ fn kill(mut child: Appender) -> Option<u64> {
 }
 
 #[test]
-fn another_process_is_told_that_the_log_is_in_use() {
+fn another_process_is_informed_that_the_log_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let mut child = Appender::start(dir.path());
     child.next("open").expect("the child opens the log");

@@ -187,7 +187,7 @@ fn a_log_without_its_beginning_is_not_called_identical() {
 }
 
 #[test]
-fn wrong_usage_is_told_on_standard_error() {
+fn wrong_usage_is_reported_on_standard_error() {
     let dir = tempfile::tempdir().unwrap();
     let (exit, out, err) = replay(&args(&[dir.path().join("nothing")]));
     assert_eq!((exit, out.as_str()), (Exit::Usage, ""));
@@ -218,7 +218,7 @@ fn the_worst_of_several_logs_counts() {
 }
 
 #[test]
-fn a_part_of_the_story_is_told_but_all_is_audited() {
+fn a_part_of_the_story_is_reported_but_all_is_audited() {
     let dir = tempfile::tempdir().unwrap();
     let log = write(&mut failover(), NODE2, dir.path());
     let (exit, whole) = replay_json(&args(std::slice::from_ref(&log)));
@@ -239,7 +239,7 @@ fn a_part_of_the_story_is_told_but_all_is_audited() {
 }
 
 #[test]
-fn a_part_behind_a_clock_that_was_set_back_is_told() {
+fn a_part_behind_a_clock_that_was_set_back_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new();
     cluster.begin();

@@ -99,9 +99,9 @@ fn incidents_that_begin_at_the_same_record_make_one_timeline() {
     let firsts: Vec<&Value> = json["logs"].as_array().unwrap().iter().map(|log| &log["first"]).collect();
     assert!(exit == Exit::Ok && firsts.len() == 4 && firsts.iter().all(|first| **first == 1), "{firsts:?}");
     let lines = json["timeline"].as_array().unwrap();
-    let told: BTreeSet<String> =
+    let reported: BTreeSet<String> =
         lines.iter().map(|line| format!("{}#{}", line["member"], line["seq"])).collect();
-    assert_eq!(told.len(), lines.len(), "told twice");
+    assert_eq!(reported.len(), lines.len(), "told twice");
     let (exit, json) = explain_json(&ExplainArgs { all: true, ..page_args(named) });
     assert_eq!((exit, json["incidents"].as_array().unwrap().len()), (Exit::Ok, 2), "{json:#}");
 

@@ -9,7 +9,7 @@ use pgfo::events::{
     Observation, Position, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, Record, Refusal, Settings,
     Term, Timeline, Unelectable, Verdict,
 };
-use pgfo::story::{Level, Line, StoryMemory, describe, describe_settings_changes, grouped, tell};
+use pgfo::story::{Level, Line, StoryMemory, describe, describe_record, describe_settings_changes, grouped};
 use pgfo_replay::{Seq, WallNanos};
 use replay_support::*;
 
@@ -29,7 +29,7 @@ fn a_failover_reads_well() {
 }
 
 #[test]
-fn an_isolated_standby_says_why_it_does_not_stand() {
+fn an_isolated_standby_says_why_it_does_not_run_for_election() {
     let mut cluster = Cluster::new();
     cluster.begin();
     // node2 alone loses sight of node1: the others still see it.
@@ -51,9 +51,9 @@ fn an_isolated_standby_says_why_it_does_not_stand() {
     // It tries again, and again for the same reason.
     cluster.advance_millis(1_500);
     let text = story(&mut cluster, &[NODE2]);
-    let told = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 can still \
+    let reported = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 can still \
          reach it; 2 are needed";
-    assert_eq!(text.matches(told).count(), 1, "{text}");
+    assert_eq!(text.matches(reported).count(), 1, "{text}");
     let abandoned =
         cluster.node(NODE2).decisions().filter(|d| matches!(d, Decision::ElectionAbandoned { .. }));
     assert!(abandoned.count() > 1, "it was decided more than once");
@@ -122,7 +122,7 @@ fn memory(settings: &Settings) -> StoryMemory {
         Decision::AnnouncementAdopted(winner),
         Decision::VerdictChanged { primary: NODE1, term: Term(3), from, to, evidence },
     ] {
-        assert!(tell(&record(Event::Decided(decision)), settings, &mut memory).is_some());
+        assert!(describe_record(&record(Event::Decided(decision)), settings, &mut memory).is_some());
     }
     memory
 }
@@ -134,7 +134,7 @@ fn line(decision: Decision) -> Line {
 
 #[test]
 fn a_vote_carries_its_evidence() {
-    let told = line(Decision::VoteGranted {
+    let reported = line(Decision::VoteGranted {
         candidate: NODE3,
         ask: Box::new(ask(4)),
         position: Some(position(1, 2, 0x1_0300_01A8)),
@@ -144,12 +144,15 @@ fn a_vote_carries_its_evidence() {
         until: BootNanos(0),
     });
     assert_eq!(
-        told.text,
+        reported.text,
         "node2 voted for node3 in term 4: the candidate's position 1/30001A8 on timeline 2 (created in term 1) is \
          not behind node2's position 1/3000148; node2 reports node1 as unreachable (timed out)"
     );
-    assert_eq!((told.subject, told.level, told.term), ("vote granted", Level::Info, Some(Term(4))));
-    assert!(told.decision);
+    assert_eq!(
+        (reported.subject, reported.level, reported.term),
+        ("vote granted", Level::Info, Some(Term(4)))
+    );
+    assert!(reported.decision);
 }
 
 #[test]
@@ -158,7 +161,7 @@ fn refusals_name_their_reason_and_numbers() {
     for (why, text) in [
         (Refusal::SeesPrimary(Verdict::Reachable), "node2 can still reach node1"),
         (
-            Refusal::PromiseStands { holder: NODE1, left },
+            Refusal::PromiseValid { holder: NODE1, left },
             "node2 granted a lease to node1 and cannot vote for another member for the next 2.140 s",
         ),
         (
@@ -172,9 +175,9 @@ fn refusals_name_their_reason_and_numbers() {
         ),
         (Refusal::QuorumHoldsDown { holders: 2 }, "2 of 3 voters, a quorum, report node1 as down"),
     ] {
-        let told = line(Decision::VoteRefused { candidate: NODE3, ask: Box::new(ask(4)), why });
-        assert_eq!(told.text, format!("node2 refused to vote for node3 in term 4: {text}"));
-        assert_eq!(told.level, Level::Warning);
+        let reported = line(Decision::VoteRefused { candidate: NODE3, ask: Box::new(ask(4)), why });
+        assert_eq!(reported.text, format!("node2 refused to vote for node3 in term 4: {text}"));
+        assert_eq!(reported.level, Level::Warning);
     }
 }
 
@@ -198,13 +201,13 @@ fn abandonments_count_voters() {
         "node2 abandoned the election in term 4: only 1 of 3 voters voted for it (node2), and 2 are needed; the \
          cluster is paused"
     );
-    let told = line(Decision::CandidacyWithheld {
+    let reported = line(Decision::CandidacyWithheld {
         why: Unelectable::Lagging { behind_bytes: 17_000_000 },
         holders: vec![NODE2, NODE3],
         rank: 1,
     });
     assert_eq!(
-        told.text,
+        reported.text,
         "node2 does not run for election: it is 17 000 000 bytes behind the primary, which exceeds failover.lag_max; \
          2 of 3 voters report node1 as down (node2 and node3)"
     );
@@ -212,9 +215,9 @@ fn abandonments_count_voters() {
 
 #[test]
 fn one_voter_reports_a_primary_as_down() {
-    let told =
+    let reported =
         line(Decision::CandidacyWithheld { why: Unelectable::PostgresDown, holders: vec![NODE2], rank: 0 });
-    assert!(told.text.ends_with("; 1 of 3 voters reports node1 as down (node2)"), "{}", told.text);
+    assert!(reported.text.ends_with("; 1 of 3 voters reports node1 as down (node2)"), "{}", reported.text);
 }
 
 #[test]
@@ -229,14 +232,14 @@ fn who_only_suspects_a_primary_does_not_still_see_it() {
     }
     cluster.advance_millis(200);
     let text = story(&mut cluster, &[NODE2]);
-    let told = "only 1 of 3 voters reports node1 as down (node2); node1 can still reach it; node3 suspects a failure but is \
+    let reported = "only 1 of 3 voters reports node1 as down (node2); node1 can still reach it; node3 suspects a failure but is \
          still retrying; 2 are needed";
-    assert!(text.contains(told), "{text}");
+    assert!(text.contains(reported), "{text}");
 }
 
 #[test]
 fn a_win_says_what_is_lost_at_least() {
-    let told = line(Decision::ElectionWon {
+    let reported = line(Decision::ElectionWon {
         term: Term(4),
         voters: vec![NODE2, NODE3],
         until: BootNanos(9_900_000_000),
@@ -244,7 +247,7 @@ fn a_win_says_what_is_lost_at_least() {
         loss_bytes_max: Some(16_384),
     });
     assert_eq!(
-        told.text,
+        reported.text,
         "node2 won the election in term 4: 2 of 3 voters voted for it (node2 and node3); its lease is valid for \
          4.900 s; at least 16 384 bytes of WAL are lost, based on the last known position of the former primary"
     );
@@ -255,30 +258,30 @@ fn repetitions_are_folded_and_counted() {
     let settings = settings(NODE2);
     let mut memory = memory(&settings);
     let refused = |left: u64| {
-        let why = Refusal::PromiseStands { holder: NODE1, left: Nanos::from_millis(left) };
+        let why = Refusal::PromiseValid { holder: NODE1, left: Nanos::from_millis(left) };
         record(Event::Decided(Decision::LeaseRefused { to: NODE3, ask: Box::new(ask(4)), why }))
     };
-    assert!(tell(&refused(2_000), &settings, &mut memory).is_some());
+    assert!(describe_record(&refused(2_000), &settings, &mut memory).is_some());
     for left in 1..=47 {
-        assert_eq!(tell(&refused(left), &settings, &mut memory), None);
+        assert_eq!(describe_record(&refused(left), &settings, &mut memory), None);
     }
     let due = record(Event::Observed(Observation::HeartbeatDue { flushed: Seq(1) }));
-    assert_eq!(tell(&due, &settings, &mut memory), None);
+    assert_eq!(describe_record(&due, &settings, &mut memory), None);
     assert_eq!(memory.take_folded().to_string(), "1 heartbeat, 47 repetitions omitted");
     assert_eq!(memory.take_folded().total(), 0);
 
-    let mut all = StoryMemory::telling_all();
-    assert_eq!(tell(&due, &settings, &mut all).unwrap().level, Level::Debug);
+    let mut all = StoryMemory::keeping_all();
+    assert_eq!(describe_record(&due, &settings, &mut all).unwrap().level, Level::Debug);
 }
 
 #[test]
 fn what_came_from_outside_moves_no_cursor() {
     let settings = settings(NODE2);
     let why = "no space\u{1b}[2J\nleft".to_owned();
-    let told =
+    let reported =
         describe(&record(Event::Observed(Observation::LogStalled { why })), &settings, &StoryMemory::new());
-    assert!(told.text.contains("no space [2J left"), "{}", told.text);
-    assert_eq!(told.level, Level::Critical);
+    assert!(reported.text.contains("no space [2J left"), "{}", reported.text);
+    assert_eq!(reported.level, Level::Critical);
 }
 
 #[test]

@@ -20,8 +20,8 @@ fn causes_order_the_timeline_though_clocks_contradict() {
     let (exit, json) = replay_json(&ReplayArgs { all: true, ..args(&logs) });
     assert_eq!((exit, &json["contradictions"]), (Exit::Ok, &0.into()));
     let timeline = json["timeline"].as_array().unwrap();
-    let told = cluster.nodes.iter().map(|n| n.records().count()).sum::<usize>();
-    assert_eq!(timeline.len(), told, "every record, once");
+    let reported = cluster.nodes.iter().map(|n| n.records().count()).sum::<usize>();
+    assert_eq!(timeline.len(), reported, "every record, once");
 
     let mut seen = [0; 3];
     for line in timeline {

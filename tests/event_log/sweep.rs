@@ -31,7 +31,7 @@ fn sweep(args: &SweepArgs) -> (Exit, String, String) {
 }
 
 #[test]
-fn what_is_wrong_with_logs_and_what_is_left_out_is_told() {
+fn what_is_wrong_with_logs_and_what_is_left_out_is_reported() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/logs");
     let dir = tempfile::tempdir().unwrap();
     for node in ["node1", "node2", "node3"] {
@@ -130,7 +130,7 @@ fn of_logs(faults: &[(u64, Value)]) -> Value {
 }
 
 #[test]
-fn a_host_that_stood_still_is_no_slow_network() {
+fn a_host_that_stalled_is_no_slow_network() {
     let freeze = |member: u8, for_ms: u64| json!({ "FreezeHost": { "member": member, "for_ms": for_ms } });
     let json = of_logs(&[(15, freeze(1, 4_000)), (25, freeze(2, 9_000))]);
     let delay = json["profile"]["delay_us_max"].as_u64().unwrap();

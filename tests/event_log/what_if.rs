@@ -57,7 +57,7 @@ fn the_same_configuration_changes_nothing() {
 }
 
 #[test]
-fn a_member_that_may_not_stand_leaves_it_to_the_other() {
+fn a_member_that_may_not_run_for_election_leaves_it_to_the_other() {
     let (exit, case) = answer(&recorded(), &["node2.failover.priority=0"]);
     let node2 = part(&case, "node2");
     let would = node2["what_if"]["text"].as_str().unwrap();
@@ -139,8 +139,8 @@ fn a_silent_a_slow_and_an_absent_member() {
     // What the others tell of node2's term would not have been.
     for change in ["remove=node2", "drop=node2"] {
         let (_, case) = answer(&recorded(), &[change]);
-        let told = case["recorded"].to_string();
-        assert!(!told.contains("node2 is the primary"), "{change}: {case:#}");
+        let reported = case["recorded"].to_string();
+        assert!(!reported.contains("node2 is the primary"), "{change}: {case:#}");
     }
 
     let (_, case) = answer(&recorded(), &["remove=node3"]);
@@ -148,8 +148,11 @@ fn a_silent_a_slow_and_an_absent_member() {
     assert_eq!(case["modelled_what_if"]["who"], "node2", "{case:#}");
     for change in ["remove=node3", "node3.votes=false"] {
         let (_, case) = answer(&recorded(), &[change]);
-        let told = case["recorded"].to_string();
-        assert!(!told.contains("of 3 voters") || told.contains("of 2 voters"), "{change}: {told}");
+        let reported = case["recorded"].to_string();
+        assert!(
+            !reported.contains("of 3 voters") || reported.contains("of 2 voters"),
+            "{change}: {reported}"
+        );
     }
 }
 
@@ -172,11 +175,11 @@ fn a_decision_is_not_measured_against_one_of_another_kind() {
     assert_eq!(node3["earlier_by_ns"], Value::Null, "{node3:#}");
     let apart = pgfo::analysis::span(would.0.unwrap() - was.0.unwrap());
     let (_, out, _) = replay(&what_if(&logs, &["drop=node3"]));
-    let told = &out[out.find("  node3: ").unwrap()..out.find("\nModelled").unwrap()];
+    let reported = &out[out.find("  node3: ").unwrap()..out.find("\nModelled").unwrap()];
     let says = format!(
         "    the first decision would not have been made; the second would have been made instead, {apart} later\n"
     );
-    assert!(told.ends_with(&says), "{told}");
+    assert!(reported.ends_with(&says), "{reported}");
 }
 
 #[test]
@@ -186,7 +189,7 @@ fn a_primary_that_came_back_was_struck_by_the_same_fault() {
     let before = write_all(&mut cluster, dirs[0].path());
     come_back(&mut cluster);
     let after = write_all(&mut cluster, dirs[1].path());
-    let told = |logs: &[PathBuf]| {
+    let reported = |logs: &[PathBuf]| {
         let mut args = what_if(logs, &["lease.duration=5s"]);
         args.what_if.term = Some(2);
         let (exit, json) = replay_json(&args);
@@ -199,7 +202,7 @@ fn a_primary_that_came_back_was_struck_by_the_same_fault() {
             case["modelled_what_if"].clone(),
         )
     };
-    assert_eq!(told(&before), told(&after));
+    assert_eq!(reported(&before), reported(&after));
 }
 
 /// One fault, 15 s after the beginning, in a cluster of three.
@@ -297,9 +300,9 @@ fn each_incident_answers_for_itself() {
     let (exit, json) = replay_json(&args(std::slice::from_ref(&files)));
     assert_eq!((exit, json["logs"].as_array().unwrap().len()), (Exit::Ok, 6), "{json:#}");
     let lines = json["timeline"].as_array().unwrap();
-    let told: std::collections::BTreeSet<String> =
+    let reported: std::collections::BTreeSet<String> =
         lines.iter().map(|line| format!("{}#{}", line["member"], line["seq"])).collect();
-    assert_eq!(told.len(), lines.len());
+    assert_eq!(reported.len(), lines.len());
     let (_, json) = replay_json(&what_if(&[files], &["escalation.attempts=2"]));
     let cases = json["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 2, "{json:#}");

@@ -140,24 +140,24 @@ async fn extensions_keep_it_alive_and_a_successor_takes_over() {
 }
 
 #[tokio::test]
-async fn a_killed_postmaster_is_told_of_within_milliseconds() {
+async fn a_killed_postmaster_is_reported_within_milliseconds() {
     let bed = Bed::with_postgres();
     let (daemon, mut events) = Daemon::start(&bed, 1).await;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     // A machine that stalls tells late. Restarted, PostgreSQL is found and watched again.
-    while told.len() < 4 && told.iter().all(|after| *after >= Nanos::from_millis(100)) {
+    while reported.len() < 4 && reported.iter().all(|after| *after >= Nanos::from_millis(100)) {
         let seen = expect_notice(&mut events, |n| matches!(n, Notice::PostmasterSeen { .. })).await;
         let Notice::PostmasterSeen { postmaster } = seen else { unreachable!() };
         assert_eq!(status(&daemon.client).await.postmaster, Some(postmaster));
         let killed = now();
         bed.kill(postmaster.pid, Signal::KILL);
         expect_notice(&mut events, |n| matches!(n, Notice::PostmasterGone { .. })).await;
-        told.push(Nanos(now().nanos_since(killed)));
+        reported.push(Nanos(now().nanos_since(killed)));
         bed.wait_until_gone(postmaster.pid);
         bed.start_postgres();
     }
-    println!("postmaster killed: told after {told:?}");
-    assert!(told.iter().any(|after| *after < Nanos::from_millis(100)), "{told:?}");
+    println!("postmaster killed: told after {reported:?}");
+    assert!(reported.iter().any(|after| *after < Nanos::from_millis(100)), "{reported:?}");
     expect_notice(&mut events, |n| matches!(n, Notice::PostmasterSeen { .. })).await;
 }
 
@@ -318,7 +318,7 @@ async fn a_release_needs_a_sealed_and_empty_data_directory() {
 
 /// PostgreSQL's unit waits for the guard's, which is of `Type=notify`.
 #[test]
-fn it_tells_its_service_manager_that_it_serves() {
+fn it_notifies_its_service_manager_that_it_serves() {
     let place = tempfile::tempdir().unwrap();
     let (data, run) = (place.path().join("data"), place.path().join("run"));
     std::fs::create_dir(&data).unwrap();
@@ -327,13 +327,13 @@ fn it_tells_its_service_manager_that_it_serves() {
         .replace("\"/data\"", &quoted(&data))
         .replace("\"/run/pgfo/main\"", &quoted(&run))
         .replace("\"/var/lib/pgfo/main\"", &quoted(&place.path().join("log")));
-    let (file, told) = (place.path().join("pgfo.toml"), place.path().join("notify"));
+    let (file, reported) = (place.path().join("pgfo.toml"), place.path().join("notify"));
     std::fs::write(&file, config).unwrap();
-    let manager = std::os::unix::net::UnixDatagram::bind(&told).unwrap();
+    let manager = std::os::unix::net::UnixDatagram::bind(&reported).unwrap();
     manager.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut guard = std::process::Command::new(env!("CARGO_BIN_EXE_pgfo"))
         .args(["guard".as_ref(), "--config".as_ref(), file.as_os_str(), "--serve".as_ref()])
-        .env("NOTIFY_SOCKET", &told)
+        .env("NOTIFY_SOCKET", &reported)
         .spawn()
         .unwrap();
     let mut said = [0; 64];

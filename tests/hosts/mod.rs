@@ -60,25 +60,25 @@ impl Hosts {
     /// Boots a host, also one that was killed: it has its disk still, and nothing else.
     pub(crate) fn boot_one(&mut self, host: &str) {
         let number = host.strip_prefix("node").unwrap_or("9");
-        let process = self.tell(&format!("boot {host} 10.0.0.{number}"));
+        let process = self.send_command(&format!("boot {host} 10.0.0.{number}"));
         self.hosts.retain(|(name, _)| name != host);
         self.hosts.push((host.to_owned(), process));
         self.try_run(host, "systemctl is-system-running --wait");
     }
 
     pub(crate) fn kill(&mut self, host: &str) {
-        self.tell(&format!("kill {host}"));
+        self.send_command(&format!("kill {host}"));
     }
 
     pub(crate) fn cut(&mut self, host: &str) {
-        self.tell(&format!("cut {host}"));
+        self.send_command(&format!("cut {host}"));
     }
 
     pub(crate) fn join(&mut self, host: &str) {
-        self.tell(&format!("join {host}"));
+        self.send_command(&format!("join {host}"));
     }
 
-    fn tell(&mut self, command: &str) -> String {
+    fn send_command(&mut self, command: &str) -> String {
         writeln!(self.commands.as_mut().unwrap(), "{command}").unwrap();
         let mut answer = String::new();
         self.answers.read_line(&mut answer).unwrap();

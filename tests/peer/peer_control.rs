@@ -85,7 +85,7 @@ async fn requests_are_answered_by_value_by_stream_and_by_error() {
         let status = client.call(&Request::Status).unwrap();
         assert_eq!(status["term"], 3);
         assert_eq!(status["uid"], rustix::process::getuid().as_raw());
-        let error = client.call(&Request::Adopt { name: "x".to_owned(), vouched: false }).unwrap_err();
+        let error = client.call(&Request::Adopt { name: "x".to_owned(), confirmed: false }).unwrap_err();
         assert!(matches!(error, ClientError::Refused(e) if e.code == "no-such-member"));
         let (mut items, mut bytes) = (0, 0);
         let end = client.stream(&Request::Export { from: Seq(4), to: None }, |part| {
@@ -179,7 +179,7 @@ async fn bad_requests_are_refused_with_a_code() {
         assert!(ask(b"\xff\xfe\n").contains("bad-request"));
         assert!(ask(&vec![b'x'; REQUEST_BYTES_MAX + 10]).contains("too-large"));
         let mut client = Client::connect(path).unwrap();
-        let error = client.call(&Request::Adopt { name: "x".repeat(300_000), vouched: false }).unwrap_err();
+        let error = client.call(&Request::Adopt { name: "x".repeat(300_000), confirmed: false }).unwrap_err();
         assert!(matches!(&error, ClientError::Refused(e) if e.code == "too-large"), "{error}");
     })
     .await;
@@ -205,7 +205,7 @@ async fn slow_clients_and_slow_answers_have_deadlines() {
 }
 
 #[tokio::test]
-async fn one_client_too_many_is_told_to_come_back() {
+async fn one_client_too_many_is_asked_to_come_back() {
     let (_dir, path) = place();
     let (_server, incoming) = ControlServer::start(&path).unwrap();
     tokio::spawn(daemon(incoming));

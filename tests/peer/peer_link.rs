@@ -97,7 +97,7 @@ async fn a_restarted_member_is_found_again_on_its_old_port() {
 }
 
 #[tokio::test]
-async fn a_link_that_nobody_listens_to_or_holds_is_closed() {
+async fn a_link_that_has_no_listener_or_holder_is_closed() {
     let mut town = Town::new();
     let (mut a, mut b, mut c) = (town.plain(A), town.plain(B), town.plain(C));
     b.connected(A).await;
@@ -246,7 +246,7 @@ async fn a_frame_that_drips_in_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_with_a_reason_and_cannot_crowd_members_out() {
+async fn unknown_peers_are_refused_with_a_reason_and_cannot_crowd_members_out() {
     let mut town = Town::new();
     town.close(B);
     let mut config = town.config(A, Security::PlainLoopback);
@@ -285,8 +285,8 @@ async fn strangers_are_refused_with_a_reason_and_cannot_crowd_members_out() {
     assert!(overloaded);
     // The rest of the crowd says nothing, and is sent away.
     a.refused(|r| matches!(r, RefusedReason::HandshakeTimeout(_))).await;
-    for mut stranger in crowd {
-        while stranger.read().await.is_ok() {}
+    for mut outsider in crowd {
+        while outsider.read().await.is_ok() {}
     }
     member.send(&text("still here")).await;
     assert_eq!(a.received(B).await, text("still here"));

@@ -191,8 +191,8 @@ async fn a_client_without_a_certificate_is_refused_at_both_sides() {
     town.close(B);
     let config = town.config(A, papers.tls(A));
     let mut a = town.start(config);
-    let mut nobody = Raw { stream: papers.dial(town.addresses[0], "a", None).await };
-    let error = nobody.read().await.unwrap_err().to_string();
+    let mut anonymous = Raw { stream: papers.dial(town.addresses[0], "a", None).await };
+    let error = anonymous.read().await.unwrap_err().to_string();
     assert!(error.contains("certificate is missing"), "{error}");
     a.refused(is_tls(FaultSide::Us, TlsFaultKind::NoCertificate)).await;
 }

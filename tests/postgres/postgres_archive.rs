@@ -52,7 +52,7 @@ async fn promote(cluster: &Cluster, session: &mut Session) -> Promoted {
 }
 
 #[tokio::test]
-async fn no_winner_takes_the_number_of_a_dead_one_and_nobody_replays_its_wal() {
+async fn no_winner_takes_the_number_of_a_dead_one_and_no_member_replays_its_wal() {
     let archive = archive();
     let primary = primary_with(archive.path());
     let (first, second, third) =
@@ -185,12 +185,12 @@ async fn a_slow_shell_is_not_taken_for_an_archive_that_hangs() {
         tokio::task::yield_now().await;
     }
     let frozen = done(session.freeze(deadline(40_000)).await);
-    assert_eq!(frozen.proof, pgfo::postgres::FreezeProof::TwoLooks);
+    assert_eq!(frozen.proof, pgfo::postgres::FreezeProof::TwoChecks);
 }
 
 /// What a restore leaves, as pgBackRest does: PostgreSQL reads it at its start only.
 #[tokio::test]
-async fn a_standby_that_is_kept_on_its_timeline_is_told_and_freed_for_its_next_start() {
+async fn a_standby_that_is_kept_on_its_timeline_is_reported_and_freed_for_its_next_start() {
     let primary = Cluster::primary();
     let standby = Cluster::standby_of(&primary);
     let mut session = standby.session();

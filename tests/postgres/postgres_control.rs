@@ -210,7 +210,7 @@ async fn started(cluster: &Cluster) -> PostmasterStart {
 
 /// The order was made for a postmaster that is gone when it arrives: whoever runs now was not asked for.
 #[tokio::test]
-async fn a_standby_that_was_started_anew_is_not_promoted_in_the_place_of_the_one_before() {
+async fn a_standby_that_was_restarted_is_not_promoted_in_the_place_of_the_one_before() {
     let primary = Cluster::primary();
     let standby = Cluster::standby_of(&primary);
     let mut session = standby.session();
@@ -234,7 +234,7 @@ async fn a_standby_that_was_started_anew_is_not_promoted_in_the_place_of_the_one
 /// pg_promote() writes a file, and then signals. On a slow disk something may end its statement meanwhile: a limit that the server
 /// has for its clients, or somebody. It signals all the same.
 #[tokio::test]
-async fn a_promotion_is_not_told_as_failed_because_its_statement_ended() {
+async fn a_promotion_is_not_reported_as_failed_because_its_statement_ended() {
     let primary = Cluster::primary();
     let slow = |standby: &Cluster, meanwhile: &str| {
         let file = standby.data().join("promote").display().to_string();
@@ -404,7 +404,7 @@ async fn only_a_primary_loses_its_recovery_targets() {
 
 /// PostgreSQL pauses replay over such a setting; promoted it would end, and not start again.
 #[tokio::test]
-async fn a_setting_below_the_primarys_is_told_from_a_pause_by_hand() {
+async fn a_setting_below_the_primarys_is_distinguished_from_a_pause_by_hand() {
     let primary = Cluster::primary();
     let standby = Cluster::standby_of(&primary);
     let paused = "SELECT 1 WHERE pg_get_wal_replay_pause_state() = 'paused'";

@@ -18,8 +18,11 @@ fn the_nodes_come_from_repmgrs_own_table() {
         Command::new(env!("CARGO_BIN_EXE_pgfo")).arg("import").arg(&file).output().unwrap()
     };
     let without = import();
-    let told = String::from_utf8_lossy(&without.stderr).into_owned();
-    assert!(without.status.code() == Some(7) && told.contains("repmgr.nodes\" does not exist"), "{told}");
+    let reported = String::from_utf8_lossy(&without.stderr).into_owned();
+    assert!(
+        without.status.code() == Some(7) && reported.contains("repmgr.nodes\" does not exist"),
+        "{reported}"
+    );
     cluster.sql(
         "CREATE SCHEMA repmgr; CREATE TABLE repmgr.nodes (node_id int, upstream_node_id int, active bool, node_name text, type text, \
          location text, priority int, conninfo text)",

@@ -30,7 +30,7 @@ fn answer(outcome: ProbeOutcome) -> Answer {
 }
 
 #[tokio::test]
-async fn primary_and_standby_tell_who_they_are() {
+async fn primary_and_standby_report_who_they_are() {
     let primary = Cluster::primary();
     let standby = Cluster::standby_of(&primary);
     let (mut on_primary, mut on_standby) = (prober(&primary), prober(&standby));
@@ -80,7 +80,7 @@ async fn a_frozen_postmaster_is_seen_by_a_fresh_connection_only() {
 }
 
 #[tokio::test]
-async fn a_dead_server_refuses_and_a_lost_one_tells() {
+async fn a_dead_server_refuses_and_a_lost_one_reports() {
     let cluster = Cluster::primary();
     let mut prober = prober(&cluster);
     assert!(matches!(prober.probe(false, deadline(20_000)).await.outcome, ProbeOutcome::Answered(_)));
@@ -111,7 +111,7 @@ async fn a_server_that_swallows_everything_times_out() {
 }
 
 #[tokio::test]
-async fn signs_of_life_are_told_apart() {
+async fn signs_of_life_are_distinguished() {
     let cluster = Cluster::primary();
     cluster.sql("CREATE ROLE guarded LOGIN PASSWORD 'right'");
     let hba = std::fs::read_to_string(cluster.data().join("pg_hba.conf")).unwrap();

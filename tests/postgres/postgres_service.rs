@@ -32,7 +32,7 @@ async fn a_commit_needs_no_right_no_table_and_no_standby() {
 }
 
 #[test]
-fn the_data_directory_tells_when_nothing_is_written_any_more() {
+fn the_data_directory_reports_when_nothing_is_written_any_more() {
     let primary = Cluster::primary();
     let standby = Cluster::standby_of(&primary);
     assert!(!ControlFile::read(&primary.data()).unwrap().is_shut_down());

@@ -117,7 +117,7 @@ async fn a_client_certificate_lets_its_role_in_and_no_other() {
     };
     let own = pair("own", authority.sign(None, "guarded"));
     let other_role = pair("other_role", authority.sign(None, "somebody"));
-    let stranger = pair("stranger", Authority::new().sign(None, "guarded"));
+    let outsider = pair("stranger", Authority::new().sign(None, "guarded"));
     let base = format!("host=127.0.0.1 port={} user=guarded sslmode=require", cluster.port);
     let with = |(c, k): &(PathBuf, PathBuf)| format!("{base} sslcert={} sslkey={}", c.display(), k.display());
 
@@ -125,7 +125,7 @@ async fn a_client_certificate_lets_its_role_in_and_no_other() {
     assert!(matches!(seen, ProbeOutcome::Answered(_)), "{seen}");
     assert_eq!(outcome(&with(&other_role)).await, ProbeOutcome::AuthenticationFailed);
     assert_eq!(outcome(&base).await, ProbeOutcome::AuthenticationFailed, "no certificate at all");
-    let seen = outcome(&with(&stranger)).await;
+    let seen = outcome(&with(&outsider)).await;
     assert_eq!(seen, ProbeOutcome::TlsFailed, "another authority's");
 
     // As in libpq, a key that others may read is refused, with the remedy.

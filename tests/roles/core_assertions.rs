@@ -70,7 +70,7 @@ fn who_has_no_vote_is_not_counted_among_the_voters() {
 #[test]
 fn while_voters_change_an_election_needs_a_majority_of_both_lists() {
     let mut view = MemberView::new(Scenario::default().settings(B));
-    let mut list = view.wish_for(Vec::new(), [0; 32]);
+    let mut list = view.list_request(Vec::new(), [0; 32]);
     list.voters_before = vec![A, B];
     view.membership.listed = Some(Arc::new(ListedRoster { roster: roster(2), list }));
     assert_eq!(broken_by(&view, &won(&[B, C])), Some("S7"), "half of those before");

@@ -8,7 +8,7 @@ use crate::core_voter::{catches_up, freezes, grants, loses_a, request, votes, wi
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, frozen_on, lineage, process, roster, vote_ask, voted,
 };
-use pgfo_core::events::CandidacyKind::{Failover, FirstAdoption, OperatorAdoption, OperatorVouched};
+use pgfo_core::events::CandidacyKind::{Failover, FirstAdoption, OperatorAdoption, OperatorConfirmed};
 use pgfo_core::events::{
     Answer, Decision, FreezeOutcome, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message,
     Observation, Position, ProcessIdentity, Refusal, Roster, Settings, Term, Timeline, Unelectable, VoteAsk,
@@ -37,7 +37,7 @@ fn a_restarted_voter_answers_no_request_from_before() {
         assert!(member_support::freezes(&c.hear(B, vote_ask(B, 2))));
         if restarts {
             c.start(LogFound::Intact);
-            c.told_of_a();
+            c.learn_that_a_is_primary();
             c.a_confirms_down();
             assert!(member_support::freezes(&c.probe_own(answer(true, 5))), "its promise stands");
         }
@@ -48,7 +48,7 @@ fn a_restarted_voter_answers_no_request_from_before() {
 
 /// E7: it was to stream what it lacks, and stood still for another since.
 #[test]
-fn who_stood_still_for_a_better_one_freezes_for_the_next() {
+fn a_member_that_froze_for_a_better_one_freezes_for_the_next() {
     let (mut b, term) = catches_up();
     assert_eq!(freezes(&mut b, A, term.0 + 1), Ok(()));
     b.frozen(Term(term.0 + 1), 0x200);
@@ -58,7 +58,7 @@ fn who_stood_still_for_a_better_one_freezes_for_the_next() {
 
 /// E7: a freeze that was under way when it began to stream says nothing of where it stands now.
 #[test]
-fn who_began_to_stream_while_it_froze_freezes_anew() {
+fn a_member_that_began_to_stream_while_it_froze_freezes_again() {
     let (mut b, ask) = asks_without_its_own_vote();
     assert!(member_support::freezes(&b.probe_own(streaming(1))), "its receiver runs again");
     let own = Position { lineage: lineage(1, 1), lsn: Lsn(0x300) };
@@ -73,8 +73,8 @@ fn who_began_to_stream_while_it_froze_freezes_anew() {
 
 /// E10: `A` has a roster, so there was a primary, though nobody remembers which.
 #[test]
-fn nobody_is_adopted_where_a_roster_is_left() {
-    for kind in [FirstAdoption, OperatorAdoption, OperatorVouched] {
+fn no_member_is_adopted_where_a_roster_is_left() {
+    for kind in [FirstAdoption, OperatorAdoption, OperatorConfirmed] {
         for (left, expected) in [(0, Ok(())), (1, Err(Refusal::NotRegistered))] {
             let mut c = Member::new(C, false);
             c.hear_heartbeat(A, None, left);
@@ -89,9 +89,9 @@ fn nobody_is_adopted_where_a_roster_is_left() {
 
 /// I2: its daemon would not fence what answers there. The operator may have looked himself.
 #[test]
-fn beside_a_primary_that_was_not_shown_only_the_operator_who_vouches_is_heard() {
+fn beside_a_primary_that_was_not_shown_only_the_operator_who_confirms_is_heard() {
     for (kind, expected) in
-        [(OperatorVouched, Ok(())), (OperatorAdoption, Err(Refusal::PostgresNotShown { member: A }))]
+        [(OperatorConfirmed, Ok(())), (OperatorAdoption, Err(Refusal::PostgresNotShown { member: A }))]
     {
         let mut c = witness();
         loses_a(&mut c);
@@ -121,7 +121,7 @@ fn more_bytes_on_an_older_line_are_no_loss() {
 
 /// E7: a loss is accepted of a voter that could not be elected itself for good. Else it is the better one.
 #[test]
-fn a_loss_is_accepted_only_where_nobody_could_save_it() {
+fn a_loss_is_accepted_only_where_no_member_could_save_it() {
     let loss = |change: fn(&mut Settings), accepts_loss: bool| {
         let mut c = Member::new(C, false);
         c.led_by_a();
@@ -184,16 +184,16 @@ fn refuses(c: &mut Member, from: MemberId, asked: LeaseAsk) -> Option<Refusal> {
 
 /// L3: requests are counted by the log that makes them.
 #[test]
-fn a_log_that_was_begun_anew_is_not_taken_for_late() {
-    let refused = |anew: bool| {
+fn a_log_that_was_recreated_is_not_taken_for_late() {
+    let refused = |fresh: bool| {
         let mut c = witness();
         loses_a(&mut c);
-        let mut stood = request(Failover, B, 5);
-        stood.ask.number = 9;
-        assert_eq!(votes(&mut c, B, &stood), Ok(()));
+        let mut candidacy = request(Failover, B, 5);
+        candidacy.ask.number = 9;
+        assert_eq!(votes(&mut c, B, &candidacy), Ok(()));
         c.now = c.now.plus_nanos(60 * SECOND);
         let mut asked = ask(B, 4, 1, 1);
-        if anew {
+        if fresh {
             let mut logs = Roster { number: 2, ..roster(2) };
             logs.incarnations[usize::from(B.0)] = Some(Incarnation(77));
             c.hear(A, Message::RosterCommitted(logs));
@@ -208,14 +208,14 @@ fn a_log_that_was_begun_anew_is_not_taken_for_late() {
 
 /// The operator is told who stands in the way: a candidate that hears of a promise waits for its end.
 #[test]
-fn who_is_refused_for_anothers_promise_is_told_so() {
+fn a_member_that_is_refused_for_anothers_promise_is_informed_so() {
     let mut c = witness();
     loses_a(&mut c);
     assert_eq!(grants(&mut c, B, 3), Ok(()));
     let why = refuses(&mut c, A, ask(A, 1, 1, 1));
-    assert!(matches!(why, Some(Refusal::PromiseStands { holder: B, .. })), "{why:?}");
+    assert!(matches!(why, Some(Refusal::PromiseValid { holder: B, .. })), "{why:?}");
     let why = freezes(&mut c, A, 2);
-    assert!(matches!(why, Err(Refusal::PromiseStands { holder: B, .. })), "{why:?}");
+    assert!(matches!(why, Err(Refusal::PromiseValid { holder: B, .. })), "{why:?}");
 }
 
 /// M1: only a heartbeat tells whether others remember more of this log than there is.
@@ -224,7 +224,7 @@ fn a_restarted_voter_hears_a_candidate_before_it_votes_for_it() {
     let mut c = witness();
     c.start(LogFound::Intact);
     c.a_confirms_down();
-    assert_eq!(votes(&mut c, B, &request(Failover, B, 2)), Err(Refusal::NotHeardYet));
+    assert_eq!(votes(&mut c, B, &request(Failover, B, 2)), Err(Refusal::NoHeartbeatYet));
     c.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
     assert_eq!(votes(&mut c, B, &request(Failover, B, 2)), Ok(()));
 }

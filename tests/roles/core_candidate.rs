@@ -8,8 +8,8 @@ use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     Announcement, Answer, CandidacyKind, Deadline, Decision, Fencing, FlushedMark, FollowOutcome,
     GuardReport, Heartbeat, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, NoElection, Observation,
-    OperatorRequest, Position, PostgresIdentity, PostgresState, ProbeFailure, ProbeKind, ProbeReport,
-    Refusal, Term, Testimony, Timeline, Unelectable, Verdict,
+    OperatorRequest, Position, PostgresIdentity, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind,
+    ProbeReport, Refusal, Term, Timeline, Unelectable, Verdict,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -101,17 +101,17 @@ fn a_is_not_shown(b: &mut Member) {
 }
 
 /// What somebody answers in a pre-vote who holds the primary down.
-pub(crate) fn testifies(
+pub(crate) fn answers_pre_vote(
     of: &mut Member,
     from: MemberId,
     asked: &[Decision],
-    change: impl FnOnce(&mut Testimony),
+    change: impl FnOnce(&mut PreVoteResponse),
 ) -> Vec<Decision> {
     let number = asked.iter().find_map(|d| match d {
-        Decision::TestimonyRequested { number, .. } => Some(*number),
+        Decision::PreVoteAsked { number, .. } => Some(*number),
         _ => None,
     });
-    let mut testimony = Testimony {
+    let mut response = PreVoteResponse {
         nonce: process(of.me).nonce,
         number: number.unwrap_or_else(|| panic!("it does not ask: {asked:?}")),
         about: of.view.announced_term(),
@@ -124,22 +124,22 @@ pub(crate) fn testifies(
         priority: 0,
         roster_number: 1,
     };
-    change(&mut testimony);
-    of.hear(from, Message::Testified(Box::new(testimony)))
+    change(&mut response);
+    of.hear(from, Message::PreVoteAnswered(Box::new(response)))
 }
 
 /// `C` answers what was asked, and the member stands: in which term.
-pub(crate) fn stands(b: &mut Member, asked: &[Decision]) -> Term {
-    testifies(b, C, asked, |_| {});
-    opened(&b.pass(Deadline::StandDue))
+pub(crate) fn runs_for_election(b: &mut Member, asked: &[Decision]) -> Term {
+    answers_pre_vote(b, C, asked, |_| {});
+    opened(&b.pass(Deadline::CandidacyDue))
 }
 
 /// The candidacy before is over, and the member stands again.
-pub(crate) fn stands_again(b: &mut Member) -> Term {
+pub(crate) fn runs_again(b: &mut Member) -> Term {
     b.see(Observation::PeerDisconnected { member: A, refused: false });
     b.now = b.now.plus_nanos(5 * SECOND);
     let asked = b.flushed();
-    stands(b, &asked)
+    runs_for_election(b, &asked)
 }
 
 /// `B` is frozen at 0x200, and `C` reports where it stands, that it can be promoted or not, and its priority.
@@ -177,7 +177,7 @@ fn the_operators_word_outweighs_more_wal_but_no_newer_line() {
     ];
     for (is_named, line, can, expected) in cases {
         let (mut b, asked) = orphan();
-        let term = stands(&mut b, &asked);
+        let term = runs_for_election(&mut b, &asked);
         if is_named {
             b.see(named(B));
         }
@@ -189,11 +189,11 @@ fn the_operators_word_outweighs_more_wal_but_no_newer_line() {
 /// `B` gave way twice to `C`, which was heard by too few: the term of its third candidacy.
 fn yielded_twice() -> (Member, Term) {
     let (mut b, asked) = orphan();
-    let mut term = stands(&mut b, &asked);
+    let mut term = runs_for_election(&mut b, &asked);
     for _ in 0..2 {
         let said = compares(&mut b, term, on(lineage(1, 1), 0x200), true, 101);
         assert_eq!(then(&said), Then::YieldsTo(C));
-        term = stands_again(&mut b);
+        term = runs_again(&mut b);
     }
     (b, term)
 }
@@ -204,11 +204,11 @@ pub(crate) fn streams_in_vain(b: &mut Member, term: Term, can: bool) -> Term {
     assert_eq!(then(&said), Then::StreamsFrom(C));
     let outcome = FollowOutcome::Failed { why: "no connection".to_owned() };
     let asked = b.see(Observation::CatchUpCompleted { term, outcome });
-    stands(b, &asked)
+    runs_for_election(b, &asked)
 }
 
 #[test]
-fn who_gave_way_twice_in_vain_stands_if_it_gives_up_no_wal() {
+fn a_member_that_gave_way_twice_in_vain_runs_for_election_if_it_gives_up_no_wal() {
     let (own, newer) = (lineage(1, 1), lineage(2, 2));
     let cases = [
         (false, on(own, 0x200), Then::AsksForVotes),
@@ -231,7 +231,7 @@ fn who_gave_way_twice_in_vain_stands_if_it_gives_up_no_wal() {
 #[test]
 fn a_candidate_whose_postgresql_ends_closes_its_candidacy() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     b.frozen(term, 0x200);
     b.see(Observation::PostmasterGone { sealed: false });
     let said = b.c_reports(term, 0x200);
@@ -244,7 +244,7 @@ fn a_candidate_whose_postgresql_ends_closes_its_candidacy() {
 #[test]
 fn a_candidate_whose_log_was_rolled_back_closes_its_candidacy() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     b.heard = Seq(10_000);
     let mut said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
     said.extend(b.frozen(term, 0x200));
@@ -256,17 +256,17 @@ fn a_candidate_whose_log_was_rolled_back_closes_its_candidacy() {
 #[test]
 fn a_candidate_that_its_own_voter_does_not_freeze_for_gives_up_at_once() {
     let (mut b, asked) = orphan();
-    testifies(&mut b, C, &asked, |_| {});
+    answers_pre_vote(&mut b, C, &asked, |_| {});
     b.now = b.now.plus_nanos(3 * SECOND);
     a_is_not_shown(&mut b);
-    let said = b.see(Observation::DeadlinePassed(Deadline::StandDue));
+    let said = b.see(Observation::DeadlinePassed(Deadline::CandidacyDue));
     let (term, refused) = (Some(opened(&said)), vec![(B, Refusal::PostgresNotShown { member: A })]);
     let why = NoElection::TooFewVotes { granted: vec![], refused, needed: 2 };
     assert!(said.contains(&Decision::ElectionAbandoned { term, why }), "{said:?}");
 
     // What it refuses another is no answer to itself.
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let late = Message::FreezeRequested { term: Term(1), nonce: process(C).nonce, roster_number: 1 };
     let said = b.hear(C, late);
     assert!(said.iter().any(|d| matches!(d, Decision::FreezeRefused { to: C, .. })), "{said:?}");
@@ -278,7 +278,7 @@ fn a_candidate_that_its_own_voter_does_not_freeze_for_gives_up_at_once() {
 /// `B` asks for votes; `C` has reported no more than it has.
 pub(crate) fn asks() -> (Member, LeaseAsk) {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let ask = vote_asked(&compares(&mut b, term, on(lineage(1, 1), 0x200), false, 0));
     (b, ask.expect("it asks for votes"))
 }
@@ -291,7 +291,7 @@ fn asks_beside_c() -> (Member, LeaseAsk) {
 
 fn asks_with_a_loss() -> (Member, LeaseAsk) {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let term = streams_in_vain(&mut b, term, false);
     let ask = vote_asked(&compares(&mut b, term, on(lineage(1, 1), 0x300), false, 0));
     (b, ask.expect("it asks for votes"))
@@ -300,7 +300,7 @@ fn asks_with_a_loss() -> (Member, LeaseAsk) {
 /// `B` asks for votes, and its own voter refuses.
 pub(crate) fn asks_without_its_own_vote() -> (Member, LeaseAsk) {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     b.frozen(term, 0x200);
     b.hear(A, Message::FreezeRefused { term, nonce: process(B).nonce, why: Refusal::Unsettled });
     a_is_not_shown(&mut b);
@@ -336,7 +336,7 @@ fn who_is_refused_for_more_wal_streams_it_if_it_can_and_may() {
 #[test]
 fn a_candidate_does_not_compete_with_whom_it_votes_for() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let (nonce, why) = (process(B).nonce, Refusal::FrozenForTerm(term));
     b.hear(C, Message::FreezeRefused { term, nonce, why });
     b.hear(C, vote_ask(C, term.0));
@@ -351,7 +351,7 @@ fn a_candidate_does_not_compete_with_whom_it_votes_for() {
 #[test]
 fn an_early_deadline_does_not_end_a_vain_candidacy() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     b.frozen(term, 0x200);
     let said = b.hear(C, vote_ask(C, term.0));
     assert!(said.iter().any(|d| matches!(d, Decision::VoteGranted { candidate: C, .. })), "{said:?}");
@@ -378,7 +378,7 @@ fn an_accepted_loss_is_accepted_until_a_voter_says_that_it_can_be_streamed() {
             b.hear(*from, Message::VoteRefused(Box::new(ask), *why));
         }
         b.pass(Deadline::CandidacyEnds);
-        let term = stands_again(&mut b);
+        let term = runs_again(&mut b);
         let said = compares(&mut b, term, on(own, 0x300), false, 0);
         assert_eq!(then(&said), expected, "after {refusals:?}");
     }
@@ -391,8 +391,8 @@ fn asks_three() -> (Member, LeaseAsk, Decision) {
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     let asked = b.a_confirms_down();
     b.see(Observation::PeerDisconnected { member: A, refused: false });
-    testifies(&mut b, D, &asked, |_| {});
-    let term = stands(&mut b, &asked);
+    answers_pre_vote(&mut b, D, &asked, |_| {});
+    let term = runs_for_election(&mut b, &asked);
     b.reports(D, term, 0x200, Err(Unelectable::PriorityZero), 0);
     let said = compares(&mut b, term, on(lineage(1, 1), 0x200), false, 0);
     let own = said.iter().find(|d| matches!(d, Decision::VoteGranted { candidate: B, .. })).cloned();
@@ -425,7 +425,7 @@ fn a_candidate_gives_up_for_who_catches_up_unless_that_one_voted() {
 // ---- counting votes (E6) --------------------------------------------------------------------
 
 #[test]
-fn a_vote_counts_once_however_often_it_is_told() {
+fn a_vote_counts_once_however_often_it_is_sent() {
     let (mut b, ask, own) = asks_three();
     assert!(!wins(&b.hear(C, Message::VoteGranted(ask))));
     assert!(!wins(&b.hear(C, Message::VoteGranted(ask))), "two of four");
@@ -533,10 +533,10 @@ fn the_time_for_answers_is_doubled_while_they_come_late() {
         b.a_confirms_down();
         let (mut asked_at, mut waited) = (b.now, Vec::new());
         for _ in 0..11 {
-            let ends_at = b.due(Deadline::TestimonyEnds).expect("it asks the others");
+            let ends_at = b.due(Deadline::PreVoteEnds).expect("it asks the others");
             waited.push(ends_at.nanos_since(asked_at) / 1_000_000);
             b.now = b.now.max(ends_at);
-            let said = b.see(Observation::DeadlinePassed(Deadline::TestimonyEnds));
+            let said = b.see(Observation::DeadlinePassed(Deadline::PreVoteEnds));
             assert_eq!(then(&said), Then::GivesUp, "{said:?}");
             b.now = b.now.plus_nanos(5 * SECOND);
             b.flushed();
@@ -551,14 +551,14 @@ fn the_time_for_answers_is_doubled_while_they_come_late() {
 /// E5: a lost host costs no more than a lease either.
 #[test]
 fn a_better_placed_standby_that_starts_is_waited_for_as_long_as_a_lease() {
-    let starts = |t: &mut Testimony| {
+    let starts = |t: &mut PreVoteResponse| {
         t.position = Some(on(lineage(1, 1), 0x300));
         t.electable = Err(Unelectable::PostgresDown);
     };
     let planned = |said: &[Decision]| said.iter().any(|d| matches!(d, Decision::ElectionPlanned { .. }));
     let plans = |early_ns: u64| {
         let (mut b, asked) = orphan();
-        let said = testifies(&mut b, C, &asked, starts);
+        let said = answers_pre_vote(&mut b, C, &asked, starts);
         let waits = |d: &Decision| {
             matches!(d, Decision::ElectionAbandoned { why: NoElection::BetterStarts { .. }, .. })
         };
@@ -568,36 +568,36 @@ fn a_better_placed_standby_that_starts_is_waited_for_as_long_as_a_lease() {
         let asked = b.flushed();
         // Each record is a millisecond after the one before.
         b.now = pgfo_core::core::BootNanos(over.0 - SECOND / 1_000 - early_ns);
-        planned(&testifies(&mut b, C, &asked, starts))
+        planned(&answers_pre_vote(&mut b, C, &asked, starts))
     };
     assert!(!plans(1));
     assert!(plans(0));
     let (mut b, asked) = orphan();
     b.see(named(B));
-    assert!(planned(&testifies(&mut b, C, &asked, starts)), "the operator does not wait for it");
+    assert!(planned(&answers_pre_vote(&mut b, C, &asked, starts)), "the operator does not wait for it");
 
     // The primary is back, and fails again: that is another failure, for which the standby is waited for anew.
     let (mut b, asked) = orphan();
-    testifies(&mut b, C, &asked, starts);
+    answers_pre_vote(&mut b, C, &asked, starts);
     b.now = b.now.plus_nanos(b.settings.lease_duration.0);
     b.probe(A, ProbeReport::Answered(answer(false, 5)));
     let asked = b.a_is_silent();
-    assert!(!planned(&testifies(&mut b, C, &asked, starts)));
+    assert!(!planned(&answers_pre_vote(&mut b, C, &asked, starts)));
 }
 
 /// E7: the report that it has caught up, or could not, is lost.
 #[test]
-fn who_never_hears_how_its_catching_up_ended_stands_with_a_loss() {
+fn a_member_that_never_hears_how_its_catching_up_ended_runs_for_election_with_a_loss() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let said = compares(&mut b, term, on(lineage(1, 1), 0x300), false, 0);
     assert_eq!(then(&said), Then::StreamsFrom(C));
-    let asks = |d: &Decision| matches!(d, Decision::TestimonyRequested { .. });
+    let asks = |d: &Decision| matches!(d, Decision::PreVoteAsked { .. });
     let said = b.pass(Deadline::ElectionDue);
     assert!(!said.iter().any(asks), "it may yet stream: {said:?}");
     b.now = b.due(Deadline::ElectionDue).expect("an end");
     let asked = b.see(Observation::DeadlinePassed(Deadline::ElectionDue));
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let said = compares(&mut b, term, on(lineage(1, 1), 0x300), false, 0);
     let accepts = |d: &Decision| matches!(d, Decision::VoteRequested(ask) if ask.accepts_loss);
     assert!(said.iter().any(accepts), "{said:?}");
@@ -675,15 +675,15 @@ fn the_first_primary_adopts_itself_unless_something_speaks_against_it() {
         ("nobody has looked at B's PostgreSQL", nothing, |h| h.postgres = None, false),
         ("B's writes, too", nothing, |h| h.postgres.as_mut().unwrap().in_recovery = Some(false), false),
     ];
-    for (why, happens, tells, expected) in cases {
+    for (why, happens, reports, expected) in cases {
         let mut a = Member::new(A, false);
         a.see(Observation::PostmasterSeen { pid: 1, sealed: false });
         a.probe_own(answer(false, 5));
         happens(&mut a);
         a.hear_heartbeat(C, None, 0);
-        let mut told = heartbeat_before_any_primary(B);
-        tells(&mut told);
-        a.hear(B, Message::Heartbeat(Arc::new(told)));
+        let mut reported = heartbeat_before_any_primary(B);
+        reports(&mut reported);
+        a.hear(B, Message::Heartbeat(Arc::new(reported)));
         let said = a.flushed();
         let adopts =
             |d: &Decision| matches!(d, Decision::CandidacyOpened { kind: CandidacyKind::FirstAdoption, .. });
@@ -697,7 +697,7 @@ fn the_first_primary_adopts_itself_unless_something_speaks_against_it() {
 // ---- standing above (E9) --------------------------------------------------------------------
 
 #[test]
-fn a_primary_that_can_not_lead_does_not_stand_above_itself() {
+fn a_primary_that_can_not_lead_does_not_run_again_in_a_higher_term() {
     type Case = (&'static str, fn(&mut Member), bool);
     let hangs = |a: &mut Member| {
         let report = ProbeReport::Failed(ProbeFailure::TimedOut);

@@ -12,7 +12,7 @@ fn granted_and_reconnected(boot_id: BootId) -> (Member, ProcessIdentity) {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.hear(A, Message::RenewalRequested(ask(A, 1, 1, 1)));
-    assert!(b.view.standing_promise().is_some());
+    assert!(b.view.valid_promise().is_some());
     let process = ProcessIdentity { boot_id, nonce: 99, ..process(A) };
     b.see(Observation::PeerConnected { member: A, process });
     (b, process)
@@ -25,10 +25,7 @@ fn only_the_boot_that_holds_the_promise_ends_it() {
         b.a_confirms_down();
         assert_eq!(b.view.primary_status.verdict == Verdict::ConfirmedDown, counts);
         b.hear(A, Message::LeaseReleased { term: Term(1), last_number: 9 });
-        assert_eq!(
-            (b.view.standing_promise().is_none(), b.view.voting.released == Term(1)),
-            (counts, counts)
-        );
+        assert_eq!((b.view.valid_promise().is_none(), b.view.voting.released == Term(1)), (counts, counts));
     }
 }
 
@@ -38,12 +35,12 @@ fn another_boot_gets_neither_lease_nor_vote_until_the_promise_has_expired() {
     let renewal = Message::RenewalRequested(LeaseAsk { process, ..ask(A, 1, 2, 1) });
     let said = b.hear(A, renewal.clone());
     assert!(
-        matches!(said[..], [Decision::LeaseRefused { why: Refusal::PromiseStands { .. }, .. }]),
+        matches!(said[..], [Decision::LeaseRefused { why: Refusal::PromiseValid { .. }, .. }]),
         "{said:?}"
     );
     let said = b.hear(A, vote_ask(A, 2));
     assert!(
-        matches!(said[..], [Decision::VoteRefused { why: Refusal::PromiseStands { .. }, .. }]),
+        matches!(said[..], [Decision::VoteRefused { why: Refusal::PromiseValid { .. }, .. }]),
         "{said:?}"
     );
     b.now = b.now.plus_nanos(5 * SECOND);

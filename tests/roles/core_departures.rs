@@ -2,7 +2,9 @@
 
 use crate::member_support;
 
-use member_support::{A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, wish};
+use member_support::{
+    A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request,
+};
 use pgfo_core::events::{
     Deadline, Decision, FenceReason, GuardReport, LogFound, Message, Observation, OperatorRequest, PauseId,
     PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Term, Verdict,
@@ -25,7 +27,7 @@ pub(crate) fn stops(a: &mut Member) -> PauseId {
 
 /// The pause that the daemon asks for as the operator wants one, for a minute.
 pub(crate) fn plans(a: &mut Member) -> PauseId {
-    let said = a.see(operator(OperatorRequest::Pause(wish(60))));
+    let said = a.see(operator(OperatorRequest::Pause(pause_request(60))));
     asked_for(&said).unwrap_or_else(|| panic!("it asks for no pause: {said:?}"))
 }
 
@@ -88,7 +90,7 @@ pub(crate) fn back_within_its_pause() -> (Member, PauseId) {
 
 /// The word of the others, or of the guard, may be lost.
 #[test]
-fn an_end_that_nobody_answers_is_looked_at_again() {
+fn an_end_that_no_member_answers_is_checked_again() {
     let mut a = leads();
     stops(&mut a);
     assert!(a.waits_for(Deadline::PauseEnds), "for the others");

@@ -102,7 +102,7 @@ impl Disturbance {
             0 => asked(OperatorRequest::Stop),
             1 => asked(OperatorRequest::SwitchOver { to: Some(member), drain: Nanos(0) }),
             2 => asked(OperatorRequest::Adopt { member }),
-            3 => asked(OperatorRequest::AdoptVouched { member }),
+            3 => asked(OperatorRequest::AdoptConfirmed { member }),
             4 => Observation::LogStalled { why: "no room".to_owned() },
             5 => Observation::LogRecovered,
             6 => Observation::GuardReported(GuardReport::Lost),

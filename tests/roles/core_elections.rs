@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use crate::core_candidate::{
-    Then, announced, asks, catch_panics, compares, elsewhere, named, on, opened, orphan, promotes, stands,
-    stands_again, streaming, streams_in_vain, testifies, then, wins,
+    Then, announced, answers_pre_vote, asks, catch_panics, compares, elsewhere, named, on, opened, orphan,
+    promotes, runs_again, runs_for_election, streaming, streams_in_vain, then, wins,
 };
 use crate::core_departures::{agreed, back_within_its_pause, fences, guard_says, heartbeats, stops};
 use crate::core_lease::waits_for_missing;
@@ -17,7 +17,7 @@ use member_support::{
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     Answer, CandidacyKind, Deadline, Decision, GuardReport, Lineage, LogFound, MemberId, Message,
-    Observation, ProbeReport, Refusal, SignOfLife, Switchover, Term, Testimony, Unelectable, Verdict,
+    Observation, PreVoteResponse, ProbeReport, Refusal, SignOfLife, Switchover, Term, Unelectable, Verdict,
 };
 
 fn opens(said: &[Decision]) -> Option<CandidacyKind> {
@@ -42,7 +42,7 @@ fn delay(of: &Member, said: &[Decision]) -> Option<u64> {
 #[test]
 fn a_candidate_whose_disk_is_full_asks_for_no_vote() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     b.c_reports(term, 0x200);
     b.see(full());
     let said = b.frozen(term, 0x200);
@@ -53,7 +53,7 @@ fn a_candidate_whose_disk_is_full_asks_for_no_vote() {
 #[test]
 fn a_candidacy_ends_with_the_settings_that_forbid_it() {
     let (mut b, asked) = orphan();
-    stands(&mut b, &asked);
+    runs_for_election(&mut b, &asked);
     assert_eq!(then(&b.reload(|s| s.automatic = false)), Then::GivesUp);
 }
 
@@ -61,7 +61,7 @@ fn a_candidacy_ends_with_the_settings_that_forbid_it() {
 fn the_operators_word_outweighs_priority_and_who_catches_up() {
     let after = |is_named: bool, happens: fn(&mut Member, Term)| {
         let (mut b, asked) = orphan();
-        let term = stands(&mut b, &asked);
+        let term = runs_for_election(&mut b, &asked);
         if is_named {
             b.see(named(B));
         }
@@ -85,13 +85,13 @@ fn the_operators_word_outweighs_priority_and_who_catches_up() {
 #[test]
 fn a_candidate_streams_nothing_from_another_line() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     assert_eq!(then(&compares(&mut b, term, on(lineage(2, 2), 0x300), false, 0)), Then::AsksForVotes);
 }
 
 /// G4: the operator chose it, though another has the higher priority. What that one has more is streamed from it first.
 #[test]
-fn a_successor_gives_way_to_nobody_and_loses_nothing() {
+fn a_successor_gives_way_to_no_member_and_loses_nothing() {
     let after = |theirs: u64| {
         let mut b = Member::new(B, false);
         b.led_by_a();
@@ -100,7 +100,7 @@ fn a_successor_gives_way_to_nobody_and_loses_nothing() {
         b.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = b.a_confirms_down();
         b.see(Observation::PeerDisconnected { member: A, refused: false });
-        let term = stands(&mut b, &asked);
+        let term = runs_for_election(&mut b, &asked);
         then(&compares(&mut b, term, on(lineage(1, 1), theirs), true, 101))
     };
     assert_eq!(after(0x200), Then::AsksForVotes);
@@ -114,7 +114,7 @@ fn only_bytes_of_an_unknown_line_are_given_up_unasked() {
         let (mut b, ask) = asks();
         b.hear(C, Message::VoteRefused(Box::new(ask), why));
         b.pass(Deadline::CandidacyEnds);
-        let term = stands_again(&mut b);
+        let term = runs_again(&mut b);
         let said = compares(&mut b, term, on(lineage(1, 1), 0x200), false, 0);
         let asked = said.iter().find_map(|d| match d {
             Decision::VoteRequested(asked) => Some(asked.accepts_loss),
@@ -132,10 +132,10 @@ fn only_bytes_of_an_unknown_line_are_given_up_unasked() {
 #[test]
 fn who_gave_way_tries_to_stream_again() {
     let (mut b, asked) = orphan();
-    let term = stands(&mut b, &asked);
+    let term = runs_for_election(&mut b, &asked);
     let term = streams_in_vain(&mut b, term, false);
     assert_eq!(then(&compares(&mut b, term, on(lineage(1, 1), 0x300), true, 100)), Then::YieldsTo(C));
-    let term = stands_again(&mut b);
+    let term = runs_again(&mut b);
     assert_eq!(then(&compares(&mut b, term, on(lineage(1, 1), 0x300), false, 0)), Then::StreamsFrom(C));
 }
 
@@ -148,7 +148,7 @@ fn who_sees_the_primary_is_waited_for_once_it_is_confirmed_down() {
         b.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = if confirmed { b.a_confirms_down() } else { b.a_is_silent() };
         b.see(Observation::PeerDisconnected { member: A, refused: false });
-        let term = stands(&mut b, &asked);
+        let term = runs_for_election(&mut b, &asked);
         let (nonce, why) = (process(B).nonce, Refusal::SeesPrimary(Verdict::Reachable));
         b.hear(C, Message::FreezeRefused { term, nonce, why });
         then(&b.frozen(term, 0x200))
@@ -164,18 +164,18 @@ fn a_deadline_that_fires_early_decides_nothing() {
     assert_eq!(b.see(Observation::DeadlinePassed(Deadline::CandidacyEnds)), []);
     assert!(wins(&b.hear(C, Message::VoteGranted(ask))));
     let (mut b, asked) = orphan();
-    testifies(&mut b, C, &asked, is_ahead);
-    assert_eq!(b.see(Observation::DeadlinePassed(Deadline::StandDue)), []);
-    assert!(opens(&b.pass(Deadline::StandDue)).is_some());
+    answers_pre_vote(&mut b, C, &asked, is_ahead);
+    assert_eq!(b.see(Observation::DeadlinePassed(Deadline::CandidacyDue)), []);
+    assert!(opens(&b.pass(Deadline::CandidacyDue)).is_some());
 }
 
-fn is_ahead(t: &mut Testimony) {
+fn is_ahead(t: &mut PreVoteResponse) {
     (t.electable, t.position) = (Ok(()), Some(on(lineage(1, 1), 0x300)));
 }
 
 /// G4: the others let it stand first, but not for ever: once it has stood in vain it waits as everybody does.
 #[test]
-fn a_successor_that_was_refused_does_not_stand_again_at_once() {
+fn a_successor_that_was_refused_does_not_run_for_election_again_at_once() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     let switchover = Switchover { term: Term(1), to: B, length_max: Nanos(60 * SECOND) };
@@ -187,7 +187,7 @@ fn a_successor_that_was_refused_does_not_stand_again_at_once() {
     assert_eq!(then(&b.pass(Deadline::CandidacyEnds)), Then::GivesUp);
     let mut asks_again = |after_ms: u64| {
         b.now = b.now.plus_nanos(after_ms * SECOND / 1_000);
-        b.flushed().iter().any(|d| matches!(d, Decision::TestimonyRequested { .. }))
+        b.flushed().iter().any(|d| matches!(d, Decision::PreVoteAsked { .. }))
     };
     assert!(!asks_again(300) && asks_again(1_000));
 }
@@ -197,22 +197,22 @@ fn a_successor_that_was_refused_does_not_stand_again_at_once() {
 fn who_gave_way_waits_for_its_rank_again() {
     let (mut b, asked) = orphan();
     b.hear(C, Message::CandidacyYielded { term: Term(1) });
-    let said = testifies(&mut b, C, &asked, is_ahead);
+    let said = answers_pre_vote(&mut b, C, &asked, is_ahead);
     assert!(delay(&b, &said).is_some_and(|ns| ns < b.settings.rank_delay.0), "{said:?}");
-    let term = opened(&b.pass(Deadline::StandDue));
+    let term = opened(&b.pass(Deadline::CandidacyDue));
     assert_eq!(then(&compares(&mut b, term, on(lineage(1, 1), 0x300), true, 100)), Then::YieldsTo(C));
     b.now = b.now.plus_nanos(5 * SECOND);
     let asked = b.flushed();
-    let said = testifies(&mut b, C, &asked, is_ahead);
+    let said = answers_pre_vote(&mut b, C, &asked, is_ahead);
     assert!(delay(&b, &said).is_some_and(|ns| ns >= b.settings.rank_delay.0), "{said:?}");
 }
 
 /// E1: what a voter promised the asker itself is no reason to wait; and one that speaks of another primary holds nothing down.
 #[test]
 fn a_pre_vote_is_about_this_primary_and_its_promises_to_others() {
-    let planned = |change: fn(&mut Testimony)| {
+    let planned = |change: fn(&mut PreVoteResponse)| {
         let (mut b, asked) = orphan();
-        let said = testifies(&mut b, C, &asked, change);
+        let said = answers_pre_vote(&mut b, C, &asked, change);
         delay(&b, &said)
     };
     assert!(planned(|t| t.promise = Some((B, Nanos(4 * SECOND)))).is_some_and(|ns| ns < SECOND));
@@ -223,7 +223,7 @@ fn a_pre_vote_is_about_this_primary_and_its_promises_to_others() {
 /// E5: with each sign of life the others would be waited for anew.
 #[test]
 fn a_sign_of_life_begins_no_other_wait_for_a_standby_that_starts() {
-    let starts = |t: &mut Testimony| {
+    let starts = |t: &mut PreVoteResponse| {
         is_ahead(t);
         t.electable = Err(Unelectable::PostgresDown);
     };
@@ -232,12 +232,12 @@ fn a_sign_of_life_begins_no_other_wait_for_a_standby_that_starts() {
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     let asked = b.a_is_silent();
     b.see(Observation::PeerDisconnected { member: A, refused: false });
-    assert_eq!(then(&testifies(&mut b, C, &asked, starts)), Then::GivesUp);
+    assert_eq!(then(&answers_pre_vote(&mut b, C, &asked, starts)), Then::GivesUp);
     b.now = b.now.plus_nanos(b.settings.lease_duration.0);
     b.probe(A, ProbeReport::Alive(SignOfLife::TooManyClients));
     assert_eq!(b.view.primary_status.verdict, Verdict::Reachable);
     let asked = b.a_is_silent();
-    let said = testifies(&mut b, C, &asked, starts);
+    let said = answers_pre_vote(&mut b, C, &asked, starts);
     assert!(delay(&b, &said).is_some(), "{said:?}");
 }
 
@@ -272,7 +272,7 @@ fn waits_after(cuts_ms: &[u64]) -> Option<MemberId> {
     b.now = b.now.plus_nanos(3 * SECOND);
     b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
     let asked = b.flushed();
-    waits_for_missing(&testifies(&mut b, C, &asked, |_| {}))
+    waits_for_missing(&answers_pre_vote(&mut b, C, &asked, |_| {}))
 }
 
 /// E12: it has looked, and its PostgreSQL is down for good.
@@ -280,11 +280,11 @@ fn waits_after(cuts_ms: &[u64]) -> Option<MemberId> {
 fn who_is_not_silent_has_not_just_started_however_short_a_lease_is() {
     let mut b = Member::new(B, false);
     b.reload(|s| s.lease_duration = Nanos::from_millis(800));
-    b.told_of_a();
+    b.learn_that_a_is_primary();
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     let asked = b.a_confirms_down();
-    b.testifies(A, &asked, Verdict::ConfirmedDown);
-    let said = testifies(&mut b, C, &asked, |t| t.electable = Err(Unelectable::PostgresDown));
+    b.answers_pre_vote(A, &asked, Verdict::ConfirmedDown);
+    let said = answers_pre_vote(&mut b, C, &asked, |t| t.electable = Err(Unelectable::PostgresDown));
     assert_eq!(waits_for_missing(&said), None, "{said:?}");
 }
 
@@ -325,8 +325,8 @@ fn a_restarted_winner_asks_its_postgresql_where_it_forked_off() {
 
 /// E10: one attempt at a time, with a pause between two. Who remembers a primary is no first one, though all others forgot.
 #[test]
-fn the_first_primary_stands_once_at_a_time() {
-    let (mut a, ask) = Member::that_stands_first();
+fn the_first_primary_runs_for_election_once_at_a_time() {
+    let (mut a, ask) = Member::first_candidate();
     assert_eq!(opens(&a.flushed()), None, "its votes are on their way");
     for voter in [B, C] {
         a.hear(voter, Message::VoteRefused(Box::new(ask), Refusal::LogStalled));
@@ -347,34 +347,34 @@ fn the_first_primary_stands_once_at_a_time() {
 
 /// E9: a higher term was heard of.
 #[test]
-fn a_primary_stands_above_itself_unless_it_could_not_lead_then() {
-    let stands_above = |mut a: Member| {
+fn a_primary_runs_again_in_a_higher_term_unless_it_could_not_lead_then() {
+    let runs_in_higher_term = |mut a: Member| {
         (a.term_seen, a.paused) = (Term(5), a.view.pauses.paused);
         heartbeats(&mut a);
         opens(&a.flushed()) == Some(CandidacyKind::Incumbent)
     };
-    assert!(stands_above(leads()));
-    assert!(stands_above(leads_without_vote()), "the others' votes are enough");
+    assert!(runs_in_higher_term(leads()));
+    assert!(runs_in_higher_term(leads_without_vote()), "the others' votes are enough");
     let mut asks_for_a_pause = leads();
     stops(&mut asks_for_a_pause);
-    assert!(!stands_above(asks_for_a_pause), "nobody has agreed to that yet");
+    assert!(!runs_in_higher_term(asks_for_a_pause), "nobody has agreed to that yet");
     let is_back = || {
         let (mut a, _) = back_within_its_pause();
         // Its own voter is silent at first (L4).
         a.now = a.now.plus_nanos(6 * SECOND);
         a
     };
-    assert!(stands_above(is_back()));
+    assert!(runs_in_higher_term(is_back()));
     let mut stalled = is_back();
     stalled.see(full());
-    assert!(!stands_above(stalled));
+    assert!(!runs_in_higher_term(stalled));
     let mut ends = agreed(stops).0;
     guard_says(&mut ends, GuardReport::StoodDown);
     ends.now = ends.now.plus_nanos(10 * SECOND);
-    assert!(!stands_above(ends), "its daemon is about to be gone");
-    let mut unshown = leads();
-    unshown.see(elsewhere());
-    assert!(!stands_above(unshown));
+    assert!(!runs_in_higher_term(ends), "its daemon is about to be gone");
+    let mut unidentified = leads();
+    unidentified.see(elsewhere());
+    assert!(!runs_in_higher_term(unidentified));
 }
 
 #[test]

@@ -30,9 +30,9 @@ fn out_of_sight() -> PostgresIdentity {
 const REFUSED: ProbeReport = ProbeReport::Failed(ProbeFailure::Refused);
 const SILENT: ProbeReport = ProbeReport::Failed(ProbeFailure::TimedOut);
 
-fn ends(member: &mut Member, in_order: bool) {
+fn ends(member: &mut Member, clean_shutdown: bool) {
     member.see(Observation::PostmasterGone { sealed: true });
-    member.see(Observation::PostgresLeft { in_order, end: Some(Lsn(0x300)) });
+    member.see(Observation::PostgresLeft { clean_shutdown, end: Some(Lsn(0x300)) });
 }
 
 // ---- what is fenced (L7, L9, I2) ------------------------------------------------------------
@@ -55,7 +55,7 @@ fn what_writes_without_a_lease_is_fenced_unless_it_is_another_clusters() {
 
 /// The primary worked in another directory, and nobody listens there any more: what is left of it is looked for, once.
 #[test]
-fn a_primary_that_ended_elsewhere_is_looked_for() {
+fn a_primary_that_ended_elsewhere_is_searched_for() {
     let fenced = |happens: fn(&mut Member), identity: PostgresIdentity, report: ProbeReport| {
         let mut a = leads();
         happens(&mut a);
@@ -101,7 +101,7 @@ fn a_tenure_ends_with_a_fence_that_is_complete() {
         let outcome = FenceOutcome { sealed, nothing_left, killed: 1, took: Nanos(1), trouble: None };
         let said = a.see(Observation::FenceCompleted(outcome));
         let released = said.iter().any(|d| matches!(d, Decision::LeaseReleased { .. }));
-        assert_eq!(a.view.is_unshown(), !released, "what was ended is a stranger no more");
+        assert_eq!(a.view.is_unidentified(), !released, "what was ended is a stranger no more");
         released
     };
     assert!(released(Fencing::Guard, true, true));
@@ -112,7 +112,7 @@ fn a_tenure_ends_with_a_fence_that_is_complete() {
 
 /// M3: its log is lost, and the others wait within its pause. One that answers hangs not; one that they see may be slow.
 #[test]
-fn within_a_forgotten_pause_a_postgresql_that_somebody_sees_is_left_alone() {
+fn within_a_forgotten_pause_a_postgresql_that_a_member_sees_is_left_alone() {
     let stopped = |others: Verdict, report: ProbeReport| {
         let mut a = Member::new(A, false);
         a.verdict = others;
@@ -128,7 +128,7 @@ fn within_a_forgotten_pause_a_postgresql_that_somebody_sees_is_left_alone() {
 
 /// E8: a promotion may have happened though nobody says so.
 #[test]
-fn a_promotion_that_fails_or_is_not_told_of_ends_in_a_fence() {
+fn a_promotion_that_fails_or_is_not_reported_ends_in_a_fence() {
     let ordered = || {
         let mut b = Member::new(B, false);
         let term = elected(&mut b);
@@ -195,7 +195,7 @@ fn what_the_operator_restarts_is_started_at_once() {
     let mut b = standby();
     assert!(restarts(&mut b, B));
     b.see(Observation::PostmasterGone { sealed: true });
-    let said = b.see(Observation::PostgresLeft { in_order: true, end: Some(Lsn(0x300)) });
+    let said = b.see(Observation::PostgresLeft { clean_shutdown: true, end: Some(Lsn(0x300)) });
     assert!(matches!(said[..], [Decision::StartOrdered { attempt: 1, .. }]), "{said:?}");
 }
 
@@ -256,7 +256,7 @@ fn nothing_is_started_that_runs_or_may_not_have_ended() {
 
 /// L6: the guard decides by itself, and what it says of an older tenure promotes nobody.
 #[test]
-fn a_guard_that_holds_another_terms_deadline_promotes_nobody() {
+fn a_guard_that_holds_another_terms_deadline_promotes_no_member() {
     let mut b = Member::new(B, false);
     let term = elected(&mut b);
     let until = b.now.plus_nanos(4 * SECOND);

@@ -19,7 +19,7 @@ fn list(member: &Member) -> MemberList {
         upstream: None,
         removed: false,
     });
-    member.view.wish_for(listed.collect(), [0; 32])
+    member.view.list_request(listed.collect(), [0; 32])
 }
 
 fn declare_others_gone(member: &mut Member) -> Vec<Decision> {
@@ -89,7 +89,7 @@ fn a_member_whose_removal_was_under_way_can_be_the_survivor() {
 fn paused() -> Member {
     let mut a = leads();
     a.probe_own(answer(false, 5));
-    a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
+    a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     let pause = a.view.pauses.paused.expect("it agrees to its own pause");
     a.hear(B, Message::PauseAgreed(pause));
     a.see(Observation::GuardReported(GuardReport::StoodDown));
@@ -111,7 +111,7 @@ fn changed_data_is_not_resumed_and_is_fenced_when_the_pause_expires() {
         // Restored data that has grown past the old position is still not the cluster's.
         a.probe_own(Answer { received: Some(Lsn(0x900)), ..data });
         assert_eq!(a.view.electable(), Err(Unelectable::DataChanged));
-        a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
+        a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }));
         a.now = a.now.plus_nanos(20 * SECOND);
         a.flushed();
         assert!(a.view.hands_off(), "{change:?}");
@@ -127,7 +127,7 @@ fn an_upgrade_that_is_reverted_can_be_resumed() {
     let mut a = paused();
     a.probe_own(Answer { system_id: SystemId(8), received: Some(Lsn(0x900)), ..answer(false, 6) });
     a.probe_own(answer(false, 7));
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }));
     assert!(said.iter().any(|d| matches!(d, Decision::PauseOver(_))), "{said:?}");
 }
 

@@ -39,7 +39,7 @@ fn a_fence_without_a_lease_gives_postgresql_its_grace() {
 }
 
 #[test]
-fn whoever_watches_is_told_what_is_seen() {
+fn a_watcher_is_sent_what_is_seen() {
     let mut guard = Machine::new(RESERVE);
     let now = BootNanos(1);
     let hello = Request::Hello { incarnation: Incarnation(1) };
@@ -48,6 +48,6 @@ fn whoever_watches_is_told_what_is_seen() {
         step(&mut guard, now, Input::Asked(ASKER, Request::Watch)).contains(&Action::Subscribe(ASKER.client))
     );
     assert_eq!(guard.status(now).sealed, None);
-    step(&mut guard, now, Input::Looked { sealed: Some(true), postmaster: None });
+    step(&mut guard, now, Input::DataDirChecked { sealed: Some(true), postmaster: None });
     assert_eq!(guard.status(now).sealed, Some(true));
 }

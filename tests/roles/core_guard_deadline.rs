@@ -1,6 +1,6 @@
 //! The guard's deadline does not stop a healthy primary across a restart of its daemon or at the start of a pause (L12).
 
-use crate::member_support::{B, Member, SECOND, leads, wish};
+use crate::member_support::{B, Member, SECOND, leads, pause_request};
 use pgfo_core::events::{
     Deadline, Decision, GuardReport, LogFound, Message, Observation, OperatorRequest, Term,
 };
@@ -45,7 +45,7 @@ fn a_restarted_daemon_fences_if_no_guard_holds_a_deadline() {
 
 #[test]
 fn the_lease_is_extended_until_the_confirmation_of_a_pause_is_flushed() {
-    for request in [OperatorRequest::Stop, OperatorRequest::Pause(wish(3_600))] {
+    for request in [OperatorRequest::Stop, OperatorRequest::Pause(pause_request(3_600))] {
         let stops = request == OperatorRequest::Stop;
         let mut a = leads();
         let flushed = a.view.flushed;

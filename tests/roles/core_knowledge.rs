@@ -7,12 +7,12 @@ use crate::core_lease::{heartbeat, leads_four};
 use crate::core_view::{armed, decided, elected};
 use crate::core_voter::leads_without_vote;
 use member_support::{
-    A, B, C, Member, SECOND, announcement, answer, ask, leads, lineage, process, roster, wish,
+    A, B, C, Member, SECOND, announcement, answer, ask, leads, lineage, pause_request, process, roster,
 };
 use pgfo_core::core::{Effect, MemberView, Nanos, Remedy, effects, remedy};
 use pgfo_core::events::{
-    Actor, Decision, Event, Foresight, Incarnation, LogFound, MemberId, Message, Observation,
-    OperatorRequest, PauseId, PlannedPause, PostgresIdentity, Record, Refusal, Service, Term, Unelectable,
+    Actor, Decision, Event, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
+    PlannedPause, PostgresIdentity, Readiness, Record, Refusal, Service, Term, Unelectable,
 };
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use pgfo_simulator::simulator::Scenario;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// A log without a history may have lost it. That nobody ever led is believed only if all say so, and can vote.
 #[test]
-fn there_was_never_a_primary_only_if_nobody_may_have_forgotten_one() {
+fn there_was_never_a_primary_only_if_no_member_may_have_forgotten_one() {
     type Case = (&'static str, fn(&mut Member), Option<Result<(), Refusal>>, bool);
     let cases: [Case; 5] = [
         ("all is new", |_| {}, Some(Ok(())), true),
@@ -60,8 +60,8 @@ fn there_was_never_a_primary_only_if_nobody_may_have_forgotten_one() {
             b.hear_heartbeat(peer, None, 0);
         }
         happens(&mut b);
-        assert_eq!(b.view.before_rosters().then(|| b.view.nobody_remembers()), remembered, "{why}");
-        assert_eq!(b.view.nobody_knows_a_primary(), unknown, "{why}");
+        assert_eq!(b.view.before_rosters().then(|| b.view.no_member_remembers()), remembered, "{why}");
+        assert_eq!(b.view.no_member_knows_a_primary(), unknown, "{why}");
     }
 }
 
@@ -88,7 +88,7 @@ fn a_voter_that_failed_is_silent_as_long_as_it_may_have_promised() {
 
 /// It would fail on the next vote as well.
 #[test]
-fn a_member_with_a_quarantined_role_neither_votes_nor_stands() {
+fn a_member_with_a_quarantined_role_neither_votes_nor_runs_for_election() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.probe_own(pgfo_core::events::Answer { streaming: true, ..answer(true, 5) });
@@ -196,8 +196,8 @@ fn two_new_logs_take_no_longer_than_one() {
 fn what_was_timed_before_a_boot_is_forgotten() {
     let after = |boots: bool| {
         let mut a = leads();
-        a.see(operator(OperatorRequest::Pause(wish(60))));
-        a.see(Observation::Foreseen(Arc::new(Foresight::new(1, "a", Vec::new()))));
+        a.see(operator(OperatorRequest::Pause(pause_request(60))));
+        a.see(Observation::ReadinessChecked(Arc::new(Readiness::new(1, "a", Vec::new()))));
         let identity = PostgresIdentity::Elsewhere { directory: "/else".to_owned() };
         a.see(Observation::PostgresIdentified { postmaster_started: 5, identity });
         a.view.leadership.promotion_failed_at = Some(a.now);
@@ -206,10 +206,10 @@ fn what_was_timed_before_a_boot_is_forgotten() {
             false => a.start(LogFound::Intact),
         }
         let v: MemberView = a.view;
-        assert_eq!(v.health.foreseen, None, "the next process looks itself");
+        assert_eq!(v.health.readiness, None, "the next process looks itself");
         (
             v.leadership.promotion_failed_at.is_some(),
-            v.instance.stranger.is_some(),
+            v.instance.unidentified.is_some(),
             v.pauses.planned_at > BootNanos(0),
         )
     };
@@ -220,14 +220,14 @@ fn what_was_timed_before_a_boot_is_forgotten() {
 /// L8: what the holder asked for after that is another promise.
 #[test]
 fn a_release_ends_what_was_asked_for_before_it() {
-    let stands = |last_number: u64| {
+    let runs = |last_number: u64| {
         let mut c = Member::new(C, true);
         c.led_by_a();
         c.hear(A, Message::RenewalRequested(ask(A, 1, 5, 1)));
         c.hear(A, Message::LeaseReleased { term: Term(1), last_number });
         c.view.voting.promise.is_some()
     };
-    assert!(stands(4) && !stands(5));
+    assert!(runs(4) && !runs(5));
 }
 
 /// M5: news of winners come in any order. Only a later one than its own primary ends a pause.
@@ -278,14 +278,14 @@ fn who_has_no_vote_is_not_counted_among_those_who_can_vote() {
 
 /// Whoever can't be reached is asked for nothing: the operator is told at once.
 #[test]
-fn a_wish_is_passed_on_to_a_primary_that_is_connected() {
+fn a_request_is_passed_on_to_a_primary_that_is_connected() {
     let passed_on = |connected: bool| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         if !connected {
             b.see(Observation::PeerDisconnected { member: A, refused: false });
         }
-        let said = b.see(operator(OperatorRequest::Pause(wish(60))));
+        let said = b.see(operator(OperatorRequest::Pause(pause_request(60))));
         said.iter().any(|d| matches!(d, Decision::PauseForwarded { primary: A, .. }))
     };
     assert!(passed_on(true) && !passed_on(false));
@@ -296,6 +296,6 @@ fn a_restart_is_asked_for_beside_the_postgresql_that_is_meant() {
     let mut out = Vec::new();
     let passed_on = Decision::RestartForwarded { to: C, postmaster_started: 5 };
     effects(&decided(1, passed_on), &Scenario::default().settings(B), 1, &mut out);
-    let message = Message::RestartWished { postmaster_started: 5 };
+    let message = Message::RestartRequestRelayed { postmaster_started: 5 };
     assert_eq!(out, [Effect::Send { to: MemberId(2), message }]);
 }

@@ -58,7 +58,7 @@ fn who_can_not_write_any_more_wins_nothing() {
 #[test]
 fn a_running_primary_whose_guard_refuses_is_left_alone() {
     let refused = GuardReport::Refused { term: Term(1) };
-    let (mut a, ask) = Member::that_stands_first();
+    let (mut a, ask) = Member::first_candidate();
     assert!(wins(&a.hear(B, Message::VoteGranted(ask))));
     let said = a.see(Observation::GuardReported(refused));
     assert!(!fences(&said) && !said.iter().any(|d| matches!(d, Decision::LeaseReleased { .. })), "{said:?}");
@@ -85,13 +85,13 @@ fn who_voted_for_the_loser_agrees_to_the_winners_pause() {
 fn what_answers_as_another_system_is_not_the_primary() {
     let mut c = Member::new(C, false);
     c.led_by_a();
-    let mut looks = |system_id| {
+    let mut checks = |system_id| {
         let report = ProbeReport::Answered(Answer { system_id, ..answer(false, 1) });
         let said = c.probe(A, report);
         said.iter().any(|d| matches!(d, Decision::SuspicionRaised { .. }))
     };
-    assert!(!looks(SYSTEM));
-    assert!(looks(SystemId(SYSTEM.0 + 1)));
+    assert!(!checks(SYSTEM));
+    assert!(checks(SystemId(SYSTEM.0 + 1)));
 }
 
 /// E3: it streams, but not yet what the winner writes.
@@ -128,7 +128,7 @@ fn who_was_just_restarted_gives_its_standby_time_to_attach() {
             b.start(LogFound::Intact);
         }
         b.now = b.now.plus_nanos(120 * SECOND);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         let report = ProbeReport::Answered(answer(false, 1));
         b.probe(A, report);
         let said = b.probe_own(still);
@@ -140,11 +140,11 @@ fn who_was_just_restarted_gives_its_standby_time_to_attach() {
 
 /// E7: the report that the missing WAL was streamed, or could not be, is lost.
 #[test]
-fn who_never_hears_that_it_has_caught_up_stands_still_again() {
+fn a_member_that_never_hears_that_it_has_caught_up_freezes_again() {
     let (mut b, term) = {
         let mut b = Member::new(B, false);
         b.led_by_a();
-        let term = b.stand();
+        let term = b.run_for_election();
         b.frozen(term, 0x200);
         let said = b.c_reports(term, 0x300);
         assert!(said.iter().any(|d| matches!(d, Decision::CatchUpOrdered { .. })), "{said:?}");
@@ -168,7 +168,7 @@ fn what_dies_as_soon_as_it_is_started_is_given_time() {
     b.probe_own(answer(true, 5));
     let dies = |b: &mut Member| {
         b.see(Observation::PostmasterGone { sealed: true });
-        b.see(Observation::PostgresLeft { in_order: false, end: Some(Lsn(0x300)) });
+        b.see(Observation::PostgresLeft { clean_shutdown: false, end: Some(Lsn(0x300)) });
     };
     let starts = |b: &mut Member, seconds: u64| {
         b.now = b.now.plus_nanos(seconds * SECOND);
@@ -216,7 +216,7 @@ fn a_lease_is_granted_by_who_may_have_forgotten_only_once_it_is_registered() {
     b.led_by_a();
     let grants = |b: &mut Member| {
         b.now = b.now.plus_nanos(60 * SECOND);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         let said = b.hear(A, Message::RenewalRequested(ask(A, 1, 9, 1)));
         said.iter().any(|d| matches!(d, Decision::LeaseGranted { .. }))
     };
@@ -236,10 +236,10 @@ fn an_answer_to_an_earlier_process_is_none() {
     let asked = b.a_confirms_down();
     b.see(Observation::PeerDisconnected { member: A, refused: false });
     b.nonce = Some(1);
-    assert_eq!(b.testifies(C, &asked, Verdict::ConfirmedDown), []);
+    assert_eq!(b.answers_pre_vote(C, &asked, Verdict::ConfirmedDown), []);
     b.nonce = None;
-    b.testifies(C, &asked, Verdict::ConfirmedDown);
-    let opened = b.pass(Deadline::StandDue);
+    b.answers_pre_vote(C, &asked, Verdict::ConfirmedDown);
+    let opened = b.pass(Deadline::CandidacyDue);
     let term = opened.iter().find_map(|d| match d {
         Decision::CandidacyOpened { term, .. } => Some(*term),
         _ => None,
@@ -262,7 +262,7 @@ fn a_vote_that_comes_after_the_end_counts_for_nothing() {
 
 /// L6: it fences at once, so nothing is promoted under it.
 #[test]
-fn a_guard_that_was_armed_too_late_promotes_nobody() {
+fn a_guard_that_was_armed_too_late_promotes_no_member() {
     let promotes = |left_s: u64| {
         let (mut b, ask) = asks();
         assert!(wins(&b.hear(C, Message::VoteGranted(ask))));
@@ -276,7 +276,7 @@ fn a_guard_that_was_armed_too_late_promotes_nobody() {
 
 /// L9: one that led, or knows who does, is not at the beginning.
 #[test]
-fn whoever_knows_a_primary_does_not_call_the_cluster_new() {
+fn a_member_that_knows_a_primary_does_not_call_the_cluster_new() {
     let mut b = Member::new(B, false);
     assert!(b.view.knows_no_primary());
     b.led_by_a();
@@ -285,7 +285,7 @@ fn whoever_knows_a_primary_does_not_call_the_cluster_new() {
 
 /// What counted against the process before, or for it, is over.
 #[test]
-fn a_new_process_begins_anew() {
+fn a_new_process_starts_afresh() {
     let mut a = Member::that_alone_has_a_vote();
     a.view.health.role_failures = Some(pgfo_core::core::RoleFailures { role: 1, count: 2, last_at: a.now });
     a.view.health.unguarded_since = Some(a.now);
@@ -300,7 +300,7 @@ fn a_new_process_begins_anew() {
 
 /// E3: after many failovers the first lines are forgotten. Nobody is asked for them for ever.
 #[test]
-fn a_long_history_misses_nobody() {
+fn a_long_history_misses_no_member() {
     let mut b = Member::new(B, false);
     for term in 1..=70 {
         let (line, before) = (lineage(term, term as u32), lineage(term - 1, term as u32 - 1));

@@ -6,8 +6,8 @@ use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     Answer, Deadline, Decision, FenceOutcome, FenceReason, Fencing, FlushedMark, GuardReport, Heartbeat,
     Incarnation, LogFound, Lsn, MemberId, Message, NoElection, Observation, OperatorRequest, PauseId,
-    PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome, Refusal, Roster, Term,
-    Testimony, Unelectable, Verdict,
+    PostgresIdentity, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome, Refusal,
+    Roster, Term, Unelectable, Verdict,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -91,12 +91,12 @@ enum End {
 }
 
 fn end(said: &[Decision]) -> End {
-    let told = |d: &Decision| match d {
+    let reported = |d: &Decision| match d {
         Decision::StopAllowed => Some(End::Allowed),
         Decision::StopRefused { .. } => Some(End::Refused),
         _ => None,
     };
-    said.iter().find_map(told).unwrap_or(End::Waits)
+    said.iter().find_map(reported).unwrap_or(End::Waits)
 }
 
 fn stop() -> Observation {
@@ -162,13 +162,13 @@ fn a_pause_that_its_primary_does_not_hold_is_not_confirmed() {
 
 /// The guard is told behind the flush of the confirmation, and it may die before that.
 #[test]
-fn a_guard_has_time_to_stand_down_from_when_it_is_told() {
-    let ended = |reports: &[GuardReport], told: bool, after_ms: u64| {
+fn a_guard_has_time_to_stand_down_from_when_it_is_notified() {
+    let ended = |reports: &[GuardReport], reported: bool, after_ms: u64| {
         let (mut a, _) = paused();
         for report in reports {
             assert_eq!(end(&guard_says(&mut a, *report)), End::Waits);
         }
-        if told {
+        if reported {
             a.flushed();
         }
         a.now = a.now.plus_nanos(after_ms * SECOND / 1_000);
@@ -259,7 +259,7 @@ fn a_daemon_that_ends_again_within_its_pause_asks_for_the_same_one() {
 
 /// M3, E11: a pause that protects nothing any more ends; an election that was won within it goes on.
 #[test]
-fn a_standby_within_its_own_pause_gives_its_tenure_up_unless_it_was_elected_anew() {
+fn a_standby_within_its_own_pause_gives_its_tenure_up_unless_it_was_elected_again() {
     let releases = |mut a: Member| {
         a.start(LogFound::Intact);
         let said = a.probe_own(answer(true, 9));
@@ -297,14 +297,14 @@ fn the_end_of_a_lease_matters_to_whom_it_can_fence() {
 
 /// E9: the win comes with its own vote, and the grant for the tenure before comes behind that.
 #[test]
-fn a_primary_that_alone_has_a_vote_stands_above_without_a_fence() {
+fn a_primary_that_alone_has_a_vote_runs_in_a_higher_term_without_a_fence() {
     let mut a = Member::that_alone_has_a_vote();
     a.flushed();
     a.term_seen = Term(5);
     a.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
     a.flushed();
     assert_eq!(a.view.leadership.tenure, Some(Term(6)));
-    assert!(a.view.lease_stands());
+    assert!(a.view.lease_is_valid());
     assert!(!fences(&a.probe_own(answer(false, 5))));
 }
 
@@ -384,7 +384,7 @@ fn a_postgresql_that_starts_is_left_alone_only_behind_a_seal() {
 fn won() -> (Member, Term) {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let asked = vote_asked(&b.c_reports(term, 0x200)).expect("it asks for votes");
     b.hear(C, Message::VoteGranted(asked));
@@ -424,7 +424,7 @@ fn a_guard_that_speaks_of_an_earlier_tenure_does_not_end_the_next() {
         let mut follows = Member::new(B, false);
         follows.led_by_a();
         assert_eq!(released(follows), Over::Released);
-        assert_eq!(released(won().0), Over::Stands);
+        assert_eq!(released(won().0), Over::Valid);
     }
 }
 
@@ -439,18 +439,18 @@ fn a_release_that_is_repeated_ends_no_later_tenure() {
 /// How a tenure ends.
 #[derive(Debug, PartialEq, Eq)]
 enum Over {
-    Stands,
+    Valid,
     Released,
     Fenced,
 }
 
 fn over(said: &[Decision]) -> Over {
-    let told = |d: &Decision| match d {
+    let reported = |d: &Decision| match d {
         Decision::LeaseReleased { .. } => Some(Over::Released),
         Decision::FenceOrdered { .. } => Some(Over::Fenced),
         _ => None,
     };
-    said.iter().find_map(told).unwrap_or(Over::Stands)
+    said.iter().find_map(reported).unwrap_or(Over::Valid)
 }
 
 #[test]
@@ -461,17 +461,17 @@ fn a_winner_that_is_not_promoted_in_time_gives_up_and_is_fenced_if_it_may_yet_wr
         b.now = b.now.plus_nanos(after_s * SECOND);
         over(&b.see(Observation::DeadlinePassed(Deadline::PromotionEnds)))
     };
-    assert_eq!(ends(|_, _| {}, 30), Over::Stands, "the word comes early");
+    assert_eq!(ends(|_, _| {}, 30), Over::Valid, "the word comes early");
     assert_eq!(ends(|_, _| {}, 61), Over::Released);
     assert_eq!(ends(arms, 61), Over::Fenced, "the promotion may be under way");
     assert_eq!(ends(|b, _| answers_from(b, elsewhere()), 61), Over::Fenced, "another one is the standby");
 
     // Who writes already waits for its guard alone: its lease bounds that.
-    let (mut a, asked) = Member::that_stands_first();
+    let (mut a, asked) = Member::first_candidate();
     a.hear(B, Message::VoteGranted(asked));
     assert_eq!(a.view.leadership.tenure, Some(Term(1)));
     a.now = a.now.plus_nanos(61 * SECOND);
-    assert_eq!(over(&a.see(Observation::DeadlinePassed(Deadline::PromotionEnds))), Over::Stands);
+    assert_eq!(over(&a.see(Observation::DeadlinePassed(Deadline::PromotionEnds))), Over::Valid);
 }
 
 /// E11: an order that the process before gave may yet be carried out, whatever becomes of the next one.
@@ -582,17 +582,17 @@ pub(crate) fn waits_for_missing(said: &[Decision]) -> Option<MemberId> {
 }
 
 #[test]
-fn a_member_that_the_operator_names_waits_for_nobody_who_is_missing() {
+fn a_member_that_the_operator_names_waits_for_no_member_that_is_missing() {
     let waits = |named: bool| {
         let mut b = Member::new(B, false);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         b.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = b.a_confirms_down();
         b.see(Observation::PeerDisconnected { member: A, refused: false });
         if named {
             b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }));
         }
-        waits_for_missing(&b.testifies(C, &asked, Verdict::ConfirmedDown))
+        waits_for_missing(&b.answers_pre_vote(C, &asked, Verdict::ConfirmedDown))
     };
     assert_eq!(waits(false), Some(A));
     assert_eq!(waits(true), None);
@@ -616,7 +616,7 @@ fn a_member_that_the_operator_names_may_lag() {
             b.pass(Deadline::CandidacyEnds);
         }
         b.now = b.now.plus_nanos(10 * SECOND);
-        b.flushed().iter().any(|d| matches!(d, Decision::TestimonyRequested { .. }))
+        b.flushed().iter().any(|d| matches!(d, Decision::PreVoteAsked { .. }))
     };
     assert_eq!((asks_again(false), asks_again(true)), (false, true));
 }
@@ -630,18 +630,18 @@ fn the_next_pause_has_a_number_of_its_own() {
 
 /// A daemon knows a second after its start what a PostgreSQL holds that does not run.
 #[test]
-fn a_daemon_that_just_started_counts_as_missing_until_it_has_looked() {
+fn a_daemon_that_just_started_counts_as_missing_until_it_has_checked() {
     let waits = |silent_ms: u64, electable| {
         let mut b = Member::new(B, false);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         b.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = b.a_confirms_down();
-        b.testifies(A, &asked, Verdict::ConfirmedDown);
+        b.answers_pre_vote(A, &asked, Verdict::ConfirmedDown);
         let number = asked.iter().find_map(|d| match d {
-            Decision::TestimonyRequested { number, .. } => Some(*number),
+            Decision::PreVoteAsked { number, .. } => Some(*number),
             _ => None,
         });
-        let testimony = Testimony {
+        let response = PreVoteResponse {
             nonce: process(B).nonce,
             number: number.expect("it asks the others"),
             about: Term(1),
@@ -654,7 +654,7 @@ fn a_daemon_that_just_started_counts_as_missing_until_it_has_looked() {
             priority: 100,
             roster_number: 1,
         };
-        waits_for_missing(&b.hear(C, Message::Testified(Box::new(testimony))))
+        waits_for_missing(&b.hear(C, Message::PreVoteAnswered(Box::new(response))))
     };
     // Of a silence of five seconds.
     assert_eq!(waits(4_001, Unelectable::PostgresDown), Some(C));
@@ -669,7 +669,7 @@ fn a_start_of_which_nothing_is_heard_is_ordered_again_after_a_quarter_of_an_hour
     b.led_by_a();
     b.probe_own(answer(true, 5));
     b.see(Observation::PostmasterGone { sealed: true });
-    b.see(Observation::PostgresLeft { in_order: false, end: Some(Lsn(0x300)) });
+    b.see(Observation::PostgresLeft { clean_shutdown: false, end: Some(Lsn(0x300)) });
     let mut started = |after_s: u64| {
         b.now = b.now.plus_nanos(after_s * SECOND);
         b.flushed().iter().any(|d| matches!(d, Decision::StartOrdered { .. }))

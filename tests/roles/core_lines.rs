@@ -5,8 +5,8 @@ use crate::member_support;
 use member_support::*;
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
-    Announcement, Answer, Decision, FenceOutcome, Foresight, FreezeOutcome, GuardReport, LogFound, Lsn,
-    MemberId, Message, Observation, OperatorRequest, PauseId, Position, ProbeReport, ProcessIdentity,
+    Announcement, Answer, Decision, FenceOutcome, FreezeOutcome, GuardReport, LogFound, Lsn, MemberId,
+    Message, Observation, OperatorRequest, PauseId, Position, ProbeReport, ProcessIdentity, Readiness,
     Refusal, Term, Timeline,
 };
 use pgfo_replay::Seq;
@@ -83,8 +83,8 @@ fn a_line_that_was_seen_before_its_number_was_announced_stays_foreign() {
     assert!(freezes(&b.hear(C, request)));
     b.see(Observation::FreezeCompleted { term: Term(2), outcome: frozen_on(0x200, 2) });
     assert_eq!(follows(&b.hear_heartbeat(C, Some(winner()), 1)), None);
-    let stands_still = Answer { streaming: false, receiver: false, ..streaming(2) };
-    assert_eq!(waited_in_vain(&mut b, stands_still), Some(false));
+    let stalled = Answer { streaming: false, receiver: false, ..streaming(2) };
+    assert_eq!(waited_in_vain(&mut b, stalled), Some(false));
 }
 
 /// A member whose log was lost: it hears of all winners, and its PostgreSQL is found on a timeline.
@@ -109,17 +109,17 @@ fn a_member_without_its_log_follows_only_from_the_first_line() {
 }
 
 #[test]
-fn the_operator_who_names_a_member_elsewhere_is_passed_on_with_what_he_vouches_for() {
+fn the_operator_who_names_a_member_elsewhere_is_passed_on_with_what_he_confirms() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     let plain = b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: C }));
     assert!(plain.contains(&Decision::AdoptionForwarded { to: C }), "{plain:?}");
-    let vouched = b.see(Observation::OperatorRequested(OperatorRequest::AdoptVouched { member: C }));
-    assert!(vouched.contains(&Decision::VouchForwarded { to: C }), "{vouched:?}");
+    let confirmed = b.see(Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member: C }));
+    assert!(confirmed.contains(&Decision::ConfirmationForwarded { to: C }), "{confirmed:?}");
 }
 
 #[test]
-fn within_a_pause_only_the_operator_who_vouches_is_heard() {
+fn within_a_pause_only_the_operator_who_confirms_is_heard() {
     let asked = |request| {
         let mut b = Member::new(B, false);
         b.led_by_a();
@@ -129,29 +129,29 @@ fn within_a_pause_only_the_operator_who_vouches_is_heard() {
     };
     let plain = asked(OperatorRequest::Adopt { member: B });
     assert!(plain.contains(&Decision::AdoptionRefused { why: Refusal::Paused }), "{plain:?}");
-    let vouched = asked(OperatorRequest::AdoptVouched { member: B });
-    assert!(!vouched.contains(&Decision::AdoptionRefused { why: Refusal::Paused }), "{vouched:?}");
+    let confirmed = asked(OperatorRequest::AdoptConfirmed { member: B });
+    assert!(!confirmed.contains(&Decision::AdoptionRefused { why: Refusal::Paused }), "{confirmed:?}");
 }
 
 #[test]
-fn who_heard_of_the_newest_winner_first_asks_for_the_others_until_it_is_told() {
+fn a_member_that_heard_of_the_newest_winner_first_asks_for_the_others_until_it_is_notified() {
     let asks = |d: &[Decision]| d.contains(&Decision::HistoryRequested);
     let mut b = Member::new(B, false);
     b.hear(A, Message::RosterCommitted(roster(1)));
     b.hear_heartbeat(C, Some(winner()), 1);
     assert!(asks(&b.flushed()) && asks(&b.flushed()));
-    let told = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::HistoryShared { .. }));
-    assert!(!told(&b.hear(C, Message::HistoryRequested)), "it knows no more itself");
+    let reported = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::HistoryShared { .. }));
+    assert!(!reported(&b.hear(C, Message::HistoryRequested)), "it knows no more itself");
     b.hear(C, Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
     assert!(!asks(&b.flushed()));
-    assert!(told(&b.hear(C, Message::HistoryRequested)));
+    assert!(reported(&b.hear(C, Message::HistoryRequested)));
 }
 
 #[test]
-fn what_is_foreseen_is_told_once_and_to_newcomers() {
-    let told = |d: &[Decision]| {
+fn readiness_findings_are_reported_once_and_to_newcomers() {
+    let reported = |d: &[Decision]| {
         let whom = |d: &Decision| match d {
-            Decision::ForesightTold { to, .. } => Some(*to),
+            Decision::ReadinessSent { to, .. } => Some(*to),
             _ => None,
         };
         d.iter().filter_map(whom).collect::<Vec<_>>()
@@ -160,16 +160,16 @@ fn what_is_foreseen_is_told_once_and_to_newcomers() {
     b.led_by_a();
     let process = ProcessIdentity::default();
     let connected = |b: &mut Member| b.see(Observation::PeerConnected { member: C, process });
-    assert!(told(&connected(&mut b)).is_empty(), "it has not looked yet");
-    let found = Arc::new(Foresight::new(1, "b", Vec::new()));
-    assert_eq!(told(&b.see(Observation::Foreseen(found.clone()))), [None]);
-    assert_eq!(told(&connected(&mut b)), [Some(C)]);
-    assert!(told(&b.flushed()).is_empty());
-    assert!(told(&b.hear(C, Message::Foreseen(found))).is_empty(), "it is not passed on");
+    assert!(reported(&connected(&mut b)).is_empty(), "it has not looked yet");
+    let found = Arc::new(Readiness::new(1, "b", Vec::new()));
+    assert_eq!(reported(&b.see(Observation::ReadinessChecked(found.clone()))), [None]);
+    assert_eq!(reported(&connected(&mut b)), [Some(C)]);
+    assert!(reported(&b.flushed()).is_empty());
+    assert!(reported(&b.hear(C, Message::ReadinessChecked(found))).is_empty(), "it is not passed on");
 }
 
 #[test]
-fn a_guard_that_took_anothers_place_is_told_the_lease_that_stands() {
+fn a_guard_that_took_anothers_place_is_sent_the_valid_lease() {
     let extends = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::LeaseExtended { .. }));
     let mut a = Member::new(A, false);
     a.adopt_first();
@@ -182,7 +182,7 @@ fn a_guard_that_took_anothers_place_is_told_the_lease_that_stands() {
 
 /// L7: the guard tells a fence to whoever asked, and to all; a standby that was seen to start meanwhile is not its victim.
 #[test]
-fn a_fence_that_is_told_twice_says_nothing_of_who_was_started_since() {
+fn a_fence_that_is_reported_twice_says_nothing_of_who_was_started_since() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.see(Observation::PostmasterSeen { pid: 1, sealed: true });
@@ -190,9 +190,9 @@ fn a_fence_that_is_told_twice_says_nothing_of_who_was_started_since() {
     b.see(Observation::GuardReported(GuardReport::FenceBegun { lease_over: false }));
     b.see(Observation::PostmasterGone { sealed: true });
     b.see(Observation::PostmasterSeen { pid: 2, sealed: true });
-    let started_anew = Answer { postmaster_started: 9, ..answer(true, 5) };
-    b.probe_own(started_anew);
-    let told = |b: &mut Member| {
+    let restarted = Answer { postmaster_started: 9, ..answer(true, 5) };
+    b.probe_own(restarted);
+    let reported = |b: &mut Member| {
         let sent = b.flushed().into_iter().find_map(|d| match d {
             Decision::HeartbeatSent(h) => Some(h),
             _ => None,
@@ -202,16 +202,16 @@ fn a_fence_that_is_told_twice_says_nothing_of_who_was_started_since() {
     let fenced = FenceOutcome { sealed: true, nothing_left: true, killed: 1, took: Nanos(1), trouble: None };
     for _ in 0..2 {
         b.see(Observation::FenceCompleted(fenced.clone()));
-        b.probe_own(started_anew);
-        assert_eq!(told(&mut b), Some(true), "it is taken for gone");
+        b.probe_own(restarted);
+        assert_eq!(reported(&mut b), Some(true), "it is taken for gone");
     }
     b.see(Observation::PostmasterGone { sealed: true });
-    assert_eq!(told(&mut b), None);
+    assert_eq!(reported(&mut b), None);
 }
 
 /// E6: `B` does not know whose its data is; the candidate is on the winner's line.
 #[test]
-fn more_wal_under_the_newest_number_is_not_given_up_unheard() {
+fn more_wal_under_the_newest_number_is_not_given_up_without_a_response() {
     let said = |timeline: u32| {
         let mut b = Member::new(B, false);
         b.hear(A, Message::RosterCommitted(roster(1)));
@@ -238,8 +238,8 @@ fn more_wal_under_the_newest_number_is_not_given_up_unheard() {
 #[test]
 fn a_winner_that_is_no_member_is_not_believed() {
     let mut b = Member::new(B, false);
-    for stranger in [3, 4, 200].map(MemberId) {
-        let said = b.hear_heartbeat(C, Some(announcement(1, stranger, lineage(1, 1))), 1);
+    for outsider in [3, 4, 200].map(MemberId) {
+        let said = b.hear_heartbeat(C, Some(announcement(1, outsider, lineage(1, 1))), 1);
         assert!(!said.iter().any(|d| matches!(d, Decision::AnnouncementAdopted(_))), "{said:?}");
     }
 }
@@ -247,7 +247,7 @@ fn a_winner_that_is_no_member_is_not_believed() {
 /// E3: the winner's daemon may be cut off, or gone.
 #[test]
 fn a_winner_whom_only_a_probe_sees_writing_is_followed() {
-    let looks = |sees: bool| {
+    let checks = |sees: bool| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.probe_own(answer(true, 5));
@@ -259,8 +259,8 @@ fn a_winner_whom_only_a_probe_sees_writing_is_followed() {
         b.now = b.now.plus_nanos(30 * SECOND);
         freezes(&b.probe_own(answer(true, 5)))
     };
-    assert!(looks(true), "it stands still first, to be attached to the new line");
-    assert!(!looks(false), "what it is told of may be long over");
+    assert!(checks(true), "it stands still first, to be attached to the new line");
+    assert!(!checks(false), "what it is told of may be long over");
 }
 
 /// E3: `B` made a timeline 2 that nobody was told of; the winner's has the same number, and PostgreSQL streams it all the same.
@@ -302,8 +302,8 @@ fn who_was_promoted_unannounced_is_not_on_the_winners_line_though_it_streams_it(
 
 /// E3: the receiver's end is not told apart from the freeze that ended it.
 #[test]
-fn who_streamed_from_the_winner_until_it_was_frozen_stands_on_its_line() {
-    let position = |sender: MemberId, told_after_s: u64| {
+fn a_member_that_streamed_from_the_winner_until_it_was_frozen_runs_on_its_line() {
+    let position = |sender: MemberId, reported_after_s: u64| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.see(Observation::ReceiverSeen { from: Some(A) });
@@ -311,13 +311,13 @@ fn who_streamed_from_the_winner_until_it_was_frozen_stands_on_its_line() {
         b.hear_heartbeat(C, Some(winner()), 1);
         b.see(Observation::ReceiverSeen { from: Some(sender) });
         b.probe_own(streaming(1));
-        let stands_still = Answer { streaming: false, receiver: false, ..streaming(1) };
+        let stalled = Answer { streaming: false, receiver: false, ..streaming(1) };
         let boot_id = process(C).boot_id;
         b.hear(C, Message::ConfirmedDown { term: winner().term, boot_id, postmaster_started: 1 });
         let request = Message::FreezeRequested { term: Term(3), nonce: process(A).nonce, roster_number: 1 };
         assert!(freezes(&b.hear(A, request)));
-        b.probe_own(stands_still);
-        b.now = b.now.plus_nanos(told_after_s * SECOND);
+        b.probe_own(stalled);
+        b.now = b.now.plus_nanos(reported_after_s * SECOND);
         let said = b.see(Observation::FreezeCompleted { term: Term(3), outcome: frozen_on(0x400, 2) });
         said.iter().find_map(|d| match d {
             Decision::FreezeReported { position, .. } => Some(*position),
@@ -332,7 +332,7 @@ fn who_streamed_from_the_winner_until_it_was_frozen_stands_on_its_line() {
 
 /// E3: a number is looked for among the lines that the sender's came off, whoever has won on another one meanwhile.
 #[test]
-fn a_number_is_looked_for_on_the_senders_own_line() {
+fn a_number_is_searched_for_on_the_senders_own_line() {
     let forked = |(from, to), term, primary| Announcement {
         forked: Some((lineage(from, u32::try_from(from).unwrap()), Lsn(0x100 * (from + 2)))),
         ..announcement(term, primary, lineage(to, u32::try_from(to).unwrap()))
@@ -358,13 +358,13 @@ fn a_number_is_looked_for_on_the_senders_own_line() {
 }
 
 /// Where a member says to stand when it is asked.
-fn position_told(member: &mut Member) -> Option<Lsn> {
-    let said = member.hear(C, Message::TestimonyRequested { about: Term(1), nonce: 7, number: 1 });
-    let told = said.into_iter().find_map(|d| match d {
-        Decision::Testified { testimony, .. } => Some(testimony),
+fn reported_position(member: &mut Member) -> Option<Lsn> {
+    let said = member.hear(C, Message::PreVoteAsked { about: Term(1), nonce: 7, number: 1 });
+    let reported = said.into_iter().find_map(|d| match d {
+        Decision::PreVoteAnswered { response, .. } => Some(response),
         _ => None,
     });
-    told.expect("an answer").position.map(|p| p.lsn)
+    reported.expect("an answer").position.map(|p| p.lsn)
 }
 
 /// E4, E7, E12: a power cut takes what was never on the disk. Where a PostgreSQL stands once it has settled is all it has.
@@ -384,9 +384,9 @@ fn what_a_standby_had_before_a_power_cut_does_not_count_once_it_has_settled() {
     b.see(Observation::PostmasterSeen { pid: 2, sealed: false });
     let replays = Answer { streaming: false, receiver: false, waits_for_wal: false, ..at(0x700, 9) };
     b.probe_own(replays);
-    assert_eq!(position_told(&mut b), Some(Lsn(0x900)), "it tells less than it has until it has settled");
+    assert_eq!(reported_position(&mut b), Some(Lsn(0x900)), "it tells less than it has until it has settled");
     b.probe_own(at(0x800, 9));
-    assert_eq!(position_told(&mut b), Some(Lsn(0x800)));
+    assert_eq!(reported_position(&mut b), Some(Lsn(0x800)));
     b.see(Observation::PostmasterGone { sealed: false });
     b.a_confirms_down();
     let mut request = vote_ask(C, 2);
@@ -412,9 +412,9 @@ fn what_a_primary_said_before_a_power_cut_does_not_count_once_it_has_settled() {
     let fenced = FenceOutcome { sealed: true, nothing_left: true, killed: 0, took: Nanos(1), trouble: None };
     a.see(Observation::FenceCompleted(fenced));
     a.see(Observation::PostmasterSeen { pid: 2, sealed: true });
-    assert_eq!(position_told(&mut a), Some(Lsn(0x900)), "it starts up, and has all that it wrote");
+    assert_eq!(reported_position(&mut a), Some(Lsn(0x900)), "it starts up, and has all that it wrote");
     a.probe_own(Answer { received: Some(Lsn(0x800)), replayed: Some(Lsn(0x800)), ..answer(true, 9) });
-    assert_eq!(position_told(&mut a), Some(Lsn(0x800)));
+    assert_eq!(reported_position(&mut a), Some(Lsn(0x800)));
 }
 
 /// E8: named by the operator it won without a freeze, while the one that it had promised another was still under way.

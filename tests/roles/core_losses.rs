@@ -99,7 +99,7 @@ fn only_a_known_small_amount_that_an_elected_primary_wrote_may_be_discarded() {
 #[test]
 fn a_log_that_does_not_know_the_timeline_of_its_data_allows_nothing() {
     let mut b = Member::new(B, false);
-    b.told_of_a();
+    b.learn_that_a_is_primary();
     let found = small(&b);
     assert_eq!(protection(&mut b, found), Some(Protection::UnelectedTimeline(Timeline(1))));
 }

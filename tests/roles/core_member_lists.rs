@@ -2,7 +2,7 @@
 
 use crate::member_support;
 
-use crate::core_membership::{D, newcomer, swapped, wished};
+use crate::core_membership::{D, newcomer, requested_list, swapped};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, roster};
 use pgfo_core::core::{Effect, effects};
 use pgfo_core::events::{
@@ -27,7 +27,7 @@ fn listed(
     voters_before: &[MemberId],
     change: impl FnOnce(&mut Vec<ListedMember>),
 ) -> Arc<ListedRoster> {
-    let mut list = wished(of, change);
+    let mut list = requested_list(of, change);
     list.voters_before = voters_before.to_vec();
     list.edition = list.edition.max(of.view.membership.roster.number + 1);
     let mut roster = Roster { number, ..of.view.membership.roster.clone() };
@@ -176,11 +176,11 @@ fn who_has_left_and_who_is_to_come_is_known() {
 
 /// Whoever was away hears of the list with the next heartbeat.
 #[test]
-fn who_missed_a_list_is_told_of_it() {
+fn a_member_that_missed_a_list_is_notified_of_it() {
     let mut b = between_two_lists();
     let said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
-    let told = said.into_iter().find(|d| matches!(d, Decision::MembersShared { to: C, .. }));
-    let told = told.expect("its roster is older");
+    let reported = said.into_iter().find(|d| matches!(d, Decision::MembersShared { to: C, .. }));
+    let reported = reported.expect("its roster is older");
     let record = |event| Record {
         seq: Seq(1),
         boot: BootNanos(1),
@@ -190,23 +190,23 @@ fn who_missed_a_list_is_told_of_it() {
         event,
     };
     let mut out = Vec::new();
-    effects(&record(Event::Decided(told)), &Scenario::default().settings(B), 1, &mut out);
+    effects(&record(Event::Decided(reported)), &Scenario::default().settings(B), 1, &mut out);
     let listed = b.view.membership.listed.clone().expect("it has a list");
     assert_eq!(out, [Effect::Send { to: C, message: Message::MembersCommitted(listed) }]);
 }
 
 /// Whoever else is asked passes it on.
 #[test]
-fn only_the_primary_acts_on_a_wish() {
+fn only_the_primary_acts_on_a_request() {
     let mut b = below_a();
     b.probe_own(answer(true, 5));
-    let list = Arc::new(wished(&b, swapped));
+    let list = Arc::new(requested_list(&b, swapped));
     let asked = pgfo_core::events::OperatorRequest::ChangeMembers(Arc::clone(&list));
     let said = b.see(Observation::OperatorRequested(asked));
     assert_eq!(said, [Decision::MembersForwarded { primary: A, list: Arc::clone(&list) }]);
     let mut a = leads();
-    let list = Arc::new(wished(&a, |members| members[usize::from(C.0)].priority = Some(7)));
-    assert!(!a.hear(B, Message::MembersWished(list)).is_empty());
+    let list = Arc::new(requested_list(&a, |members| members[usize::from(C.0)].priority = Some(7)));
+    assert!(!a.hear(B, Message::MembersRequestRelayed(list)).is_empty());
 }
 
 /// A roster without a list is asked for by a primary that has not heard of other members yet.

@@ -3,7 +3,7 @@
 
 use crate::member_support;
 
-use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, process, wish};
+use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, pause_request, process};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     Decision, Fencing, GuardReport, Heartbeat, Incarnation, LeaseAsk, ListedMember, ListedRoster, LogFound,
@@ -28,7 +28,7 @@ pub(crate) fn newcomer(number: u8) -> ListedMember {
 }
 
 /// The wish that the members were so, made of what that one knows.
-pub(crate) fn wished(of: &Member, change: impl FnOnce(&mut Vec<ListedMember>)) -> MemberList {
+pub(crate) fn requested_list(of: &Member, change: impl FnOnce(&mut Vec<ListedMember>)) -> MemberList {
     let configured = || {
         let named = (1..).zip(&of.view.settings.members);
         named.map(|(n, m)| ListedMember { votes: m.votes, ..newcomer(n) }).collect()
@@ -36,7 +36,7 @@ pub(crate) fn wished(of: &Member, change: impl FnOnce(&mut Vec<ListedMember>)) -
     let mut members =
         of.view.membership.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone());
     change(&mut members);
-    of.view.wish_for(members, [7; 32])
+    of.view.list_request(members, [7; 32])
 }
 
 /// `D` takes the vote of `B`.
@@ -52,7 +52,7 @@ pub(crate) fn swapped(members: &mut Vec<ListedMember>) {
 /// `A` leads beside so many that have joined, have no vote yet, and are not heard now.
 fn leads_beside(newcomers: u8) -> Member {
     let mut a = leads();
-    let list = wished(&a, |members| {
+    let list = requested_list(&a, |members| {
         members.extend((0..newcomers).map(|n| ListedMember { votes: false, ..newcomer(4 + n) }));
     });
     let mut roster = Roster { number: 2, ..a.view.membership.roster.clone() };
@@ -100,7 +100,7 @@ fn all_are_heard(a: &mut Member) {
 /// `A` leads, `D` is to vote in the place of `B`, and a quorum knows: for now both vote.
 fn between_two_lists() -> Member {
     let mut a = leads_beside(1);
-    let list = wished(&a, swapped);
+    let list = requested_list(&a, swapped);
     let first = asks(&mut a, &list).expect("it is heard");
     assert!(agrees(&mut a, B, &first));
     a
@@ -116,9 +116,9 @@ fn renewal(said: &[Decision]) -> LeaseAsk {
 
 /// The lease that stands may rest on the promises of those who are to go. The new voters could elect somebody beside it.
 #[test]
-fn who_voted_before_goes_once_the_lease_rests_on_the_others() {
+fn a_member_that_voted_before_goes_once_the_lease_depends_on_the_others() {
     let mut a = leads_beside(1);
-    let list = wished(&a, swapped);
+    let list = requested_list(&a, swapped);
     let first = asks(&mut a, &list).expect("it is heard");
     let logs = [A, B, C, D].map(|m| Some(process(m).incarnation)).to_vec();
     assert_eq!((first.roster.number, &first.roster.incarnations), (3, &logs));
@@ -135,7 +135,7 @@ fn who_voted_before_goes_once_the_lease_rests_on_the_others() {
     assert!(committed(&a.flushed()));
     assert!(!a.view.votes(B) && a.view.votes(D));
     assert_eq!(proposed(&a.flushed()), None, "the change is over");
-    let back = wished(&a, |members| members[usize::from(B.0)].votes = true);
+    let back = requested_list(&a, |members| members[usize::from(B.0)].votes = true);
     assert_eq!(asks(&mut a, &back).expect("it is heard").list.voters_before, [A, C, D]);
 }
 
@@ -155,7 +155,7 @@ fn of_two_voters_one_that_is_gone_is_not_waited_for() {
             let said = a.view.heartbeat(B).cloned().expect("it is heard");
             a.hear(B, Message::Heartbeat(Arc::new(Heartbeat { incarnation: Incarnation(log), ..said })));
         }
-        let list = wished(&a, |members| members[usize::from(B.0)].removed = true);
+        let list = requested_list(&a, |members| members[usize::from(B.0)].removed = true);
         let asked = OperatorRequest::ChangeMembers(Arc::new(list));
         committed(&a.see(Observation::OperatorRequested(asked)))
     };
@@ -192,7 +192,7 @@ fn who_voted_before_stays_until_a_pause_is_over() {
     let goes = |paused: bool| {
         let mut a = between_two_lists();
         if paused {
-            let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600))));
+            let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
             let pause = said.iter().find_map(|d| match d {
                 Decision::PauseRequested(pause) => Some(*pause),
                 _ => None,
@@ -243,20 +243,20 @@ fn without_leases_who_voted_before_goes_at_once() {
 
 /// Whoever reads the list, changes it and asks for that has to have read what is in force.
 #[test]
-fn a_wish_is_for_the_next_list() {
+fn a_request_is_for_the_next_list() {
     let mut a = leads();
-    let first = wished(&a, prefers_c);
+    let first = requested_list(&a, prefers_c);
     let later = MemberList { edition: first.edition + 1, ..first.clone() };
     assert_eq!(asks(&mut a, &later), None, "what it follows was lost");
     let step = asks(&mut a, &first).expect("the next one");
     assert_eq!(step.list.voters_before, [], "who votes is as before: one step is enough");
     assert!(agrees(&mut a, B, &step));
     assert_eq!(asks(&mut a, &first), None, "somebody else was quicker");
-    let next = wished(&a, |members| members[usize::from(C.0)].priority = Some(8));
+    let next = requested_list(&a, |members| members[usize::from(C.0)].priority = Some(8));
     let elsewhere = MemberList { origin: [8; 32], ..next.clone() };
     assert_eq!(asks(&mut a, &elsewhere), None, "another cluster's");
-    assert_eq!(a.hear(C, Message::MembersWished(Arc::new(elsewhere))), []);
-    assert!(proposed(&a.hear(C, Message::MembersWished(Arc::new(next)))).is_some(), "passed on");
+    assert_eq!(a.hear(C, Message::MembersRequestRelayed(Arc::new(elsewhere))), []);
+    assert!(proposed(&a.hear(C, Message::MembersRequestRelayed(Arc::new(next)))).is_some(), "passed on");
 }
 
 /// Logs know members by number.
@@ -264,7 +264,7 @@ fn a_wish_is_for_the_next_list() {
 fn a_number_never_names_another_member() {
     let is_heard = |change: fn(&mut Vec<ListedMember>)| {
         let mut a = leads();
-        let list = wished(&a, change);
+        let list = requested_list(&a, change);
         asks(&mut a, &list).is_some()
     };
     assert!(is_heard(|members| members[usize::from(C.0)].removed = true));
@@ -278,7 +278,7 @@ fn a_number_never_names_another_member() {
 fn a_list_that_could_not_renew_the_lease_is_not_proposed() {
     let is_heard = |change: fn(&mut Vec<ListedMember>)| {
         let mut a = leads_beside(2);
-        let list = wished(&a, change);
+        let list = requested_list(&a, change);
         asks(&mut a, &list).is_some()
     };
     assert!(is_heard(swapped), "C is heard, and D may be back later");
@@ -301,13 +301,13 @@ fn who_has_not_joined_yet_gets_no_vote() {
             let said = Heartbeat { incarnation: Incarnation(log), ..said };
             a.hear(D, Message::Heartbeat(Arc::new(said)));
         }
-        let list = wished(&a, swapped);
+        let list = requested_list(&a, swapped);
         asks(&mut a, &list).is_some()
     };
     assert!(gets_one(None) && gets_one(Some(process(D).incarnation.0)));
     assert!(!gets_one(Some(77)), "it has lost the log that is registered");
     let mut a = leads();
-    let list = wished(&a, swapped);
+    let list = requested_list(&a, swapped);
     assert_eq!(asks(&mut a, &list), None, "it was never there");
 }
 
@@ -318,19 +318,19 @@ fn a_change_is_refused_for_each_reason_alone() {
         a.electable = Ok(());
         all_are_heard(&mut a);
         happens(&mut a);
-        let list = wished(&a, |members| members[usize::from(C.0)].priority = Some(9));
+        let list = requested_list(&a, |members| members[usize::from(C.0)].priority = Some(9));
         asks(&mut a, &list).is_some()
     };
     let request = |a: &mut Member, asked| a.see(Observation::OperatorRequested(asked));
     assert!(is_heard(|_| {}));
     assert!(!is_heard(|a| *a = between_two_lists()), "the last change is under way");
     let proposes = |a: &mut Member| {
-        let list = wished(a, prefers_c);
+        let list = requested_list(a, prefers_c);
         asks(a, &list).expect("it is heard");
     };
     let mut twice = leads_beside(1);
     proposes(&mut twice);
-    let list = wished(&twice, swapped);
+    let list = requested_list(&twice, swapped);
     assert_eq!(asks(&mut twice, &list), None, "nobody has agreed to the last one yet");
     assert!(!is_heard(|a| drop(a.see(Observation::LogStalled { why: "no room".to_owned() }))));
     // Its lease ran out, though nobody has looked yet.
@@ -342,21 +342,21 @@ fn a_change_is_refused_for_each_reason_alone() {
     assert!(!is_heard(|a| {
         a.heard = pgfo_replay::Seq(1 << 40);
         all_are_heard(a);
-        assert!(a.view.membership.forgetful && a.view.lease_stands());
+        assert!(a.view.membership.forgetful && a.view.lease_is_valid());
     }));
     let mut over = leads();
     over.electable = Ok(());
     all_are_heard(&mut over);
     let said = request(&mut over, OperatorRequest::SwitchOver { to: Some(C), drain: Nanos(SECOND) });
     assert!(said.iter().any(|d| matches!(d, Decision::SwitchoverOrdered { .. })), "{said:?}");
-    let list = wished(&over, prefers_c);
+    let list = requested_list(&over, prefers_c);
     assert_eq!(asks(&mut over, &list), None, "it gives over");
 }
 
 /// M3: those who hold the pause, and their votes, are what protects it.
 #[test]
-fn nobody_is_changed_while_the_daemon_ends_or_is_just_back() {
-    let list_of = |a: &Member| wished(a, prefers_c);
+fn no_member_is_changed_while_the_daemon_ends_or_is_just_back() {
+    let list_of = |a: &Member| requested_list(a, prefers_c);
     let mut a = leads();
     let said = a.see(Observation::OperatorRequested(OperatorRequest::Stop));
     let pause = said.iter().find_map(|d| if let Decision::PauseRequested(p) = d { Some(*p) } else { None });
@@ -373,16 +373,16 @@ fn nobody_is_changed_while_the_daemon_ends_or_is_just_back() {
     a.start(LogFound::Intact);
     a.paused = Some(pause);
     all_are_heard(&mut a);
-    assert!(a.view.pause_protects() && a.view.lease_stands());
+    assert!(a.view.pause_protects() && a.view.lease_is_valid());
     let list = list_of(&a);
     assert_eq!(asks(&mut a, &list), None);
 }
 
 /// Whoever accepted something else under that number, from a primary before, never accepts this one.
 #[test]
-fn a_list_that_nobody_accepts_takes_a_higher_number_after_a_while() {
+fn a_list_that_no_member_accepts_takes_a_higher_number_after_a_while() {
     let mut a = leads();
-    let list = wished(&a, prefers_c);
+    let list = requested_list(&a, prefers_c);
     let first = asks(&mut a, &list).expect("it is heard");
     let mut numbers = vec![first.roster.number];
     for _ in 0..6 {
@@ -397,9 +397,9 @@ fn a_list_that_nobody_accepts_takes_a_higher_number_after_a_while() {
 #[test]
 fn who_agreed_to_another_list_is_not_counted() {
     let mut a = leads();
-    let list = wished(&a, prefers_c);
+    let list = requested_list(&a, prefers_c);
     let asked = asks(&mut a, &list).expect("it is heard");
-    let another = wished(&a, |members| members[usize::from(C.0)].priority = Some(8));
+    let another = requested_list(&a, |members| members[usize::from(C.0)].priority = Some(8));
     let other = Arc::new(ListedRoster { roster: asked.roster.clone(), list: another });
     assert!(!agrees(&mut a, B, &other));
     let plain = Message::RosterAgreed { roster: asked.roster.clone(), voted: Term(1) };
@@ -412,7 +412,7 @@ fn who_agreed_to_another_list_is_not_counted() {
 #[test]
 fn a_new_log_is_registered_beside_the_list_in_force() {
     let mut a = leads();
-    let list = wished(&a, prefers_c);
+    let list = requested_list(&a, prefers_c);
     let step = asks(&mut a, &list).expect("it is heard");
     assert!(agrees(&mut a, B, &step));
     let goes_on = |a: &mut Member, log: u64| {
@@ -426,11 +426,11 @@ fn a_new_log_is_registered_beside_the_list_in_force() {
         proposed(&said)
     };
     assert_eq!(goes_on(&mut a, 76), None, "that one is lost as well");
-    let anew = (0..20).find_map(|_| goes_on(&mut a, 77)).expect("its log is to be registered");
-    assert_eq!(anew.list, step.list);
-    assert_eq!(anew.roster.incarnations[usize::from(C.0)], Some(Incarnation(77)));
-    assert!(!agrees(&mut a, C, &anew), "nobody registers itself");
-    assert!(agrees(&mut a, B, &anew));
+    let fresh = (0..20).find_map(|_| goes_on(&mut a, 77)).expect("its log is to be registered");
+    assert_eq!(fresh.list, step.list);
+    assert_eq!(fresh.roster.incarnations[usize::from(C.0)], Some(Incarnation(77)));
+    assert!(!agrees(&mut a, C, &fresh), "nobody registers itself");
+    assert!(agrees(&mut a, B, &fresh));
     assert_eq!(
         a.view.membership.roster.vote_floor[usize::from(C.0)],
         Term(1),
@@ -455,11 +455,11 @@ fn who_is_on_the_last_list_only_has_no_vote() {
 
 /// M6, E10: a new log counts by the members' file. Who left by then is gone, and remembers nothing.
 #[test]
-fn a_first_primary_waits_for_nobody_who_left() {
+fn a_first_primary_waits_for_no_member_that_left() {
     let mut a = Member::new(A, false);
     a.see(Observation::PostmasterSeen { pid: 1, sealed: false });
     let kept = |left: bool| {
-        let others = wished(&Member::new(A, false), |members| {
+        let others = requested_list(&Member::new(A, false), |members| {
             members.push(ListedMember { removed: left, ..newcomer(4) });
         });
         Observation::MembersKept(Arc::new(others))
@@ -474,11 +474,11 @@ fn a_first_primary_waits_for_nobody_who_left() {
     };
     a.see(kept(false));
     assert!(!all_but_d_are_heard(&mut a));
-    assert!(a.view.nobody_remembers().is_err() && !a.view.nobody_knows_a_primary());
+    assert!(a.view.no_member_remembers().is_err() && !a.view.no_member_knows_a_primary());
     assert!(!a.view.is_awaited(D), "nobody has joined yet");
 
     a.see(kept(true));
-    assert!(a.view.nobody_remembers().is_ok() && a.view.nobody_knows_a_primary());
+    assert!(a.view.no_member_remembers().is_ok() && a.view.no_member_knows_a_primary());
     assert!(all_but_d_are_heard(&mut a));
 
     // Each process is told anew, as the file may be another's by then.
@@ -490,12 +490,12 @@ fn a_first_primary_waits_for_nobody_who_left() {
 #[test]
 fn a_roster_is_never_below_the_edition_of_its_list() {
     let mut a = Member::new(A, false);
-    let kept = MemberList { edition: 10, ..wished(&a, |_| {}) };
+    let kept = MemberList { edition: 10, ..requested_list(&a, |_| {}) };
     a.see(Observation::MembersKept(Arc::new(kept)));
     a.adopt_first();
     a.renew();
     all_are_heard(&mut a);
-    let list = wished(&a, prefers_c);
+    let list = requested_list(&a, prefers_c);
     let step = asks(&mut a, &list).expect("it is heard");
     assert_eq!((step.list.edition, step.roster.number), (11, 11));
 }
@@ -505,7 +505,7 @@ fn a_roster_is_never_below_the_edition_of_its_list() {
 fn what_a_log_has_in_force_counts_before_a_file() {
     let mut a = leads();
     let members = a.view.settings.members.clone();
-    let list = wished(&a, |members| members.push(newcomer(4)));
+    let list = requested_list(&a, |members| members.push(newcomer(4)));
     a.see(Observation::MembersKept(Arc::new(list)));
     assert!(a.view.membership.listed.is_none() && a.view.settings.members == members);
 }
@@ -516,7 +516,7 @@ fn who_comes_back_has_no_vote_until_its_log_is_registered() {
     let mut a = leads_beside(1);
     assert!(a.view.has_joined(D) && !a.view.is_awaited(D));
     let set_removed = |a: &mut Member, removed: bool| {
-        let list = wished(a, |members| members[usize::from(D.0)].removed = removed);
+        let list = requested_list(a, |members| members[usize::from(D.0)].removed = removed);
         let step = asks(a, &list).expect("it is heard");
         let slots = (step.roster.incarnations.len(), step.roster.vote_floor.len());
         assert_eq!(slots, (step.list.members.len(), step.list.members.len()));
@@ -525,7 +525,7 @@ fn who_comes_back_has_no_vote_until_its_log_is_registered() {
     };
     assert_eq!(set_removed(&mut a, true), Some(process(D).incarnation));
     assert!(a.view.has_left(D));
-    let list = wished(&a, prefers_c);
+    let list = requested_list(&a, prefers_c);
     let other = asks(&mut a, &list).expect("it is heard");
     assert!(
         other.roster.incarnations[usize::from(D.0)].is_some() && agrees(&mut a, B, &other),
@@ -533,7 +533,7 @@ fn who_comes_back_has_no_vote_until_its_log_is_registered() {
     );
     assert_eq!(set_removed(&mut a, false), None);
     assert!(a.view.is_awaited(D));
-    let list = wished(&a, |members| members.push(ListedMember { votes: false, ..newcomer(5) }));
+    let list = requested_list(&a, |members| members.push(ListedMember { votes: false, ..newcomer(5) }));
     let longer = asks(&mut a, &list).expect("it is heard");
     assert_eq!((longer.roster.incarnations.len(), longer.roster.vote_floor.len()), (5, 5));
 }

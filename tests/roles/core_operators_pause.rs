@@ -3,9 +3,9 @@
 use crate::member_support;
 
 use crate::core_departures::{agreed, asked_for, guard_says, heartbeats, is_granted, operator, plans, stops};
-use crate::core_membership::{proposed, wished};
+use crate::core_membership::{proposed, requested_list};
 use member_support::{
-    A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, vote_asked, wish,
+    A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request, vote_asked,
 };
 use pgfo_core::events::{
     Decision, Fencing, GuardReport, Heartbeat, Incarnation, ListedMember, ListedRoster, LogFound, MemberId,
@@ -26,7 +26,7 @@ fn is_planned(said: &[Decision]) -> bool {
 }
 
 fn asks(a: &mut Member) -> Vec<Decision> {
-    a.see(operator(OperatorRequest::Pause(wish(60))))
+    a.see(operator(OperatorRequest::Pause(pause_request(60))))
 }
 
 /// What is being stopped, or was only partly, is not left to the operator: something of it may write.
@@ -51,7 +51,7 @@ fn a_pause_is_planned_for_what_runs() {
 
 /// The process before asked for one, and ended before anybody agreed: this one would stand its guard down by its own word.
 #[test]
-fn a_pause_that_nobody_agreed_to_is_asked_for_anew() {
+fn a_pause_that_no_member_agreed_to_is_asked_for_again() {
     let mut a = leads();
     let last = stops(&mut a);
     a.start(LogFound::Intact);
@@ -86,16 +86,16 @@ fn a_primary_that_is_elected_again_goes_on_with_the_rest_of_its_pause() {
 
 /// M1: who has no vote can't hold it, and would be told with each heartbeat.
 #[test]
-fn a_pause_is_told_again_to_voters_only() {
+fn a_pause_is_reported_again_to_voters_only() {
     let (mut a, _) = paused();
     a.reload(|s| s.members[usize::from(C.0)].votes = false);
     heartbeats(&mut a);
     let said = a.flushed();
-    let told: Vec<MemberId> = said
+    let reported: Vec<MemberId> = said
         .iter()
-        .filter_map(|d| if let Decision::PauseTold { to, .. } = d { Some(*to) } else { None })
+        .filter_map(|d| if let Decision::PauseNoticeSent { to, .. } = d { Some(*to) } else { None })
         .collect();
-    assert_eq!(told, [B]);
+    assert_eq!(reported, [B]);
 }
 
 /// Whether `C`, whose log is new, is to be registered within half a minute, while `B` holds that pause and grants, or not.
@@ -107,8 +107,8 @@ fn registers(mut a: Member, held_by_b: Option<PauseId>, grants: bool) -> bool {
         let last = a.view.peer(C).and_then(|p| p.heartbeat.as_deref()).expect("it was heard").clone();
         // It knows nothing of the pause that the primary holds.
         let paused = held_by_b.filter(|_| !a.view.pause_protects());
-        let anew = Heartbeat { incarnation: Incarnation(77), paused, ..last };
-        a.hear(C, Message::Heartbeat(Arc::new(anew)));
+        let fresh = Heartbeat { incarnation: Incarnation(77), paused, ..last };
+        a.hear(C, Message::Heartbeat(Arc::new(fresh)));
         let asked = |d: &Decision| matches!(d, Decision::RosterProposed(_));
         match grants {
             true => {
@@ -136,17 +136,17 @@ fn a_new_log_is_registered_within_a_pause_if_a_quorum_holds_that() {
 fn a_new_log_is_registered_within_a_pause_beside_a_list() {
     let mut a = leads();
     let change = |members: &mut Vec<ListedMember>| members[usize::from(C.0)].priority = Some(7);
-    let asked = OperatorRequest::ChangeMembers(Arc::new(wished(&a, change)));
+    let asked = OperatorRequest::ChangeMembers(Arc::new(requested_list(&a, change)));
     let listed = proposed(&a.see(operator(asked))).expect("it leads");
     a.hear(B, Message::MembersAgreed { listed, voted: Term(1) });
     assert!(a.view.membership.listed.is_some());
     let pause = plans(&mut a);
     a.hear(B, Message::PauseAgreed(pause));
     guard_says(&mut a, GuardReport::StoodDown);
-    let mut anew = a.view.membership.roster.clone();
-    (anew.number, anew.incarnations[usize::from(C.0)]) = (3, Some(Incarnation(77)));
+    let mut fresh = a.view.membership.roster.clone();
+    (fresh.number, fresh.incarnations[usize::from(C.0)]) = (3, Some(Incarnation(77)));
     let listed = Arc::new(ListedRoster {
-        roster: anew,
+        roster: fresh,
         list: a.view.membership.listed.clone().expect("a list").list.clone(),
     });
     is_granted(&mut a);
@@ -166,8 +166,8 @@ fn the_end_of_a_pause_that_was_forgotten_is_said_once() {
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
     let pause = PauseId { term: Term(1), number: 7, primary: A };
-    assert!(a.hear(B, Message::ResumeWished(pause)).contains(&Decision::PauseEnded(pause)));
-    assert_eq!(a.hear(B, Message::ResumeWished(pause)), []);
+    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseEnded(pause)));
+    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(pause)), []);
 }
 
 /// `B` holds the operator's pause of `A`.
@@ -194,7 +194,7 @@ fn who_holds_a_pause_agrees_to_it_again() {
 
 /// Without a guard that is armed, each look at PostgreSQL tells that the daemon is back.
 #[test]
-fn without_leases_a_pause_outlives_a_look_at_postgresql() {
+fn without_leases_a_pause_outlives_a_check_of_postgresql() {
     let mut a = leads();
     a.reload(|s| s.fencing = Fencing::Off);
     let pause = plans(&mut a);

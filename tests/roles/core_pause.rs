@@ -2,7 +2,9 @@
 
 use crate::member_support;
 
-use member_support::{A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, wish};
+use member_support::{
+    A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request,
+};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     Decision, Fencing, GuardReport, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
@@ -21,7 +23,7 @@ fn planned(said: &[Decision]) -> Option<Arc<PlannedPause>> {
 /// `A` has paused the cluster, and its guard stood down.
 fn paused() -> (Member, PauseId) {
     let mut a = leads();
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
     let pause = planned(&said).expect("it plans the pause").pause;
     assert!(said.contains(&Decision::PauseRequested(pause)), "{said:?}");
     a.hear(B, Message::PauseAgreed(pause));
@@ -57,7 +59,7 @@ fn postgresql_may_end_within_it() {
     a.now = a.now.plus_nanos(60 * SECOND);
     a.see(Observation::PostmasterSeen { pid: 2, sealed: false });
     assert!(!fenced(&a.probe_own(answer(false, 60))));
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }));
     assert!(said.contains(&Decision::PauseOver(pause)), "{said:?}");
     assert!(extends(&a.renew()));
 }
@@ -68,7 +70,7 @@ fn a_postgresql_that_is_down_at_its_end_is_fenced() {
     a.see(Observation::PostmasterGone { sealed: false });
     let refused = ProbeReport::Failed(ProbeFailure::Refused);
     assert!(!fenced(&a.probe(A, refused)));
-    a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
+    a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }));
     // It may have been started just before.
     let ends = |said: &[Decision]| said.iter().any(|d| matches!(d, Decision::PauseOver(_)));
     assert!(!ends(&a.flushed()));
@@ -79,7 +81,7 @@ fn a_postgresql_that_is_down_at_its_end_is_fenced() {
 }
 
 #[test]
-fn a_guard_that_missed_the_word_is_told_again() {
+fn a_guard_that_missed_the_word_is_notified_again() {
     let (mut a, pause) = paused();
     let armed = Some((Term(1), a.now.plus_nanos(SECOND)));
     let said = a.see(Observation::GuardReported(GuardReport::Present { armed }));
@@ -87,9 +89,9 @@ fn a_guard_that_missed_the_word_is_told_again() {
 }
 
 #[test]
-fn a_second_wish_prolongs_it() {
+fn a_second_request_prolongs_it() {
     let (mut a, pause) = paused();
-    let said = a.hear(C, Message::PauseWished { wish: wish(7_200), resumed: None });
+    let said = a.hear(C, Message::PauseRequestRelayed { request: pause_request(7_200), resumed: None });
     let again = planned(&said).unwrap();
     assert_eq!((again.pause, again.until.0 - again.since.0), (pause, 7_200_000_000_000));
     assert_eq!(said.len(), 1, "nobody is asked again: {said:?}");
@@ -98,7 +100,7 @@ fn a_second_wish_prolongs_it() {
 #[test]
 fn without_a_quorum_the_lease_goes_on() {
     let mut a = leads();
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     let pause = planned(&said).unwrap().pause;
     a.now = a.now.plus_nanos(10 * SECOND);
     let said = a.pass(pgfo_core::events::Deadline::PauseEnds);
@@ -116,10 +118,10 @@ fn a_voter_holds_on_to_it_though_postgresql_is_confirmed_down() {
     let agrees = |planned: bool| {
         let mut b = Member::new(B, false);
         b.led_by_a();
-        let told = kernel_update(7);
-        let pause = told.pause;
+        let reported = kernel_update(7);
+        let pause = reported.pause;
         if planned {
-            b.hear(A, Message::PausePlanned(told));
+            b.hear(A, Message::PausePlanned(reported));
         }
         assert!(b.hear(A, Message::PauseRequested(pause)).contains(&Decision::PauseAgreed(pause)));
         (b, pause)
@@ -137,11 +139,11 @@ fn a_voter_holds_on_to_it_though_postgresql_is_confirmed_down() {
     let (mut b, pause) = agrees(true);
     b.a_confirms_down();
     assert_eq!(b.hear(C, Message::Resumed(pause)), []);
-    assert!(b.hear(C, Message::PauseVouchedOver(pause)).contains(&Decision::PauseEnded(pause)));
+    assert!(b.hear(C, Message::PauseDeclaredOver(pause)).contains(&Decision::PauseEnded(pause)));
 }
 
 #[test]
-fn who_is_no_primary_passes_the_wish_on() {
+fn a_member_that_is_no_primary_passes_the_request_on() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.hear_heartbeat(A, Some(announcement(1, A, lineage(1, 1))), 1);
@@ -154,10 +156,10 @@ fn who_is_no_primary_passes_the_wish_on() {
             _ => None,
         })
     };
-    assert_eq!(to(asked(&mut b, OperatorRequest::Pause(wish(1)))), Some(A));
-    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { vouched: false })), None, "there is none");
+    assert_eq!(to(asked(&mut b, OperatorRequest::Pause(pause_request(1)))), Some(A));
+    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { confirmed: false })), None, "there is none");
     b.hear(A, Message::PausePlanned(kernel_update(7)));
-    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { vouched: false })), Some(A));
+    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { confirmed: false })), Some(A));
 }
 
 /// Those who have not looked since would else replace it at once.
@@ -167,7 +169,7 @@ fn a_postgresql_that_was_just_restarted_is_seen_by_all_before_the_end() {
     a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
     a.verdict = Verdict::Unreachable;
     a.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
-    let resume = || Observation::OperatorRequested(OperatorRequest::Resume { vouched: false });
+    let resume = || Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false });
     let said = a.see(resume());
     assert!(planned(&said).is_some() && !said.contains(&Decision::PauseOver(pause)), "{said:?}");
     a.verdict = Verdict::Reachable;
@@ -176,14 +178,14 @@ fn a_postgresql_that_was_just_restarted_is_seen_by_all_before_the_end() {
 }
 
 fn resumes(a: &mut Member) -> Vec<Decision> {
-    a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }))
+    a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }))
 }
 
 #[test]
 fn without_leases_it_ends_as_well() {
     let mut a = leads();
     a.reload(|s| s.fencing = Fencing::Off);
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
     let pause = planned(&said).unwrap().pause;
     assert!(
         a.hear(B, Message::PauseAgreed(pause)).contains(&Decision::PauseBegun(pause)),
@@ -193,9 +195,9 @@ fn without_leases_it_ends_as_well() {
 }
 
 #[test]
-fn one_that_nobody_had_agreed_to_ends_with_its_process() {
+fn one_that_no_member_had_agreed_to_ends_with_its_process() {
     let mut a = leads();
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     let pause = planned(&said).unwrap().pause;
     a.start(LogFound::Intact);
     assert!(a.flushed().contains(&Decision::PauseEnded(pause)));
@@ -208,50 +210,59 @@ fn one_whose_time_was_up_is_prolonged_as_long_as_it_protects() {
     a.now = a.now.plus_nanos(30 * SECOND);
     assert!(resumes(&mut a).contains(&Decision::PauseOver(pause)));
     assert!(!extends(&a.flushed()), "nobody grants");
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     assert_eq!(planned(&said).unwrap().pause, pause);
     assert!(said.contains(&Decision::PauseBegun(pause)), "{said:?}");
 }
 
 #[test]
-fn what_was_wished_of_the_last_pause_says_nothing_of_this_one() {
+fn what_was_requested_of_the_last_pause_says_nothing_of_this_one() {
     let (mut a, pause) = paused();
     let last = PauseId { number: pause.number - 1, ..pause };
-    assert_eq!(a.hear(B, Message::ResumeWished(last)), []);
-    assert!(a.hear(B, Message::ResumeWished(pause)).contains(&Decision::PauseOver(pause)));
+    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(last)), []);
+    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseOver(pause)));
     let until = a.now.plus_nanos(4 * SECOND);
     assert!(
         a.see(Observation::GuardReported(GuardReport::Armed { term: Term(1), until }))
             .contains(&Decision::PauseEnded(pause))
     );
-    assert_eq!(a.hear(C, Message::PauseWished { wish: wish(60), resumed: Some(last) }), [], "it was held up");
-    assert!(planned(&a.hear(C, Message::PauseWished { wish: wish(60), resumed: Some(pause) })).is_some());
+    assert_eq!(
+        a.hear(C, Message::PauseRequestRelayed { request: pause_request(60), resumed: Some(last) }),
+        [],
+        "it was held up"
+    );
+    assert!(
+        planned(
+            &a.hear(C, Message::PauseRequestRelayed { request: pause_request(60), resumed: Some(pause) })
+        )
+        .is_some()
+    );
 }
 
 #[test]
-fn the_daemon_may_end_within_it_whoever_is_heard() {
+fn the_daemon_may_end_within_it_whichever_member_is_reachable() {
     let (mut a, _) = paused();
     assert_eq!(a.see(Observation::OperatorRequested(OperatorRequest::Stop)), [Decision::StopAllowed]);
 }
 
 #[test]
-fn who_has_no_vote_passes_the_vouching_on() {
+fn a_member_that_has_no_vote_passes_the_confirmation_on() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.reload(|s| s.members[1].votes = false);
-    let told = kernel_update(7);
-    let pause = told.pause;
-    b.hear(A, Message::PausePlanned(told));
+    let reported = kernel_update(7);
+    let pause = reported.pause;
+    b.hear(A, Message::PausePlanned(reported));
     b.hear(A, Message::PauseRequested(pause));
     assert!(b.view.pauses.paused.is_none());
-    let said = b.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: true }));
-    assert!(said.contains(&Decision::PauseVouchedOver(pause)), "{said:?}");
+    let said = b.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true }));
+    assert!(said.contains(&Decision::PauseDeclaredOver(pause)), "{said:?}");
 }
 
 #[test]
 fn one_that_only_begins_is_not_ended() {
     let mut a = leads();
-    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60))));
+    let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     let pause = planned(&said).unwrap().pause;
     assert_eq!(resumes(&mut a), []);
     assert!(
@@ -273,16 +284,16 @@ fn who_does_not_know_the_pause_ends_it_only_once_postgresql_is_down() {
     let mut a = Member::new(A, false);
     a.hear(B, Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
     let pause = kernel_update(7).pause;
-    assert_eq!(a.hear(B, Message::ResumeWished(pause)), []);
+    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(pause)), []);
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
     let of_another = PauseId { primary: C, ..pause };
-    assert_eq!(a.hear(B, Message::ResumeWished(of_another)), []);
-    assert!(a.hear(B, Message::ResumeWished(pause)).contains(&Decision::PauseEnded(pause)));
+    assert_eq!(a.hear(B, Message::ResumeRequestRelayed(of_another)), []);
+    assert!(a.hear(B, Message::ResumeRequestRelayed(pause)).contains(&Decision::PauseEnded(pause)));
 }
 
 #[test]
-fn who_gives_over_is_not_paused() {
+fn a_member_that_switches_over_is_not_paused() {
     let mut a = leads();
     a.electable = Ok(());
     for peer in a.peers() {
@@ -291,13 +302,13 @@ fn who_gives_over_is_not_paused() {
     let asked = OperatorRequest::SwitchOver { to: Some(C), drain: Nanos(SECOND) };
     let said = a.see(Observation::OperatorRequested(asked));
     assert!(said.iter().any(|d| matches!(d, Decision::SwitchoverOrdered { .. })), "{said:?}");
-    assert_eq!(a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(60)))), []);
+    assert_eq!(a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60)))), []);
 }
 
 #[test]
 fn who_hears_that_he_is_gone_takes_his_lease_again() {
     let (mut a, pause) = paused();
-    let said = a.hear(B, Message::PauseVouchedOver(pause));
+    let said = a.hear(B, Message::PauseDeclaredOver(pause));
     assert!(
         said.contains(&Decision::PauseOver(pause)) && !said.contains(&Decision::PauseEnded(pause)),
         "{said:?}"
@@ -314,11 +325,11 @@ fn a_second_word_to_end_it_changes_nothing() {
 }
 
 #[test]
-fn a_primary_that_nobody_announced_is_not_restarted() {
+fn a_primary_that_no_member_announced_is_not_restarted() {
     let restarts = |a: &mut Member| {
-        let wish = |postmaster_started| OperatorRequest::Restart { member: A, postmaster_started };
-        assert_eq!(a.see(Observation::OperatorRequested(wish(4))), [], "one that was replaced since");
-        let said = a.see(Observation::OperatorRequested(wish(5)));
+        let request = |postmaster_started| OperatorRequest::Restart { member: A, postmaster_started };
+        assert_eq!(a.see(Observation::OperatorRequested(request(4))), [], "one that was replaced since");
+        let said = a.see(Observation::OperatorRequested(request(5)));
         said.contains(&Decision::RestartOrdered { postmaster_started: 5 })
     };
     let mut a = Member::new(A, false);
@@ -333,17 +344,17 @@ fn a_primary_that_nobody_announced_is_not_restarted() {
 
 /// M1: a log that was registered within the pause could elect somebody beside the primary.
 #[test]
-fn a_log_that_is_new_is_told_of_it() {
+fn a_log_that_is_new_is_notified_of_it() {
     let (mut a, pause) = paused();
-    let told = |said: &[Decision]| -> Vec<MemberId> {
-        let to = |d: &Decision| if let Decision::PauseTold { to, .. } = d { Some(*to) } else { None };
+    let reported = |said: &[Decision]| -> Vec<MemberId> {
+        let to = |d: &Decision| if let Decision::PauseNoticeSent { to, .. } = d { Some(*to) } else { None };
         said.iter().filter_map(to).collect()
     };
     a.paused = Some(pause);
     a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
     a.paused = None;
     a.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
-    assert_eq!(told(&a.flushed()), [C]);
+    assert_eq!(reported(&a.flushed()), [C]);
 }
 
 #[test]
@@ -360,11 +371,11 @@ fn a_wall_clock_that_is_set_forward_ends_nothing() {
 fn one_that_is_over_is_not_noted_again() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let told = kernel_update(7);
-    b.hear(A, Message::PausePlanned(Arc::clone(&told)));
-    b.hear(A, Message::Resumed(told.pause));
+    let reported = kernel_update(7);
+    b.hear(A, Message::PausePlanned(Arc::clone(&reported)));
+    b.hear(A, Message::Resumed(reported.pause));
     assert!(b.view.pauses.planned_pause.is_none());
-    assert_eq!(b.hear(A, Message::PausePlanned(told)), []);
+    assert_eq!(b.hear(A, Message::PausePlanned(reported)), []);
 }
 
 /// Whoever was told to end answers nobody: one that does was not told, and who ends it later wants it down.
@@ -375,12 +386,12 @@ fn an_order_to_restart_that_came_to_nothing_is_forgotten() {
         b.led_by_a();
         b.see(Observation::PostmasterSeen { pid: 1, sealed: true });
         b.probe_own(answer(true, 5));
-        let wish = OperatorRequest::Restart { member: B, postmaster_started: 5 };
-        assert!(!b.see(Observation::OperatorRequested(wish)).is_empty());
+        let request = OperatorRequest::Restart { member: B, postmaster_started: 5 };
+        assert!(!b.see(Observation::OperatorRequested(request)).is_empty());
         b.now = b.now.plus_nanos(answers_after_s * SECOND);
         b.probe_own(answer(true, 5));
         b.see(Observation::PostmasterGone { sealed: true });
-        let mut said = b.see(Observation::PostgresLeft { in_order: true, end: None });
+        let mut said = b.see(Observation::PostgresLeft { clean_shutdown: true, end: None });
         b.now = b.now.plus_nanos(60 * SECOND);
         said.extend(b.flushed());
         said.iter().any(|d| matches!(d, Decision::StartOrdered { .. }))
@@ -421,9 +432,9 @@ fn the_end_of_another_says_nothing_of_this_one() {
 
 /// M3: the process that asked for the operator's pause ended before anybody agreed, and so does this one, in a pause of its own.
 #[test]
-fn a_daemon_that_is_told_to_end_does_not_stay_for_one_that_never_began() {
+fn a_daemon_that_is_asked_to_end_does_not_stay_for_one_that_never_began() {
     let mut a = leads();
-    a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600))));
+    a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
     a.start(LogFound::Intact);
     a.probe_own(answer(false, 5));
     let said = a.see(Observation::OperatorRequested(OperatorRequest::Stop));
@@ -438,14 +449,14 @@ fn a_daemon_that_is_told_to_end_does_not_stay_for_one_that_never_began() {
 /// E2: an election may need what it has.
 #[test]
 fn a_candidate_is_not_restarted() {
-    let restarts = |stands: bool| {
+    let restarts = |is_valid: bool| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.probe_own(answer(true, 5));
-        if stands {
-            b.stand();
+        if is_valid {
+            b.run_for_election();
         }
-        let said = b.hear(A, Message::RestartWished { postmaster_started: 5 });
+        let said = b.hear(A, Message::RestartRequestRelayed { postmaster_started: 5 });
         said.contains(&Decision::RestartOrdered { postmaster_started: 5 })
     };
     assert!(restarts(false));

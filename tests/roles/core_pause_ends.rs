@@ -2,7 +2,7 @@
 
 use crate::member_support;
 
-use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, wish};
+use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, pause_request};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
     BootId, Deadline, Decision, FenceReason, Fencing, GuardReport, LogFound, Message, Observation,
@@ -39,7 +39,7 @@ fn a_primary_that_does_not_serve_is_left_alone_once_it_is_paused() {
     a.see(seen.clone());
     a.now = a.now.plus_nanos(9 * SECOND + SECOND / 2);
     heartbeats(&mut a);
-    let pause = asked(&a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600)))));
+    let pause = asked(&a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600)))));
     a.hear(B, Message::PauseAgreed(pause));
     a.hear(C, Message::PauseAgreed(pause));
     let said = a.see(Observation::GuardReported(GuardReport::StoodDown));
@@ -53,7 +53,7 @@ fn a_primary_that_does_not_serve_is_left_alone_once_it_is_paused() {
 #[test]
 fn the_end_of_an_own_pause_says_nothing_of_anothers() {
     let mut a = leads();
-    a.see(Observation::OperatorRequested(OperatorRequest::Pause(wish(3_600))));
+    a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(3_600))));
     // Its host stands still; C is elected, and paused by the operator.
     a.now = a.now.plus_nanos(30 * SECOND);
     a.hear_heartbeat(C, Some(announcement(2, C, lineage(2, 2))), 1);
@@ -113,6 +113,6 @@ fn a_pause_ends_though_the_daemon_is_back_without_leases() {
         a.probe_own(answer(false, 5));
         a.flushed();
     }
-    a.see(Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }));
+    a.see(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }));
     assert_eq!(a.view.pauses.paused, None, "the others vote for nobody for ever");
 }

@@ -16,7 +16,7 @@ use crate::member_support;
 /// `C`, which has a vote and a PostgreSQL, below the primary `A` of term 1.
 fn below_a() -> Member {
     let mut c = Member::new(C, false);
-    c.told_of_a();
+    c.learn_that_a_is_primary();
     c
 }
 
@@ -194,7 +194,7 @@ fn a_deadline_that_has_passed_is_not_taken_over() {
 
 /// L6: the guard says why it fences, and the log tells it.
 #[test]
-fn a_fence_is_told_with_the_guards_own_reason() {
+fn a_fence_is_reported_with_the_guards_own_reason() {
     for (lease_over, expected) in [(true, FenceReason::LeaseExpired), (false, FenceReason::GuardDecided)] {
         let mut a = Member::new(A, false);
         a.adopt_first();
@@ -206,8 +206,8 @@ fn a_fence_is_told_with_the_guards_own_reason() {
 // ---- standing above (E9) --------------------------------------------------------------------
 
 #[test]
-fn a_primary_stands_above_a_higher_term_only_while_something_protects_it() {
-    let stands = |happens: fn(&mut Member)| {
+fn a_primary_runs_above_a_higher_term_only_while_something_protects_it() {
+    let runs = |happens: fn(&mut Member)| {
         let mut a = Member::new(A, false);
         a.adopt_first();
         a.renew();
@@ -218,12 +218,12 @@ fn a_primary_stands_above_a_higher_term_only_while_something_protects_it() {
         let said = a.flushed();
         said.iter().any(|d| matches!(d, Decision::CandidacyOpened { kind: CandidacyKind::Incumbent, .. }))
     };
-    assert!(stands(|_| {}));
-    assert!(!stands(|a| a.now = a.now.plus_nanos(60 * SECOND)), "its lease is over");
+    assert!(runs(|_| {}));
+    assert!(!runs(|a| a.now = a.now.plus_nanos(60 * SECOND)), "its lease is over");
     let stops = |a: &mut Member| {
         a.see(Observation::OperatorRequested(OperatorRequest::Stop));
     };
-    assert!(!stands(stops), "it waits for a pause, and its daemon ends");
+    assert!(!runs(stops), "it waits for a pause, and its daemon ends");
 }
 
 /// E8: nobody looked at the end of its own lease in time, and the votes are no longer one than that was.
@@ -285,7 +285,7 @@ fn a_vote_is_refused_for_each_reason_alone() {
         (
             |c| assert_eq!(granted(c, ask(A, 1, 1, 1)), Ok(true)),
             |_| {},
-            |why| matches!(why, Refusal::PromiseStands { holder: A, .. }),
+            |why| matches!(why, Refusal::PromiseValid { holder: A, .. }),
         ),
         (|c| assert!(agrees(c, A, pause(9))), |_| {}, |why| *why == Refusal::Paused),
         (down, |ask| ask.system_id.0 += 1, |why| *why == Refusal::OtherSystem),
@@ -366,13 +366,13 @@ fn who_has_missed_the_first_winner_refuses_its_successor_for_that() {
 
 /// E6: who can't stand any more when its turn comes does not open a candidacy.
 #[test]
-fn what_forbids_to_stand_is_looked_at_when_its_turn_comes() {
+fn what_forbids_a_candidacy_is_checked_when_its_turn_comes() {
     let opened = |happens: fn(&mut Member)| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.plan();
         happens(&mut b);
-        let said = b.pass(Deadline::StandDue);
+        let said = b.pass(Deadline::CandidacyDue);
         said.iter().any(|d| matches!(d, Decision::CandidacyOpened { .. }))
     };
     assert!(opened(|_| {}));
@@ -392,7 +392,7 @@ fn a_candidacy_is_given_up_as_soon_as_it_is_lost() {
     let refused_by_c = |why: Refusal| {
         let mut b = Member::new(B, false);
         b.led_by_a();
-        let term = b.stand();
+        let term = b.run_for_election();
         b.frozen(term, 0x200);
         let ask = asked(&b.c_reports(term, 0x200));
         b.hear(C, Message::VoteRefused(Box::new(ask), why))
@@ -410,7 +410,7 @@ fn a_candidacy_is_given_up_as_soon_as_it_is_lost() {
     }
     b.probe_own(answer(true, 5));
     b.a_confirms_down();
-    b.pass(Deadline::TestimonyEnds);
+    b.pass(Deadline::PreVoteEnds);
     let said = b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }));
     assert!(said.iter().any(|d| matches!(d, Decision::VoteRefused { candidate: B, .. })), "{said:?}");
     let refusal = Message::VoteRefused(Box::new(asked(&said)), Refusal::LogStalled);
@@ -456,7 +456,7 @@ fn who_has_no_vote_freezes_unless_its_own_state_forbids_it() {
 fn answers_to_an_older_freeze_are_not_counted() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let refusal = |term, nonce| Message::FreezeRefused { term, nonce, why: Refusal::LogStalled };
     let nonce = process(B).nonce;
@@ -475,7 +475,7 @@ fn answers_to_an_older_freeze_are_not_counted() {
 fn a_late_refusal_of_another_process_is_not_counted() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     vote_asked(&b.c_reports(term, 0x200)).expect("it asks for votes");
     let refusal = |nonce| Message::FreezeRefused { term, nonce, why: Refusal::CatchingUp };
@@ -535,17 +535,17 @@ fn the_release_of_its_tenure_ends_a_pause_and_that_of_another_does_not() {
 /// Its log is lost, or it came late: who waits within a pause that its primary does not hold is told that it is over, once
 /// the guard protects that tenure.
 #[test]
-fn who_waits_in_a_pause_that_is_not_held_is_told_once() {
+fn a_member_that_waits_in_a_pause_that_is_not_held_is_notified_once() {
     let mut a = Member::new(A, false);
     a.adopt_first();
     a.renew();
     a.paused = Some(pause(9));
-    let mut told = || {
+    let mut reported = || {
         let said = a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
         said.contains(&Decision::PauseEnded(pause(9)))
     };
-    assert!(told());
-    assert!(!told());
+    assert!(reported());
+    assert!(!reported());
 }
 
 // ---- suspicion (D1) -------------------------------------------------------------------------
@@ -566,16 +566,16 @@ fn no_more_massages_are_ordered_than_are_needed() {
 
 /// E3: who was away when the winner was announced hears of it from the winner.
 #[test]
-fn the_primary_tells_its_history_to_who_knows_less() {
-    let tells = |known: Option<Announcement>| {
+fn the_primary_reports_its_history_to_who_knows_less() {
+    let reports = |known: Option<Announcement>| {
         let mut a = Member::new(A, false);
         a.adopt_first();
         a.renew();
         let said = a.hear_heartbeat(B, known, 1);
         said.iter().any(|d| matches!(d, Decision::HistoryShared { to: B, .. }))
     };
-    assert!(tells(None));
-    assert!(!tells(Some(announcement(1, A, lineage(1, 1)))));
+    assert!(reports(None));
+    assert!(!reports(Some(announcement(1, A, lineage(1, 1)))));
 }
 
 // ---- fences (L7) ----------------------------------------------------------------------------

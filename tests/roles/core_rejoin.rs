@@ -5,13 +5,13 @@ use crate::member_support;
 
 use member_support::{A, B, C, Member, leads};
 use pgfo_core::core::{Effect, Nanos, Urgency, effects, urgency};
-use pgfo_core::events::rejoin::{News, Report, RunId, Step, Wish};
+use pgfo_core::events::rejoin::{News, RejoinReport, RejoinRequest, RunId, Step};
 use pgfo_core::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
 use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
-fn wish(term: u64) -> Wish {
-    Wish { run: RunId(7), term: Term(term), dry_run: false, rebuild: false, timeout: Nanos(1) }
+fn rejoin_request(term: u64) -> RejoinRequest {
+    RejoinRequest { run: RunId(7), term: Term(term), dry_run: false, rebuild: false, timeout: Nanos(1) }
 }
 
 fn standby() -> Member {
@@ -27,30 +27,38 @@ fn done_by(me: MemberId, decision: &Decision) -> Vec<Effect> {
 }
 
 #[test]
-fn the_wish_is_passed_on_to_the_member_that_is_named() {
-    let asked = Observation::OperatorRequested(OperatorRequest::Rejoin { member: C, wish: wish(1) });
-    let passed_on = Decision::RejoinForwarded { to: C, wish: wish(1) };
-    assert_eq!(done_by(B, &passed_on), [Effect::Send { to: C, message: Message::RejoinWished(wish(1)) }]);
+fn the_request_is_passed_on_to_the_member_that_is_named() {
+    let asked =
+        Observation::OperatorRequested(OperatorRequest::Rejoin { member: C, request: rejoin_request(1) });
+    let passed_on = Decision::RejoinForwarded { to: C, request: rejoin_request(1) };
+    assert_eq!(
+        done_by(B, &passed_on),
+        [Effect::Send { to: C, message: Message::RejoinRequestRelayed(rejoin_request(1)) }]
+    );
     assert_eq!(standby().see(asked), [passed_on]);
 }
 
 #[test]
 fn only_who_is_to_follow_the_primary_of_that_term_obeys() {
-    let ordered = Decision::RejoinOrdered(wish(1));
-    assert_eq!(done_by(B, &ordered), [Effect::Rejoin(wish(1))]);
+    let ordered = Decision::RejoinOrdered(rejoin_request(1));
+    assert_eq!(done_by(B, &ordered), [Effect::Rejoin(rejoin_request(1))]);
     assert_eq!(urgency(&Event::Decided(ordered.clone())), Urgency::Durable);
-    assert_eq!(standby().hear(C, Message::RejoinWished(wish(1))), [ordered]);
+    assert_eq!(standby().hear(C, Message::RejoinRequestRelayed(rejoin_request(1))), [ordered]);
     for term in [0, 2] {
-        assert_eq!(standby().hear(C, Message::RejoinWished(wish(term))), [], "of term {term}");
+        assert_eq!(
+            standby().hear(C, Message::RejoinRequestRelayed(rejoin_request(term))),
+            [],
+            "of term {term}"
+        );
     }
-    assert_eq!(leads().hear(C, Message::RejoinWished(wish(1))), []);
+    assert_eq!(leads().hear(C, Message::RejoinRequestRelayed(rejoin_request(1))), []);
 }
 
 #[test]
-fn what_a_rejoin_reports_is_told_to_all() {
-    let report = Arc::new(Report::new(RunId(7), News::Step(Step::Rewind)));
-    let told = Decision::RejoinTold(Arc::clone(&report));
+fn what_a_rejoin_reports_is_sent_to_all() {
+    let report = Arc::new(RejoinReport::new(RunId(7), News::Step(Step::Rewind)));
+    let reported = Decision::RejoinReportSent(Arc::clone(&report));
     let to = |to| Effect::Send { to, message: Message::RejoinReported(Arc::clone(&report)) };
-    assert_eq!(done_by(B, &told), [to(A), to(C)]);
-    assert_eq!(standby().see(Observation::RejoinReported(report)), [told]);
+    assert_eq!(done_by(B, &reported), [to(A), to(C)]);
+    assert_eq!(standby().see(Observation::RejoinReported(report)), [reported]);
 }

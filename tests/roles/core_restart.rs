@@ -4,7 +4,7 @@ use crate::core_operators_pause::paused;
 use crate::member_support::{A, Member, SECOND, leads};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
-    Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseWish, PlannedPause,
+    Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseRequest, PlannedPause,
     Release, RestartNotice, Service, StartCheck, Unelectable, for_release,
 };
 use std::sync::Arc;
@@ -20,8 +20,8 @@ fn is_over(said: &[Decision]) -> bool {
 /// `A` has stopped its PostgreSQL for a restart, within a pause of a minute that has this reason.
 fn restarting(why: &str) -> Member {
     let (mut a, _) = paused();
-    let wish = PauseWish { lasts: Nanos(60 * SECOND), by: "dba".to_owned(), why: why.to_owned() };
-    a.see(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish))));
+    let request = PauseRequest { lasts: Nanos(60 * SECOND), by: "dba".to_owned(), why: why.to_owned() };
+    a.see(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(request))));
     a.see(Observation::OperatorRequested(OperatorRequest::Restart { member: A, postmaster_started: 5 }));
     a.see(Observation::PostmasterGone { sealed: false });
     assert!(!is_over(&a.flushed()));

@@ -14,15 +14,15 @@ use std::sync::Arc;
 use crate::member_support;
 
 #[test]
-fn a_candidacy_that_is_given_up_frees_whoever_voted_for_that_very_process() {
+fn a_candidacy_that_is_given_up_frees_the_member_that_voted_for_that_very_process() {
     let mut w = Member::new(C, true);
     w.led_by_a();
     w.a_confirms_down();
     assert!(voted(&w.hear(B, vote_ask(B, 2))));
     let refused = |d: &[Decision]| {
-        let stands =
-            |d: &Decision| matches!(d, Decision::VoteRefused { why: Refusal::PromiseStands { .. }, .. });
-        d.iter().any(stands)
+        let runs =
+            |d: &Decision| matches!(d, Decision::VoteRefused { why: Refusal::PromiseValid { .. }, .. });
+        d.iter().any(runs)
     };
     assert!(refused(&w.hear(A, vote_ask(A, 3))));
     // Another process of it, or another term: the promise stands.
@@ -84,7 +84,7 @@ fn an_acceptance_of_a_roster_is_of_one_content_and_lowers_no_floor() {
 }
 
 #[test]
-fn a_log_that_was_registered_anew_is_silent_across_a_restart() {
+fn a_log_that_was_registered_again_is_silent_across_a_restart() {
     let mut c = Member::new(C, true);
     c.hear(A, Message::RosterCommitted(Roster { vote_floor: vec![Term(0); 3], ..roster(2) }));
     c.hear_heartbeat(A, Some(announcement(1, A, lineage(1, 1))), 2);
@@ -184,8 +184,8 @@ fn a_position_is_on_the_line_that_the_freeze_saw() {
 }
 
 #[test]
-fn nobody_is_told_of_an_announcement_before_it_is_flushed() {
-    let (mut a, asked) = Member::that_stands_first();
+fn no_member_is_notified_of_an_announcement_before_it_is_flushed() {
+    let (mut a, asked) = Member::first_candidate();
     a.hear(B, Message::VoteGranted(asked));
     let until = a.now.plus_nanos(4 * SECOND);
     let said = a.see(Observation::GuardReported(GuardReport::Armed { term: Term(1), until }));
@@ -261,7 +261,7 @@ fn nobody_is_told_of_an_announcement_before_it_is_flushed() {
 
 /// E2: between two processes nobody watched, and the receiver may have run.
 #[test]
-fn what_an_earlier_process_saw_frozen_is_observed_anew() {
+fn what_an_earlier_process_saw_frozen_is_observed_again() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.probe_own(answer(true, 5));

@@ -9,11 +9,11 @@ const STANDBYS: u64 = 0x200;
 const FAR: Lsn = Lsn(STANDBYS + TAKEOVER_GAP_MAX + 1);
 
 /// Returns the primary `A` after its PostgreSQL has ended with WAL up to `end`.
-fn ended(in_order: bool, end: Lsn) -> Member {
+fn ended(clean_shutdown: bool, end: Lsn) -> Member {
     let mut a = leads();
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(fence_is_over(true));
-    a.see(Observation::PostgresLeft { in_order, end: Some(end) });
+    a.see(Observation::PostgresLeft { clean_shutdown, end: Some(end) });
     a
 }
 
@@ -104,7 +104,7 @@ fn a_voter_refuses_a_candidate_that_lacks_more_than_16_mb() {
 fn a_candidate_that_lacks_more_than_16_mb_asks_for_no_votes() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.electable = Err(Unelectable::Restarting { wal_end: FAR });
     let announced = b.view.announced().copied();
     b.hear_heartbeat(A, announced, 1);
@@ -118,8 +118,11 @@ fn a_candidate_that_lacks_more_than_16_mb_asks_for_no_votes() {
 fn a_cleanly_stopped_primary_is_awaited_until_a_start_has_failed() {
     let mut a = ended(true, FAR);
     a.now = a.now.plus_nanos(600 * SECOND);
-    let unheard = a.flushed();
-    assert!(announces(&unheard, FAR) && !starts(&unheard), "no standby is heard: {unheard:?}");
+    let without_heartbeat = a.flushed();
+    assert!(
+        announces(&without_heartbeat, FAR) && !starts(&without_heartbeat),
+        "no standby is heard: {without_heartbeat:?}"
+    );
     assert!(starts(&after(&mut a, 1)));
     assert!(announces(&after(&mut a, 59), FAR));
     assert!(!announces(&after(&mut a, 2), FAR));
@@ -155,7 +158,7 @@ fn lag_max_does_not_refuse_a_switchover_to_a_standby_that_streams() {
 fn a_small_gap_to_the_old_primary_is_not_taken_for_lost_commits() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.electable = Err(Unelectable::Restarting { wal_end: Lsn(FAR.0 - 1) });
     b.hear_heartbeat(A, b.view.announced().copied(), 1);
     b.frozen(term, STANDBYS);

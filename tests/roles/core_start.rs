@@ -10,13 +10,13 @@ use pgfo_core::events::{
 use crate::member_support;
 
 /// A standby of a primary that lives, whose PostgreSQL has just ended.
-pub(crate) fn left(in_order: bool) -> Member {
+pub(crate) fn left(clean_shutdown: bool) -> Member {
     let mut b = Member::new(B, false);
     b.see(Observation::PostmasterSeen { pid: 1, sealed: true });
     b.led_by_a();
     b.probe_own(answer(true, 5));
     b.see(Observation::PostmasterGone { sealed: true });
-    let said = b.see(Observation::PostgresLeft { in_order, end: Some(Lsn(0x300)) });
+    let said = b.see(Observation::PostgresLeft { clean_shutdown, end: Some(Lsn(0x300)) });
     assert!(starts(&said).is_none(), "an election may need it first: {said:?}");
     b
 }
@@ -95,7 +95,7 @@ fn a_primary_that_is_cut_off_is_started_as_soon_as_it_is_fenced() {
         a.see(Observation::PeerDisconnected { member, refused: false });
     }
     a.see(Observation::PostmasterGone { sealed: true });
-    let said = a.see(Observation::PostgresLeft { in_order: false, end: Some(Lsn(0x300)) });
+    let said = a.see(Observation::PostgresLeft { clean_shutdown: false, end: Some(Lsn(0x300)) });
     assert_eq!(starts(&said), None, "its fence is under way");
     let fence = |nothing_left| {
         let outcome = FenceOutcome { sealed: true, nothing_left, killed: 0, took: Nanos(1), trouble: None };
@@ -112,7 +112,7 @@ fn a_primary_that_is_cut_off_is_started_as_soon_as_it_is_fenced() {
 fn nothing_is_started_before_the_first_primary() {
     let mut b = Member::new(B, false);
     b.see(Observation::PostmasterGone { sealed: false });
-    b.see(Observation::PostgresLeft { in_order: false, end: None });
+    b.see(Observation::PostgresLeft { clean_shutdown: false, end: None });
     assert_eq!(after(&mut b, 60), None);
     b.hear(A, pgfo_core::events::Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
     let refused = ProbeReport::Failed(ProbeFailure::Refused);
@@ -121,7 +121,7 @@ fn nothing_is_started_before_the_first_primary() {
 }
 
 #[test]
-fn whoever_just_started_waits_for_a_member_that_is_not_back() {
+fn a_member_that_just_started_waits_for_a_member_that_is_not_back() {
     let waits = |said: &[Decision]| {
         let why = NoElection::NotAllBack { member: A };
         said.iter().any(|d| matches!(d, Decision::ElectionAbandoned { why: found, .. } if *found == why))
@@ -130,7 +130,7 @@ fn whoever_just_started_waits_for_a_member_that_is_not_back() {
     b.led_by_a();
     assert!(!waits(&b.plan()), "it has seen the primary: a host was lost");
     let mut b = Member::new(B, false);
-    b.told_of_a();
+    b.learn_that_a_is_primary();
     let said = b.plan();
     assert!(waits(&said), "all hosts may have been down: {said:?}");
 }
@@ -155,7 +155,7 @@ fn what_the_operator_restarts_is_started_at_once_unless_it_is_to_be_replaced() {
         let said = member.see(Observation::OperatorRequested(asked));
         assert!(said.contains(&Decision::RestartOrdered { postmaster_started: 6 }), "{said:?}");
         member.see(Observation::PostmasterGone { sealed: true });
-        starts(&member.see(Observation::PostgresLeft { in_order: true, end: None })).is_some()
+        starts(&member.see(Observation::PostgresLeft { clean_shutdown: true, end: None })).is_some()
     };
     let mut standby = Member::new(B, false);
     standby.led_by_a();

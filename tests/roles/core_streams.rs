@@ -25,7 +25,7 @@ fn attached() -> Member {
     b
 }
 
-fn is_told(said: &[Decision]) -> bool {
+fn is_notified(said: &[Decision]) -> bool {
     freezes(said) || follows(said).is_some()
 }
 
@@ -41,26 +41,26 @@ fn a_winner_that_was_missed_changes_nothing_of_following_the_newest() {
     assert_eq!(follows(&said), Some(true), "{said:?}");
     let said = b.hear(A, Message::PrimaryAnnounced(announcement(2, A, lineage(1, 1))));
     assert!(
-        said.iter().any(|d| matches!(d, Decision::AnnouncementAdopted(_))) && !is_told(&said),
+        said.iter().any(|d| matches!(d, Decision::AnnouncementAdopted(_))) && !is_notified(&said),
         "{said:?}"
     );
 }
 
 /// Somebody put another cluster's PostgreSQL in its place.
 #[test]
-fn a_standby_of_another_cluster_is_told_to_follow_nobody() {
-    let told = |system_id: SystemId| {
+fn a_standby_of_another_cluster_is_asked_to_follow_no_member() {
+    let reported = |system_id: SystemId| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.probe_own(Answer { system_id, ..streaming(1) });
-        is_told(&b.hear_heartbeat(C, Some(winner()), 1))
+        is_notified(&b.hear_heartbeat(C, Some(winner()), 1))
     };
-    assert!(told(SYSTEM) && !told(SystemId(8)));
+    assert!(reported(SYSTEM) && !reported(SystemId(8)));
 }
 
 /// L8: its fence left something, and it runs again. Nobody has released what it led.
 #[test]
-fn an_old_primary_follows_nobody_before_its_tenure_is_over() {
+fn an_old_primary_follows_no_member_before_its_tenure_is_over() {
     let mut a = leads();
     assert!(fences(&a.hear_heartbeat(C, Some(winner()), 1)));
     a.see(fence_is_over(false));
@@ -69,7 +69,7 @@ fn an_old_primary_follows_nobody_before_its_tenure_is_over() {
     a.now = a.now.plus_nanos(30 * SECOND);
     a.hear_heartbeat(C, Some(winner()), 1);
     let said = a.probe_own(answer(true, 9));
-    assert!(a.view.leadership.tenure.is_some() && !is_told(&said), "{said:?}");
+    assert!(a.view.leadership.tenure.is_some() && !is_notified(&said), "{said:?}");
 }
 
 /// E2: it promised to receive nothing but from a winner of that term or later.
@@ -114,14 +114,14 @@ fn a_standby_in_doubt_is_left_alone_for_ten_seconds_at_least() {
     b.reload(|s| s.heartbeat_interval = Nanos::from_millis(100));
     b.hear(A, Message::RosterCommitted(roster(1)));
     b.heard = pgfo_replay::Seq(1);
-    let told_after = (0..200).find(|_| {
+    let reported_after = (0..200).find(|_| {
         b.now = b.now.plus_nanos(SECOND / 10);
         b.hear_heartbeat(C, Some(winner()), 1);
         b.flushed();
         b.heard = b.view.flushed;
-        is_told(&b.probe_own(answer(true, 5)))
+        is_notified(&b.probe_own(answer(true, 5)))
     });
-    assert!(told_after.is_some_and(|tenths| tenths >= 95), "{told_after:?}");
+    assert!(reported_after.is_some_and(|tenths| tenths >= 95), "{reported_after:?}");
 }
 
 /// M4: whoever does not see the primary, or was asked to pause, changes nothing of a standby that has lost its stream.
@@ -131,10 +131,10 @@ fn a_standby_without_a_stream_is_attached_to_a_primary_that_it_sees() {
         let mut b = attached();
         b.see(Observation::ReceiverEnded);
         b.start(LogFound::Intact);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         b.probe_own(answer(true, 5));
         b.now = b.now.plus_nanos(120 * SECOND);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         if sees {
             b.probe(A, ProbeReport::Answered(answer(false, 1)));
         }
@@ -158,9 +158,9 @@ fn a_candidate_is_not_attached_to_the_old_primary() {
         b.probe_own(answer(true, 5));
         b.a_confirms_down();
         b.now = b.now.plus_nanos(120 * SECOND);
-        b.told_of_a();
+        b.learn_that_a_is_primary();
         // What it asked the others by itself comes to nothing: it is manual.
-        b.pass(Deadline::TestimonyEnds);
+        b.pass(Deadline::PreVoteEnds);
         if is_named {
             let said = b.see(named(B));
             assert!(said.iter().any(|d| matches!(d, Decision::VoteRequested(_))), "{said:?}");
@@ -183,15 +183,15 @@ fn what_can_not_be_compared_has_no_position() {
     };
     assert_eq!(has(|_| {}), (true, true));
     assert_eq!(has(|view| view.data.strayed = true), (false, false));
-    let mut unshown = attached();
-    unshown.see(elsewhere());
-    assert_eq!(unshown.view.last_position(), None);
+    let mut unidentified = attached();
+    unidentified.see(elsewhere());
+    assert_eq!(unidentified.view.last_position(), None);
 }
 
 /// E5: others wait for it, since what it last had is on its disk.
 #[test]
-fn a_standby_that_is_started_anew_tells_where_it_stood() {
-    let told = |runs: bool| {
+fn a_standby_that_is_restarted_reports_its_position() {
+    let reported = |runs: bool| {
         let mut b = attached();
         b.see(Observation::PostmasterGone { sealed: true });
         b.now = b.now.plus_nanos(60 * SECOND);
@@ -199,15 +199,15 @@ fn a_standby_that_is_started_anew_tells_where_it_stood() {
             b.see(Observation::PostmasterSeen { pid: 2, sealed: true });
         }
         b.flushed();
-        b.view.position_told().map(|p| p.lsn)
+        b.view.reported_position().map(|p| p.lsn)
     };
-    assert_eq!((told(true), told(false)), (Some(Lsn(0x200)), None));
+    assert_eq!((reported(true), reported(false)), (Some(Lsn(0x200)), None));
 }
 
 /// E12: where a killed PostgreSQL stood counts once it may be started, and not if it was stopped in order or can't be promoted.
 #[test]
-fn a_fenced_primary_tells_where_it_stood_while_it_is_about_to_start() {
-    let told = |fenced: bool, in_order: bool| {
+fn a_fenced_primary_reports_its_position_while_it_is_about_to_start() {
+    let reported = |fenced: bool, clean_shutdown: bool| {
         let mut a = leads();
         a.probe_own(answer(false, 5));
         // Its lease ran out.
@@ -217,15 +217,15 @@ fn a_fenced_primary_tells_where_it_stood_while_it_is_about_to_start() {
             a.see(fence_is_over(true));
         }
         let end = Some(Lsn(0x900));
-        a.see(Observation::PostgresLeft { in_order, end });
+        a.see(Observation::PostgresLeft { clean_shutdown, end });
         a.view
     };
-    assert_eq!(told(true, false).position_told().map(|p| p.lsn), Some(Lsn(0x900)));
-    assert_eq!(told(true, true).position_told(), None, "the operator wants it down");
-    assert_eq!(told(false, false).position_told(), None, "something of it may write");
-    let mut failed = told(true, false);
+    assert_eq!(reported(true, false).reported_position().map(|p| p.lsn), Some(Lsn(0x900)));
+    assert_eq!(reported(true, true).reported_position(), None, "the operator wants it down");
+    assert_eq!(reported(false, false).reported_position(), None, "something of it may write");
+    let mut failed = reported(true, false);
     failed.leadership.promotion_failed_at = Some(failed.now);
-    assert_eq!(failed.position_told(), None);
+    assert_eq!(failed.reported_position(), None);
 }
 
 /// E2: it stood still for one term, and may have gone on since.
@@ -240,7 +240,7 @@ fn a_frozen_position_counts_for_its_own_term() {
 }
 
 /// `B` is on the first line; `C` has won on timeline 2, and `B` was told to follow it.
-fn told_to_follow() -> MemberView {
+fn ordered_to_follow() -> MemberView {
     let mut view = attached().view;
     view.winners.history.push(Announcement { forked: Some((lineage(1, 1), Lsn(0x100))), ..winner() });
     view.data.attached = Some(winner().term);
@@ -250,7 +250,7 @@ fn told_to_follow() -> MemberView {
 /// E3: its timeline's number is the winner's, and no more than that.
 #[test]
 fn who_strayed_is_not_on_the_winners_line_though_it_streams_that_number() {
-    let mut view = told_to_follow();
+    let mut view = ordered_to_follow();
     view.local.answer = Some(streaming(2));
     assert!(view.streams_line_of(&winner()));
     view.data.strayed = true;
@@ -259,8 +259,8 @@ fn who_strayed_is_not_on_the_winners_line_though_it_streams_that_number() {
 
 /// E3: PostgreSQL went over to the winner's timeline after it answered last.
 #[test]
-fn where_a_standby_was_frozen_tells_more_than_its_last_answer() {
-    let mut view = told_to_follow();
+fn where_a_standby_was_frozen_reports_more_than_its_last_answer() {
+    let mut view = ordered_to_follow();
     assert_eq!(view.past_fork_bytes(), Some(0x100));
     let (term, candidate, nonce) = (Term(3), A, 1);
     view.voting.freeze = Some(Freeze { term, candidate, nonce, outcome: Some(frozen_on(0x200, 2)) });
@@ -297,7 +297,7 @@ fn before_any_fork_is_what_the_first_winner_left() {
 
 /// `failover.lag_max` is about what the primary of today writes.
 #[test]
-fn nobody_lags_behind_a_primary_of_another_term() {
+fn no_member_lags_behind_a_primary_of_another_term() {
     let behind = |of: u64| {
         let mut view = attached().view;
         view.primary_status.primary_lsn = Some((Term(of), Lsn(0x900)));
@@ -312,10 +312,10 @@ fn nobody_lags_behind_a_primary_of_another_term() {
 
 /// I2: it may be anybody's.
 #[test]
-fn a_postgresql_that_could_not_be_looked_at_has_no_position() {
+fn a_postgresql_that_could_not_be_checked_has_no_position() {
     let mut b = attached();
-    assert!(b.view.position_told().is_some());
+    assert!(b.view.reported_position().is_some());
     let identity = PostgresIdentity::Unknown { why: "no permission".to_owned() };
     b.see(Observation::PostgresIdentified { postmaster_started: 5, identity });
-    assert_eq!(b.view.position_told(), None);
+    assert_eq!(b.view.reported_position(), None);
 }

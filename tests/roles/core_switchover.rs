@@ -58,7 +58,7 @@ fn fenced(decisions: &[Decision]) -> Option<FenceReason> {
 }
 
 #[test]
-fn the_primary_gives_over_to_whom_it_is_told() {
+fn the_primary_switches_over_to_the_named_standby() {
     let given = ordered(&ask(&mut primary(), Some(C))).unwrap();
     assert_eq!((given.term, given.to), (Term(1), C));
     assert!(given.length_max > DRAIN);
@@ -68,7 +68,7 @@ fn the_primary_gives_over_to_whom_it_is_told() {
 }
 
 #[test]
-fn the_best_placed_takes_over_if_nobody_is_named() {
+fn the_best_placed_takes_over_if_no_member_is_named() {
     assert_eq!(ordered(&ask(&mut primary(), None)).map(|s| s.to), Some(B), "of equal ones the first");
     let mut a = primary();
     a.priority = 150;
@@ -90,11 +90,11 @@ fn who_can_not_take_over_is_refused() {
     hear_all(&mut a);
     let why = Unelectable::Quarantined;
     assert_eq!(refused(&ask(&mut a, Some(B))), Some(NoSwitchover::NotElectable { member: B, why }));
-    assert_eq!(refused(&ask(&mut a, None)), Some(NoSwitchover::NobodyElse));
+    assert_eq!(refused(&ask(&mut a, None)), Some(NoSwitchover::NoOtherStandby));
     // The operator's word counts more than what it may not do by itself.
     a.electable = Err(Unelectable::PriorityZero);
     hear_all(&mut a);
-    assert_eq!(refused(&ask(&mut a, None)), Some(NoSwitchover::NobodyElse));
+    assert_eq!(refused(&ask(&mut a, None)), Some(NoSwitchover::NoOtherStandby));
     assert_eq!(ordered(&ask(&mut a, Some(B))).map(|s| s.to), Some(B));
 }
 
@@ -113,7 +113,7 @@ fn a_second_one_is_refused_until_the_first_is_over() {
 
 /// A drain may last: who was well when it was asked for may be gone when PostgreSQL is to stop.
 #[test]
-fn it_is_looked_at_again_before_anything_stops() {
+fn it_is_checked_again_before_anything_stops() {
     let mut a = primary();
     ask(&mut a, Some(B));
     let said = a.see(Observation::SwitchoverPrepared);
@@ -150,7 +150,7 @@ fn the_daemon_stays_while_its_primary_is_stopped() {
 
 /// A lease that stands says nothing of an election: it may need more votes.
 #[test]
-fn nobody_gives_over_where_nobody_could_be_elected() {
+fn no_member_switches_over_where_no_member_could_be_elected() {
     let mut a = primary();
     a.able = Err(Refusal::NotRegistered);
     hear_all(&mut a);
@@ -171,7 +171,7 @@ fn who_stays_the_primary_does_not_come_back() {
     a.see(Observation::PostmasterSeen { pid: 1, sealed: false });
     a.probe_own(answer(false, 5));
     a.see(Observation::PostmasterGone { sealed: true });
-    a.see(Observation::PostgresLeft { in_order: true, end: Some(Lsn(0x300)) });
+    a.see(Observation::PostgresLeft { clean_shutdown: true, end: Some(Lsn(0x300)) });
     let mut said = a.see(member_support::fence_is_over(true));
     for _ in 0..30 {
         a.now = a.now.plus_nanos(SECOND);
@@ -182,11 +182,11 @@ fn who_stays_the_primary_does_not_come_back() {
 
 /// In manual mode nobody but the named one stands, and nobody at all once the primary goes on.
 #[test]
-fn whoever_connects_anew_is_told_of_a_switchover_that_goes_on() {
+fn a_member_that_reconnects_is_notified_of_a_switchover_that_goes_on() {
     let connects = |a: &mut Member| {
         let said = a.see(Observation::PeerConnected { member: B, process: process(B) });
         said.iter().find_map(|d| match d {
-            Decision::SwitchoverTold { to: B, switchover } => Some(switchover.to),
+            Decision::SwitchoverNoticeSent { to: B, switchover } => Some(switchover.to),
             _ => None,
         })
     };
@@ -219,7 +219,7 @@ fn a_successor_that_restarts_knows_that_it_was_named() {
 
 /// The daemon died after the decision and before PostgreSQL was told.
 #[test]
-fn a_postgresql_that_serves_after_a_restart_does_not_give_over() {
+fn a_postgresql_that_serves_after_a_restart_does_not_switch_over() {
     let goes_on = |a: &mut Member| {
         let said = a.probe_own(answer(false, 5));
         said.iter().any(|d| matches!(d, Decision::SwitchoverGivenUp { .. }))
@@ -261,19 +261,19 @@ fn a_member_that_can_not_write_says_so_though_its_priority_is_zero() {
 
 /// It may lack what a standby that hung did not take: others wait for it as for any that was cut off (E5).
 #[test]
-fn a_position_is_told_of_a_postgresql_that_hung_in_its_stop() {
+fn a_position_is_reported_for_a_postgresql_that_hung_in_its_stop() {
     let mut a = primary();
     ask(&mut a, Some(B));
     a.see(Observation::SwitchoverPrepared);
     a.see(Observation::SwitchoverFailed(SwitchoverFailure::Hangs { why: "it sends".to_owned() }));
     a.see(Observation::PostmasterGone { sealed: true });
     a.see(member_support::fence_is_over(true));
-    a.see(Observation::PostgresLeft { in_order: false, end: Some(Lsn(0x900)) });
-    assert_eq!(a.view.position_told().map(|p| p.lsn), Some(Lsn(0x900)));
+    a.see(Observation::PostgresLeft { clean_shutdown: false, end: Some(Lsn(0x900)) });
+    assert_eq!(a.view.reported_position().map(|p| p.lsn), Some(Lsn(0x900)));
 }
 
 #[test]
-fn only_a_primary_with_a_lease_gives_over() {
+fn only_a_primary_with_a_lease_switches_over() {
     let mut a = Member::new(A, false);
     a.adopt_first();
     a.renew();
@@ -299,12 +299,12 @@ fn only_a_primary_with_a_lease_gives_over() {
     let why = NoSwitchover::NotPrimary;
     assert_eq!(b.hear(C, passed_on(1)), [Decision::SwitchoverRefused { why, to: Some(C) }]);
     b.hear(A, Message::SwitchoverRefused(NoSwitchover::Ending));
-    assert_eq!(b.view.leadership.not_given_over.as_ref().map(|r| &r.why), Some(&NoSwitchover::Ending));
+    assert_eq!(b.view.leadership.refused_switchover.as_ref().map(|r| &r.why), Some(&NoSwitchover::Ending));
 }
 
 /// The daemon beside the successor is asked as often as any other.
 #[test]
-fn a_standby_tells_whether_it_could_take_over_itself() {
+fn a_standby_reports_whether_it_could_take_over_itself() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
@@ -314,7 +314,7 @@ fn a_standby_tells_whether_it_could_take_over_itself() {
 }
 
 #[test]
-fn nobody_gives_over_within_a_pause_or_while_the_daemon_ends() {
+fn no_member_switches_over_within_a_pause_or_while_the_daemon_ends() {
     let mut a = primary();
     a.see(Observation::OperatorRequested(OperatorRequest::Stop));
     assert!(refused(&ask(&mut a, Some(B))).is_some());
@@ -359,12 +359,12 @@ fn standby(to: Option<MemberId>) -> (Member, Option<u64>) {
 }
 
 #[test]
-fn the_named_one_stands_first_and_others_after_it() {
+fn the_named_one_runs_for_election_first_and_others_after_it() {
     let usual = standby(None).1.unwrap();
     assert!(standby(Some(B)).1.unwrap() <= usual);
     let (mut b, waits) = standby(Some(C));
     assert!(waits.unwrap() >= b.settings.retry_interval.0);
-    assert!(b.pass(Deadline::StandDue).iter().any(|d| matches!(d, Decision::CandidacyOpened { .. })));
+    assert!(b.pass(Deadline::CandidacyDue).iter().any(|d| matches!(d, Decision::CandidacyOpened { .. })));
 }
 
 /// It asked before the others knew that the primary is gone, and they wait for it only for a while.
@@ -378,16 +378,16 @@ fn the_named_one_asks_again_soon() {
         b.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = b.a_confirms_down();
         b.see(Observation::PeerDisconnected { member: A, refused: false });
-        let said = b.testifies(C, &asked, Verdict::Reachable);
+        let said = b.answers_pre_vote(C, &asked, Verdict::Reachable);
         assert!(said.iter().any(|d| matches!(d, Decision::ElectionAbandoned { .. })), "{said:?}");
         b.now = b.now.plus_nanos(b.settings.rank_delay.0);
-        b.flushed().iter().any(|d| matches!(d, Decision::TestimonyRequested { .. }))
+        b.flushed().iter().any(|d| matches!(d, Decision::PreVoteAsked { .. }))
     };
     assert_eq!((asks_again(B), asks_again(C)), (true, false));
 }
 
 #[test]
-fn a_switchover_that_was_given_up_names_nobody() {
+fn a_switchover_that_was_given_up_names_no_member() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     let begun = |term, to| {
@@ -427,7 +427,7 @@ fn the_old_primary_is_started_again() {
     ask(&mut a, Some(B));
     a.see(Observation::SwitchoverPrepared);
     a.see(Observation::PostmasterGone { sealed: true });
-    a.see(Observation::PostgresLeft { in_order: true, end: Some(Lsn(0x300)) });
+    a.see(Observation::PostgresLeft { clean_shutdown: true, end: Some(Lsn(0x300)) });
     let mut said = a.see(member_support::fence_is_over(true));
     for _ in 0..30 {
         a.now = a.now.plus_nanos(SECOND);

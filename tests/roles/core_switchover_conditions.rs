@@ -27,7 +27,7 @@ fn below_a(to: MemberId) -> Member {
 }
 
 #[test]
-fn who_can_not_give_over_says_why() {
+fn a_member_that_can_not_switch_over_says_why() {
     let refusal = |happens: fn(&mut Member)| {
         let mut a = primary();
         happens(&mut a);
@@ -52,7 +52,7 @@ fn who_can_not_give_over_says_why() {
 
 /// It was stopped, as the process before had decided, and the successor is about to lead.
 #[test]
-fn an_old_primary_that_is_back_as_a_standby_has_given_over() {
+fn an_old_primary_that_is_back_as_a_standby_has_switched_over() {
     let mut a = primary();
     ask(&mut a, Some(B));
     a.see(Observation::SwitchoverPrepared);
@@ -76,9 +76,9 @@ fn a_stop_that_is_said_to_hang_too_late_fences_nothing() {
 
 /// `pgfo status` tells why it was fenced.
 #[test]
-fn a_successor_that_dies_has_not_given_over() {
+fn a_successor_that_dies_has_not_switched_over() {
     let mut b = below_a(B);
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let asked = vote_asked(&b.c_reports(term, 0x200)).expect("it asks for votes");
     b.hear(C, Message::VoteGranted(asked));
@@ -90,7 +90,7 @@ fn a_successor_that_dies_has_not_given_over() {
 
 /// G4: whom the successor gave way to need not wait for it.
 #[test]
-fn who_is_told_to_stand_does_not_wait_for_the_successor() {
+fn a_member_that_is_asked_to_run_for_election_does_not_wait_for_the_successor() {
     let waits = |yields: bool| {
         let mut b = below_a(C);
         if yields {
@@ -116,16 +116,16 @@ fn a_successor_whose_host_boots_is_one_no_more() {
 
 /// Only the primary knows whether it still gives over.
 #[test]
-fn a_standby_tells_nobody_of_a_switchover() {
+fn a_standby_notifies_no_member_of_a_switchover() {
     let mut b = below_a(C);
     let said = b.see(Observation::PeerConnected { member: C, process: process(C) });
     assert_eq!(b.view.successor(), Some(C));
-    assert!(!said.iter().any(|d| matches!(d, Decision::SwitchoverTold { .. })), "{said:?}");
+    assert!(!said.iter().any(|d| matches!(d, Decision::SwitchoverNoticeSent { .. })), "{said:?}");
 }
 
 /// E9: it went over to a line of its own, so it was promoted anew: nothing is left of what it had begun.
 #[test]
-fn a_primary_that_was_promoted_again_gives_over_no_more() {
+fn a_primary_that_was_promoted_again_switches_over_no_more() {
     let successor = |line| {
         let mut b = below_a(C);
         b.hear(A, Message::PrimaryAnnounced(announcement(2, A, line)));

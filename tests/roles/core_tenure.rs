@@ -36,7 +36,7 @@ fn pause_confirmed() -> Member {
 }
 
 #[test]
-fn a_guard_that_was_told_to_stand_down_is_not_armed_again() {
+fn a_guard_that_was_asked_to_stand_down_is_not_armed_again() {
     let mut a = pause_confirmed();
     a.now = a.now.plus_nanos(SECOND);
     assert!(!extends(&a.renew()), "while the guard stands down");
@@ -57,7 +57,7 @@ fn a_guard_that_was_told_to_stand_down_is_not_armed_again() {
 }
 
 #[test]
-fn who_may_have_forgotten_lets_nobody_write() {
+fn a_member_that_may_have_forgotten_lets_no_member_write() {
     let writes = |log: LogFound| {
         let mut b = Member::new(B, false);
         b.start(log);
@@ -154,7 +154,7 @@ fn signs_of_life_are_bounded_whatever_comes_between() {
 }
 
 #[test]
-fn only_a_daemon_that_sees_life_vouches_for_it() {
+fn only_a_daemon_that_sees_life_confirms_it() {
     let refuses = ProbeReport::Alive(SignOfLife::TooManyClients);
     let suspected = |alive: bool| {
         let mut c = Member::new(C, false);
@@ -231,7 +231,7 @@ fn only_the_primary_of_the_term_says_which_postmaster_is_gone() {
 }
 
 #[test]
-fn a_new_log_is_registered_once_nothing_it_forgot_can_stand() {
+fn a_new_log_is_registered_once_nothing_it_forgot_is_valid() {
     let mut a = Member::new(A, false);
     // Longer than what the other knows of.
     a.reload(|s| s.lease_duration = Nanos(30 * SECOND));
@@ -295,7 +295,7 @@ fn a_primary_that_hangs_within_its_pause_is_left_alone() {
 
 #[test]
 fn the_first_roster_is_the_one_that_was_voted_on() {
-    let (mut a, asked) = Member::that_stands_first();
+    let (mut a, asked) = Member::first_candidate();
     // C has lost its log since, and with it its vote.
     let mut other = heartbeat_of(C, FlushedMark::default());
     if let Message::Heartbeat(h) = &mut other {
@@ -359,7 +359,7 @@ fn a_pause_protects_nothing_that_its_own_guard_has_fenced() {
 
 /// M3: the guard does not fence at the end of its old lease, so that the votes are the lease that it will write under.
 #[test]
-fn who_stands_within_its_own_pause_waits_no_longer_than_its_votes_last() {
+fn a_member_that_runs_for_election_within_its_own_pause_waits_no_longer_than_its_votes_last() {
     let waits = |mut a: Member| {
         a.reload(|s| s.freeze_timeout = Nanos(60 * SECOND));
         a.flushed();
@@ -390,7 +390,7 @@ fn a_primary_that_does_not_run_needs_no_pause() {
 
 /// L6: what it stops is guarded until it is stopped.
 #[test]
-fn a_guard_is_not_armed_anew_while_it_fences() {
+fn a_guard_is_not_armed_again_while_it_fences() {
     let armed = |fences: bool| {
         let mut a = Member::new(A, false);
         a.adopt_first();
@@ -406,29 +406,33 @@ fn a_guard_is_not_armed_anew_while_it_fences() {
 
 /// A log without a roster may have lost it: nobody is named before all are heard, and none remembers a primary.
 #[test]
-fn the_operator_can_not_name_the_first_primary_while_somebody_may_remember_one() {
-    let named = |told: Option<(Option<Announcement>, u32)>, request: OperatorRequest| {
+fn the_operator_can_not_name_the_first_primary_while_a_member_may_remember_one() {
+    let named = |reported: Option<(Option<Announcement>, u32)>, request: OperatorRequest| {
         let mut b = Member::new(B, false);
         b.probe_own(answer(true, 5));
         b.hear_heartbeat(A, None, 0);
-        if let Some((announced, roster)) = told {
+        if let Some((announced, roster)) = reported {
             b.hear_heartbeat(C, announced, roster);
         }
         b.see(Observation::OperatorRequested(request))
     };
-    let stands = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::CandidacyOpened { .. }));
+    let runs = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::CandidacyOpened { .. }));
     let refused = |d: &[Decision], why| d.contains(&Decision::AdoptionRefused { why });
-    for request in [OperatorRequest::Adopt { member: B }, OperatorRequest::AdoptVouched { member: B }] {
-        let unheard = named(None, request.clone());
-        assert!(refused(&unheard, Refusal::MemberUnheard { member: C }) && !stands(&unheard), "{unheard:?}");
+    for request in [OperatorRequest::Adopt { member: B }, OperatorRequest::AdoptConfirmed { member: B }] {
+        let without_heartbeat = named(None, request.clone());
+        assert!(
+            refused(&without_heartbeat, Refusal::MemberUnreachable { member: C })
+                && !runs(&without_heartbeat),
+            "{without_heartbeat:?}"
+        );
         let remembers = named(Some((None, 1)), request.clone());
-        assert!(refused(&remembers, Refusal::HistoryExists) && !stands(&remembers), "{remembers:?}");
+        assert!(refused(&remembers, Refusal::HistoryExists) && !runs(&remembers), "{remembers:?}");
         // Who hears of the winner itself knows a history, though no roster.
-        let told = Some(announcement(1, A, lineage(1, 1)));
-        let remembers = named(Some((told, 0)), request.clone());
-        assert!(!stands(&remembers), "{remembers:?}");
+        let reported = Some(announcement(1, A, lineage(1, 1)));
+        let remembers = named(Some((reported, 0)), request.clone());
+        assert!(!runs(&remembers), "{remembers:?}");
         let new = named(Some((None, 0)), request);
-        assert!(stands(&new), "{new:?}");
+        assert!(runs(&new), "{new:?}");
     }
 }
 
@@ -445,7 +449,7 @@ fn a_log_without_a_roster_votes_for_the_one_named_only_while_it_hears_all() {
         voted(&b.hear(
             A,
             Message::VoteRequested(Box::new(VoteAsk {
-                kind: CandidacyKind::OperatorVouched,
+                kind: CandidacyKind::OperatorConfirmed,
                 ask: ask(A, 1, 1, 0),
                 position: None,
                 system_id: SYSTEM,
@@ -460,7 +464,7 @@ fn a_log_without_a_roster_votes_for_the_one_named_only_while_it_hears_all() {
 
 /// A PostgreSQL that its own daemon has not looked at yet, or that starts, may accept writes in a moment.
 #[test]
-fn the_operator_can_not_name_a_first_primary_before_every_daemon_has_looked() {
+fn the_operator_can_not_name_a_first_primary_before_every_daemon_has_checked() {
     let state = |alive, in_recovery| PostgresState {
         alive,
         in_recovery,
@@ -471,34 +475,34 @@ fn the_operator_can_not_name_a_first_primary_before_every_daemon_has_looked() {
         received: None,
         replayed: None,
     };
-    let said = |told: Option<PostgresState>| {
+    let said = |reported: Option<PostgresState>| {
         let mut b = Member::new(B, false);
         b.probe_own(answer(true, 5));
         b.hear_heartbeat(A, None, 0);
         let Message::Heartbeat(heard) = heartbeat_of(C, FlushedMark::default()) else { unreachable!() };
-        let heard = Heartbeat { announced: None, roster_number: 0, postgres: told, ..(*heard).clone() };
+        let heard = Heartbeat { announced: None, roster_number: 0, postgres: reported, ..(*heard).clone() };
         b.hear(C, Message::Heartbeat(Arc::new(heard)));
         b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }))
     };
-    let stands = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::CandidacyOpened { .. }));
+    let runs = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::CandidacyOpened { .. }));
     let refused = Decision::AdoptionRefused { why: Refusal::PostgresUnknown { member: C } };
     for unknown in [None, Some(state(true, None))] {
         let said = said(unknown);
-        assert!(said.contains(&refused) && !stands(&said), "{unknown:?}: {said:?}");
+        assert!(said.contains(&refused) && !runs(&said), "{unknown:?}: {said:?}");
     }
     for known in [state(false, None), state(true, Some(true))] {
         let said = said(Some(known));
-        assert!(stands(&said), "{known:?}: {said:?}");
+        assert!(runs(&said), "{known:?}: {said:?}");
     }
 }
 
 /// Nobody was announced yet, so no lease bounds the one that writes: naming another would make two.
 #[test]
-fn the_operator_can_not_name_a_standby_beside_a_writer_that_nobody_leads() {
+fn the_operator_can_not_name_a_standby_beside_a_writer_that_no_member_leads() {
     let refuses = |in_recovery| {
         let mut b = Member::new(B, false);
         b.probe_own(answer(true, 5));
-        let Message::Heartbeat(told) = heartbeat_of(A, FlushedMark::default()) else { unreachable!() };
+        let Message::Heartbeat(reported) = heartbeat_of(A, FlushedMark::default()) else { unreachable!() };
         let state = PostgresState {
             alive: true,
             in_recovery: Some(in_recovery),
@@ -509,8 +513,8 @@ fn the_operator_can_not_name_a_standby_beside_a_writer_that_nobody_leads() {
             received: None,
             replayed: None,
         };
-        let told = Heartbeat { announced: None, postgres: Some(state), ..(*told).clone() };
-        b.hear(A, Message::Heartbeat(Arc::new(told)));
+        let reported = Heartbeat { announced: None, postgres: Some(state), ..(*reported).clone() };
+        b.hear(A, Message::Heartbeat(Arc::new(reported)));
         let said = b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }));
         let why = Refusal::SeesPrimary(Verdict::Reachable);
         said.contains(&Decision::AdoptionRefused { why })
@@ -524,7 +528,7 @@ fn a_command_that_fails_behind_the_promotion_costs_no_last_member() {
     let after = |promoted: bool| {
         let mut b = Member::new(B, false);
         b.led_by_a();
-        let term = b.stand();
+        let term = b.run_for_election();
         b.frozen(term, 0x200);
         let asked = vote_asked(&b.c_reports(term, 0x200));
         b.hear(C, Message::VoteGranted(asked.expect("it asks for votes")));
@@ -590,30 +594,30 @@ fn a_pause_that_a_primary_does_not_know_ends_once_its_guard_is_armed() {
 
 /// D2: what its heartbeats say of its PostgreSQL is what was last seen of it.
 #[test]
-fn a_daemon_tells_of_its_postgres_what_it_sees() {
+fn a_daemon_reports_on_its_postgres_what_it_sees() {
     let mut a = Member::new(A, false);
     a.see(Observation::PostmasterSeen { pid: 1, sealed: true });
-    let told = |a: &mut Member| {
+    let reported = |a: &mut Member| {
         let heartbeat = a.flushed().into_iter().find_map(|d| match d {
             Decision::HeartbeatSent(h) => Some(h),
             _ => None,
         });
         heartbeat.expect("a heartbeat").postgres.map(|p| (p.alive, p.in_recovery, p.sealed))
     };
-    assert_eq!(told(&mut a), None, "it has not answered yet");
+    assert_eq!(reported(&mut a), None, "it has not answered yet");
     a.probe_own(answer(true, 5));
-    assert_eq!(told(&mut a), Some((true, Some(true), true)));
+    assert_eq!(reported(&mut a), Some((true, Some(true), true)));
     a.probe_own(answer(false, 5));
-    assert_eq!(told(&mut a), Some((true, Some(false), false)), "who writes is not sealed any more");
+    assert_eq!(reported(&mut a), Some((true, Some(false), false)), "who writes is not sealed any more");
     a.probe(A, ProbeReport::Failed(ProbeFailure::TimedOut));
-    assert_eq!(told(&mut a), Some((false, Some(false), false)), "it hangs");
+    assert_eq!(reported(&mut a), Some((false, Some(false), false)), "it hangs");
     a.see(Observation::PostmasterGone { sealed: false });
-    assert_eq!(told(&mut a), Some((false, None, false)));
+    assert_eq!(reported(&mut a), Some((false, None, false)));
 }
 
 /// The clock's word may be under way when what it says no longer counts.
 #[test]
-fn the_end_of_a_lease_fences_nobody_whom_a_pause_protects() {
+fn the_end_of_a_lease_fences_no_member_that_a_pause_protects() {
     let ends = |mut a: Member| {
         a.now = a.now.plus_nanos(60 * SECOND);
         let said = a.see(Observation::DeadlinePassed(Deadline::LeaseEnds));
@@ -635,7 +639,7 @@ fn the_end_of_a_lease_fences_nobody_whom_a_pause_protects() {
 /// E3: who wrote as the primary that all know has its own line; who was promoted by hand beside another has one that nobody
 /// knows.
 #[test]
-fn a_fence_for_want_of_a_lease_tells_whose_line_it_was() {
+fn a_fence_for_want_of_a_lease_reports_whose_line_it_was() {
     let fenced = |said: &[Decision]| {
         said.iter().any(|d| matches!(d, Decision::FenceOrdered { why: FenceReason::NoLease, .. }))
     };
@@ -708,7 +712,7 @@ fn a_restarted_daemon_gives_its_primary_time_to_serve() {
 /// L9: nobody has heard yet that it won, so nobody tells its log.
 #[test]
 fn a_first_winner_without_a_lease_is_fenced_though_it_was_not_announced() {
-    let (mut a, asked) = Member::that_stands_first();
+    let (mut a, asked) = Member::first_candidate();
     a.hear(B, Message::VoteGranted(asked));
     assert!(a.view.leadership.tenure.is_some() && a.view.announced().is_none());
     a.start_alone(LogFound::Intact);
@@ -721,7 +725,7 @@ fn fenced_for_want_of_a_lease(said: &[Decision]) -> bool {
 }
 
 #[test]
-fn what_its_log_knows_is_enough_to_fence_whom_nobody_elected() {
+fn what_its_log_knows_is_enough_to_fence_whom_no_member_elected() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.start_alone(LogFound::Intact);
@@ -743,7 +747,7 @@ fn the_announced_primary_is_on_its_own_line() {
 /// What runs as a primary already is promoted by nobody: it waits for its guard alone.
 #[test]
 fn a_first_primary_has_no_deadline_to_be_promoted() {
-    let (mut a, asked) = Member::that_stands_first();
+    let (mut a, asked) = Member::first_candidate();
     let said = a.hear(B, Message::VoteGranted(asked));
     assert!(said.iter().any(|d| matches!(d, Decision::ElectionWon { .. })), "{said:?}");
     assert!(!a.waits_for(Deadline::PromotionEnds));

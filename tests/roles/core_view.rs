@@ -8,11 +8,11 @@ use pgfo_core::core::{
     BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Watch, assert_allowed, effects,
 };
 use pgfo_core::events::{
-    Actor, Announcement, Answer, CandidacyKind, Deadline, Decision, Event, FenceReason, Foresight,
-    GuardReport, Heartbeat, Incarnation, Lineage, LogFound, Lsn, MemberId, Message, Observation,
-    OperatorRequest, PauseId, Position, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport,
-    ProcessIdentity, ProcessStart, PromotionOutcome, Record, Refusal, Roster, Service, SignOfLife, Term,
-    Timeline, Unelectable, Verdict, VoteAsk,
+    Actor, Announcement, Answer, CandidacyKind, Deadline, Decision, Event, FenceReason, GuardReport,
+    Heartbeat, Incarnation, Lineage, LogFound, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId,
+    Position, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart,
+    PromotionOutcome, Readiness, Record, Refusal, Roster, Service, SignOfLife, Term, Timeline, Unelectable,
+    Verdict, VoteAsk,
 };
 use pgfo_replay::{Seq, WallNanos};
 use pgfo_simulator::simulator::Scenario;
@@ -34,7 +34,7 @@ pub(crate) fn folded(decisions: impl IntoIterator<Item = Decision>) -> MemberVie
     view
 }
 
-fn told(member: &mut Member) -> Arc<Heartbeat> {
+fn sent_heartbeat(member: &mut Member) -> Arc<Heartbeat> {
     let sent = member.flushed().into_iter().find_map(|d| match d {
         Decision::HeartbeatSent(h) => Some(h),
         _ => None,
@@ -52,7 +52,7 @@ fn fenced(decisions: &[Decision]) -> Option<FenceReason> {
 /// `B`, a standby of `A`, which is gone, wins and waits for its guard: its term.
 pub(crate) fn elected(b: &mut Member) -> Term {
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let asked = vote_asked(&b.c_reports(term, 0x200));
     let said = b.hear(C, Message::VoteGranted(asked.expect("it asks for votes")));
@@ -72,25 +72,25 @@ pub(crate) fn promotes(decisions: &[Decision]) -> bool {
 // ---- leases ---------------------------------------------------------------------------------
 
 #[test]
-fn a_lease_stands_in_its_own_term_until_it_ends() {
-    let stands = |tenure: Option<u64>, lease: Option<(u64, u64)>| {
+fn a_lease_is_valid_in_its_own_term_until_it_ends() {
+    let is_valid = |tenure: Option<u64>, lease: Option<(u64, u64)>| {
         let mut view = folded([]);
         view.now = BootNanos(10);
         view.leadership.tenure = tenure.map(Term);
         view.leadership.lease =
             lease.map(|(term, until)| Lease { term: Term(term), until: BootNanos(until) });
-        view.lease_stands()
+        view.lease_is_valid()
     };
-    assert!(stands(Some(2), Some((2, 11))));
-    assert!(!stands(Some(2), Some((2, 10))), "it is over");
-    assert!(!stands(Some(2), Some((1, 11))), "another term's");
-    assert!(!stands(Some(2), None));
-    assert!(!stands(None, Some((2, 11))));
+    assert!(is_valid(Some(2), Some((2, 11))));
+    assert!(!is_valid(Some(2), Some((2, 10))), "it is over");
+    assert!(!is_valid(Some(2), Some((1, 11))), "another term's");
+    assert!(!is_valid(Some(2), None));
+    assert!(!is_valid(None, Some((2, 11))));
 }
 
 /// E9: the only voter asks for its next lease and for a higher term with the same heartbeat.
 #[test]
-fn the_only_voter_keeps_its_lease_while_it_stands_above() {
+fn the_only_voter_keeps_its_lease_while_it_runs_in_a_higher_term() {
     let mut a = Member::new(A, false);
     a.reload(|s| {
         for standby in [B, C] {
@@ -113,7 +113,7 @@ fn the_only_voter_keeps_its_lease_while_it_stands_above() {
     let above = |d: &Decision| matches!(d, Decision::ElectionWon { kind: CandidacyKind::Incumbent, .. });
     assert!(said.iter().any(above), "{said:?}");
     assert_eq!(fenced(&a.probe_own(answer(false, 5))), None, "{said:?}");
-    assert!(a.view.lease_stands());
+    assert!(a.view.lease_is_valid());
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn the_end_of_a_candidacy_ends_no_other_promise() {
         c.hear(B, Message::CandidacyEnded { term: Term(2), nonce });
         let said = c.hear(asks, vote_ask(asks, 9));
         said.iter().find_map(|d| match d {
-            Decision::VoteRefused { why: Refusal::PromiseStands { holder, .. }, .. } => Some(*holder),
+            Decision::VoteRefused { why: Refusal::PromiseValid { holder, .. }, .. } => Some(*holder),
             _ => None,
         })
     };
@@ -183,7 +183,7 @@ fn what_is_known_of_the_newest_winner_outlasts_the_news_of_earlier_ones() {
         let boot_id = process(C).boot_id;
         b.hear(C, Message::ConfirmedDown { term: Term(2), boot_id, postmaster_started: 1 });
         b.hear(A, Message::PrimaryAnnounced(announcement(winner, A, lineage(winner, 1))));
-        told(&mut b).verdict
+        sent_heartbeat(&mut b).verdict
     };
     assert_eq!(verdict(1), Verdict::ConfirmedDown);
     assert_eq!(verdict(3), Verdict::Unknown);
@@ -191,7 +191,7 @@ fn what_is_known_of_the_newest_winner_outlasts_the_news_of_earlier_ones() {
 
 /// M3: a role that failed on the news of a winner is rebuilt without it, and hears of others.
 #[test]
-fn a_pause_is_over_once_somebody_won_after_it() {
+fn a_pause_is_over_once_a_member_won_after_it() {
     let pause = PauseId { term: Term(5), number: 1, primary: A };
     let paused = |winner: u64| {
         let won = announcement(winner, A, lineage(1, 1));
@@ -221,8 +221,8 @@ fn only_a_later_roster_takes_the_place_of_another() {
     let taken = |number: u32| {
         let other = Roster { incarnations: vec![None; 3], ..roster(number) };
         let mut b = member_support::Member::new(B, false);
-        for told in [roster(2), other.clone()] {
-            b.hear(A, pgfo_core::events::Message::RosterCommitted(told));
+        for reported in [roster(2), other.clone()] {
+            b.hear(A, pgfo_core::events::Message::RosterCommitted(reported));
         }
         assert!([&roster(2), &other].contains(&&b.view.membership.roster));
         b.view.membership.roster == other
@@ -234,7 +234,7 @@ fn only_a_later_roster_takes_the_place_of_another() {
 
 /// A hand turns to a winner once, whatever it is told after it.
 #[test]
-fn a_winner_that_is_told_again_is_not_turned_to_again() {
+fn a_winner_that_is_reported_again_is_not_turned_to_again() {
     let winner = |term| announcement(term, C, lineage(term, 2));
     let mut watch = Watch::new(Some(winner(2)));
     assert!(!watch.turn_to(winner(1)));
@@ -250,7 +250,7 @@ fn history_is_shared_once_it_is_flushed() {
         let said = member.hear(B, Message::HistoryRequested);
         said.iter().any(|d| matches!(d, Decision::HistoryShared { to: B, .. }))
     };
-    let (mut a, asked) = Member::that_stands_first();
+    let (mut a, asked) = Member::first_candidate();
     assert!(!shares(&mut a));
     a.hear(B, Message::VoteGranted(asked));
     let said = armed(&mut a, Term(1));
@@ -379,11 +379,11 @@ fn whose_line_was_streamed_counts_for_two_heartbeats() {
         assert!(freezes(&b.hear(A, request)));
         b.probe_own(answer(true, 5));
         let said = b.see(Observation::FreezeCompleted { term: Term(3), outcome: frozen_on(0x400, 2) });
-        let told = said.iter().find_map(|d| match d {
+        let reported = said.iter().find_map(|d| match d {
             Decision::FreezeReported { position, .. } => Some(*position),
             _ => None,
         });
-        told.expect("a report")
+        reported.expect("a report")
     };
     assert_eq!(position(2 * SECOND), Some(Position { lineage: winner.lineage, lsn: Lsn(0x400) }));
     assert_eq!(position(2 * SECOND + 1), None, "its upstream may have been rebuilt since");
@@ -391,15 +391,15 @@ fn whose_line_was_streamed_counts_for_two_heartbeats() {
 
 /// I1: what runs next may be another. One that was seen elsewhere may still run there.
 #[test]
-fn a_postgres_that_could_not_be_looked_at_is_forgotten_with_its_end() {
+fn a_postgres_that_could_not_be_checked_is_forgotten_with_its_end() {
     let after_its_end = |identity: PostgresIdentity| {
         let mut b = Member::new(B, false);
         b.led_by_a();
         b.probe_own(answer(true, 5));
         b.see(Observation::PostgresIdentified { postmaster_started: 5, identity });
-        assert_eq!(told(&mut b).electable, Err(Unelectable::PostgresNotShown));
+        assert_eq!(sent_heartbeat(&mut b).electable, Err(Unelectable::PostgresNotShown));
         b.see(Observation::PostmasterGone { sealed: true });
-        told(&mut b).electable
+        sent_heartbeat(&mut b).electable
     };
     let why = || "no".to_owned();
     assert_eq!(after_its_end(PostgresIdentity::Unknown { why: why() }), Err(Unelectable::PostgresDown));
@@ -438,7 +438,7 @@ fn who_lags_by_more_than_allowed_is_not_promoted() {
         b.led_by_a();
         let (received, replayed) = (Some(Lsn(lsn)), Some(Lsn(lsn)));
         b.probe_own(Answer { streaming: true, received, replayed, ..answer(true, 5) });
-        told(&mut b).electable
+        sent_heartbeat(&mut b).electable
     };
     assert_eq!(electable(0x100), Ok(()));
     assert_eq!(electable(0xff), Err(Unelectable::Lagging { behind_bytes: 0x101 }));
@@ -465,7 +465,7 @@ fn only_who_streams_is_on_its_upstreams_line() {
 
 /// I2: a daemon that would not fence what answers beside it can't tell that the primary lives.
 #[test]
-fn a_daemon_vouches_for_nothing_that_it_would_not_fence() {
+fn a_daemon_confirms_nothing_that_it_would_not_fence() {
     let suspected = |electable: Unelectable| {
         let mut c = Member::new(C, false);
         c.led_by_a();
@@ -485,7 +485,7 @@ fn a_daemon_vouches_for_nothing_that_it_would_not_fence() {
 
 /// D4: the results of massages may be lost, but they need time.
 #[test]
-fn who_is_suspected_is_suspected_anew_once_all_results_are_overdue() {
+fn a_member_that_is_suspected_is_suspected_again_once_all_results_are_overdue() {
     let again = |massages: u8, after_s: u64| {
         let mut c = Member::new(C, false);
         c.led_by_a();
@@ -508,12 +508,12 @@ fn who_is_suspected_is_suspected_anew_once_all_results_are_overdue() {
 }
 
 #[test]
-fn what_is_foreseen_is_known_of_who_said_it_over_a_connection_that_stands() {
+fn readiness_findings_are_known_of_who_said_it_over_an_open_connection() {
     let mut b = Member::new(B, false);
-    let found = |name| Arc::new(Foresight::new(1, name, Vec::new()));
-    b.see(Observation::Foreseen(found("b")));
-    b.hear(C, Message::Foreseen(found("c")));
-    let said = |b: &Member, member| b.view.foreseen_by(member).map(|f| f.streams_as.clone());
+    let found = |name| Arc::new(Readiness::new(1, name, Vec::new()));
+    b.see(Observation::ReadinessChecked(found("b")));
+    b.hear(C, Message::ReadinessChecked(found("c")));
+    let said = |b: &Member, member| b.view.readiness_of(member).map(|f| f.streams_as.clone());
     assert_eq!([A, B, C].map(|m| said(&b, m)), [None, Some("b".to_owned()), Some("c".to_owned())]);
     b.see(Observation::PeerDisconnected { member: C, refused: false });
     assert_eq!([B, C].map(|m| said(&b, m)), [Some("b".to_owned()), None]);
@@ -540,30 +540,32 @@ fn a_second_recovery_is_bounded_from_the_first_sign_on() {
 #[test]
 fn a_primary_that_fails_to_serve_is_stopped_only_if_it_would_be_replaced() {
     type Change = fn(&mut Heartbeat);
-    let ends = |stalls: bool, unheard: Option<MemberId>, without_vote: Option<MemberId>, say: Change| {
-        let mut a = Member::new(A, false);
-        a.adopt_first();
-        a.renew();
-        a.reload(|s| without_vote.into_iter().for_each(|m| s.members[usize::from(m.0)].votes = false));
-        if stalls {
-            a.see(Observation::LogStalled { why: "full".to_owned() });
-        }
-        let seen = |a: &mut Member| {
-            for peer in [B, C].into_iter().filter(|m| Some(*m) != unheard) {
-                let incarnation = process(peer).incarnation;
-                let mut heartbeat = Heartbeat { incarnation, electable: Ok(()), ..(*told(a)).clone() };
-                say(&mut heartbeat);
-                a.hear(peer, Message::Heartbeat(Arc::new(heartbeat)));
+    let ends =
+        |stalls: bool, unreachable_member: Option<MemberId>, without_vote: Option<MemberId>, say: Change| {
+            let mut a = Member::new(A, false);
+            a.adopt_first();
+            a.renew();
+            a.reload(|s| without_vote.into_iter().for_each(|m| s.members[usize::from(m.0)].votes = false));
+            if stalls {
+                a.see(Observation::LogStalled { why: "full".to_owned() });
             }
-            a.see(Observation::ServiceSeen { service: Service::NoCommit, allowed: Nanos(10 * SECOND) })
+            let seen = |a: &mut Member| {
+                for peer in [B, C].into_iter().filter(|m| Some(*m) != unreachable_member) {
+                    let incarnation = process(peer).incarnation;
+                    let mut heartbeat =
+                        Heartbeat { incarnation, electable: Ok(()), ..(*sent_heartbeat(a)).clone() };
+                    say(&mut heartbeat);
+                    a.hear(peer, Message::Heartbeat(Arc::new(heartbeat)));
+                }
+                a.see(Observation::ServiceSeen { service: Service::NoCommit, allowed: Nanos(10 * SECOND) })
+            };
+            assert_eq!(fenced(&seen(&mut a)), None);
+            a.now = a.now.plus_nanos(11 * SECOND);
+            let why = fenced(&seen(&mut a));
+            assert!(why.is_none_or(|why| why == FenceReason::NotServing), "{why:?}");
+            why.is_some()
         };
-        assert_eq!(fenced(&seen(&mut a)), None);
-        a.now = a.now.plus_nanos(11 * SECOND);
-        let why = fenced(&seen(&mut a));
-        assert!(why.is_none_or(|why| why == FenceReason::NotServing), "{why:?}");
-        why.is_some()
-    };
-    let stopped = |unheard, without_vote, say| ends(false, unheard, without_vote, say);
+    let stopped = |unreachable_member, without_vote, say| ends(false, unreachable_member, without_vote, say);
     assert!(stopped(None, None, |_| {}));
     assert!(!ends(true, Some(C), None, |h| h.able = Ok(())), "B alone would elect nobody");
     assert!(stopped(Some(C), None, |_| {}), "B votes for itself, and A for B");
@@ -577,9 +579,9 @@ fn a_primary_that_fails_to_serve_is_stopped_only_if_it_would_be_replaced() {
 // ---- members without a history (S8, L9, E10) ------------------------------------------------
 
 /// `B`, which has looked at its own PostgreSQL, or not, hears this from `C`.
-fn new_beside(looked: bool, announced: Option<Announcement>) -> Member {
+fn new_beside(checked: bool, announced: Option<Announcement>) -> Member {
     let mut b = Member::new(B, false);
-    if looked {
+    if checked {
         b.probe_own(answer(true, 5));
     }
     b.hear_heartbeat(A, None, 0);
@@ -606,20 +608,20 @@ fn a_winner_that_is_no_member_is_a_history_all_the_same() {
     let unknown = Some(announcement(1, MemberId(3), lineage(1, 1)));
     for (announced, new) in [(None, true), (unknown, false)] {
         let mut b = new_beside(true, announced);
-        assert_eq!(b.view.nobody_knows_a_primary(), new);
+        assert_eq!(b.view.no_member_knows_a_primary(), new);
         let said = b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }));
         let refused = Decision::AdoptionRefused { why: Refusal::HistoryExists };
         assert_eq!(said.contains(&refused), !new, "{said:?}");
     }
     let mut b = Member::new(B, false);
     b.hear_heartbeat(A, None, 0);
-    assert!(!b.view.nobody_knows_a_primary(), "C may know one");
+    assert!(!b.view.no_member_knows_a_primary(), "C may know one");
 }
 
 /// Its own PostgreSQL may accept writes.
 #[test]
-fn who_has_not_looked_votes_for_no_first_primary() {
-    let said = |looked: bool| {
+fn a_member_that_has_not_checked_votes_for_no_first_primary() {
+    let said = |checked: bool| {
         let request = VoteAsk {
             kind: CandidacyKind::OperatorAdoption,
             ask: ask(A, 1, 1, 0),
@@ -628,7 +630,7 @@ fn who_has_not_looked_votes_for_no_first_primary() {
             roster: Some(roster(1)),
             accepts_loss: false,
         };
-        new_beside(looked, None).hear(A, Message::VoteRequested(Box::new(request)))
+        new_beside(checked, None).hear(A, Message::VoteRequested(Box::new(request)))
     };
     assert!(voted(&said(true)));
     let why = said(false).into_iter().find_map(|d| match d {

@@ -4,7 +4,7 @@ use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, lineage, process, roster, vote_ask, vote_asked,
 };
 use pgfo_core::core::Nanos;
-use pgfo_core::events::CandidacyKind::{Failover, Incumbent, OperatorAdoption, OperatorVouched};
+use pgfo_core::events::CandidacyKind::{Failover, Incumbent, OperatorAdoption, OperatorConfirmed};
 use pgfo_core::events::{
     Answer, CandidacyKind, Deadline, Decision, FenceOutcome, GuardReport, LeaseAsk, LogFound, Lsn, MemberId,
     Message, Observation, OperatorRequest, PauseId, Position, PostgresState, ProbeFailure, ProbeKind,
@@ -100,8 +100,8 @@ fn a_pause_forbids_each_vote_but_two() {
         (Failover, B, Err(Refusal::Paused)),
         (OperatorAdoption, A, Err(Refusal::Paused)),
         (OperatorAdoption, B, Err(Refusal::Paused)),
-        (OperatorVouched, A, Ok(())),
-        (OperatorVouched, B, Ok(())),
+        (OperatorConfirmed, A, Ok(())),
+        (OperatorConfirmed, B, Ok(())),
         (Incumbent, A, Ok(())),
         (Incumbent, B, Err(Refusal::Paused)),
     ];
@@ -152,7 +152,7 @@ fn a_vote_is_cast_again_only_while_it_binds() {
         ),
         ("its old pause comes late", Failover, A, pauses, Err(Refusal::Paused)),
         ("its old pause comes late", OperatorAdoption, A, pauses, Err(Refusal::Paused)),
-        ("the operator's word ends a pause", OperatorVouched, A, pauses, Ok(())),
+        ("the operator's word ends a pause", OperatorConfirmed, A, pauses, Ok(())),
         ("it is protected itself", Incumbent, A, pauses, Ok(())),
     ];
     for (why, kind, from, happens, expected) in cases {
@@ -169,8 +169,8 @@ fn a_vote_is_cast_again_only_while_it_binds() {
 
 /// E10: the operator's word takes the place of the comparison of positions, and of nothing else.
 #[test]
-fn nobody_is_named_beside_a_primary_that_a_voter_sees() {
-    for kind in [OperatorAdoption, OperatorVouched] {
+fn no_member_is_named_beside_a_primary_that_a_voter_sees() {
+    for kind in [OperatorAdoption, OperatorConfirmed] {
         let sees = Err(Refusal::SeesPrimary(Verdict::Reachable));
         assert_eq!(votes(&mut witness(), B, &request(kind, B, 2)), sees);
         assert_eq!(votes(&mut witness(), A, &request(kind, A, 2)), Ok(()), "it is the primary");
@@ -182,7 +182,7 @@ fn nobody_is_named_beside_a_primary_that_a_voter_sees() {
 
 /// E10: before anybody was announced no lease bounds who writes. The voter knows its own PostgreSQL best.
 #[test]
-fn nobody_is_named_first_beside_a_postgres_that_may_write() {
+fn no_member_is_named_first_beside_a_postgres_that_may_write() {
     let cases = [
         (None, Err(Refusal::PostgresUnknown { member: C })),
         (Some(false), Err(Refusal::SeesPrimary(Verdict::Reachable))),
@@ -204,7 +204,7 @@ fn nobody_is_named_first_beside_a_postgres_that_may_write() {
 
 /// E9: it goes on with the line that all know, or somebody else was promoted since.
 #[test]
-fn an_incumbent_stands_on_the_newest_line() {
+fn an_incumbent_runs_on_the_newest_line() {
     let newest = lineage(2, 2);
     let older = Err(Refusal::LineageOlder { known: newest });
     for (line, expected) in [(None, older), (Some(lineage(1, 1)), older), (Some(newest), Ok(()))] {
@@ -261,7 +261,7 @@ fn an_incumbent_that_was_just_given_a_vote_uses_it() {
 
 /// E10: who knows of a primary was there when the first one was adopted.
 #[test]
-fn nobody_is_adopted_first_where_a_primary_is_known() {
+fn no_member_is_adopted_first_where_a_primary_is_known() {
     let mut c = witness();
     loses_a(&mut c);
     let mut first = request(CandidacyKind::FirstAdoption, B, 2);
@@ -272,14 +272,14 @@ fn nobody_is_adopted_first_where_a_primary_is_known() {
 
 /// L8: a tenure's end frees nobody from a promise to another candidate of that term.
 #[test]
-fn a_release_ends_the_promise_to_whoever_released() {
+fn a_release_ends_the_promise_to_the_member_that_released() {
     let mut c = witness();
     loses_a(&mut c);
     assert_eq!(votes(&mut c, B, &request(CandidacyKind::Failover, B, 2)), Ok(()));
     c.hear(A, Message::LeaseReleased { term: Term(2), last_number: 99 });
-    assert!(c.view.standing_promise().is_some());
+    assert!(c.view.valid_promise().is_some());
     c.hear(B, Message::LeaseReleased { term: Term(2), last_number: 99 });
-    assert!(c.view.standing_promise().is_none());
+    assert!(c.view.valid_promise().is_none());
 }
 
 /// E6: the candidacy that it voted for is over, but the vote may still be counted.
@@ -303,7 +303,7 @@ fn a_shorter_request_shortens_no_promise() {
     let mut promised_for = |number, seconds| {
         let asked = LeaseAsk { duration: Nanos(seconds * SECOND), ..ask(A, 1, number, 1) };
         c.hear(A, Message::LeaseRequested(asked));
-        c.view.standing_promise().map(|p| p.until.nanos_since(c.now) / SECOND)
+        c.view.valid_promise().map(|p| p.until.nanos_since(c.now) / SECOND)
     };
     assert_eq!(promised_for(1, 10), Some(10));
     assert_eq!(promised_for(2, 5), Some(9), "a moment later");
@@ -314,7 +314,7 @@ fn a_shorter_request_shortens_no_promise() {
 
 /// L3: it won a later term meanwhile, of which only its request for a lease has told.
 #[test]
-fn what_a_candidate_asked_before_it_won_binds_nobody() {
+fn what_a_candidate_asked_before_it_won_binds_no_member() {
     for (won, expected) in [(2, Ok(())), (3, Err(Refusal::Overtaken { term: Term(3) }))] {
         let mut c = witness();
         loses_a(&mut c);
@@ -330,7 +330,7 @@ fn what_a_candidate_asked_before_it_won_binds_nobody() {
 pub(crate) fn catches_up() -> (Member, Term) {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let said = b.c_reports(term, 0x300);
     assert!(said.iter().any(|d| matches!(d, Decision::CatchUpOrdered { from: C, .. })), "{said:?}");
@@ -359,22 +359,22 @@ fn who_streams_what_it_lacks_freezes_for_the_better_placed_only() {
         ),
         ("nothing is streamed from a PostgreSQL that is gone", false, |p| at(p, 0x100, 0x100), Ok(())),
     ];
-    for (why, source_lives, stands_at, expected) in cases {
+    for (why, source_lives, frozen_at, expected) in cases {
         let (mut b, term) = catches_up();
         b.hear_of_postgres(C, |p| p.alive = source_lives);
-        b.hear_of_postgres(A, stands_at);
+        b.hear_of_postgres(A, frozen_at);
         assert_eq!(freezes(&mut b, A, term.0 + 1), expected, "{why}");
     }
 }
 
 /// E8: it has promised nobody anything, but its lease stands: a freeze would end its promotion.
 #[test]
-fn a_primary_without_a_vote_freezes_for_nobody_while_its_lease_stands() {
+fn a_primary_without_a_vote_freezes_for_no_member_while_its_lease_is_valid() {
     let mut a = leads_without_vote();
     a.see(Observation::PostmasterGone { sealed: false });
     assert_eq!(a.view.primary_status.verdict, Verdict::Unreachable);
     let leads = freezes(&mut a, B, 2);
-    assert!(matches!(leads, Err(Refusal::PromiseStands { holder: A, .. })), "{leads:?}");
+    assert!(matches!(leads, Err(Refusal::PromiseValid { holder: A, .. })), "{leads:?}");
     a.now = a.now.plus_nanos(60 * SECOND);
     assert_eq!(freezes(&mut a, B, 2), Ok(()));
 }

@@ -39,7 +39,7 @@ fn asks_at(term: Term, lsn: u64) -> Message {
 fn catching_up() -> (Member, Term) {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let said = b.c_reports(term, 0x300);
     assert!(catches_up(&said), "{said:?}");
@@ -57,7 +57,7 @@ fn who_catches_up_votes_on_no_position_from_before() {
 }
 
 #[test]
-fn who_has_caught_up_looks_again_before_it_votes() {
+fn a_member_that_has_caught_up_checks_again_before_it_votes() {
     let (mut b, term) = catching_up();
     let lsn = Some(Lsn(0x300));
     let outcome = FollowOutcome::Streaming { timeline: Timeline(1), lsn };
@@ -71,7 +71,7 @@ fn who_has_caught_up_looks_again_before_it_votes() {
 fn who_voted_for_another_in_its_own_term_no_longer_catches_up() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     assert!(voted(&b.hear(A, asks_at(term, 0x200))));
     let said = b.c_reports(term, 0x300);
@@ -81,7 +81,7 @@ fn who_voted_for_another_in_its_own_term_no_longer_catches_up() {
 }
 
 #[test]
-fn a_standby_whose_backends_crashed_has_to_settle_anew() {
+fn a_standby_whose_backends_crashed_has_to_settle_again() {
     let said = |received: Option<Lsn>, when_frozen: Option<bool>| {
         let mut b = Member::new(B, false);
         b.led_by_a();
@@ -110,7 +110,7 @@ fn a_standby_whose_backends_crashed_has_to_settle_anew() {
 }
 
 #[test]
-fn what_a_stopped_postgresql_had_is_told_as_a_loss() {
+fn what_a_stopped_postgresql_had_is_reported_as_a_loss() {
     let mut b = Member::new(B, false);
     b.led_by_a();
     let ahead = Some(Lsn(0x300));
@@ -149,7 +149,7 @@ fn what_a_rebuilt_postgresql_had_before_is_no_loss() {
 }
 
 #[test]
-fn what_forbids_to_stand_ends_a_candidacy() {
+fn what_makes_ineligible_ends_a_candidacy() {
     let abandoned = |d: &[Decision]| {
         let not_electable =
             |d: &Decision| matches!(d, Decision::ElectionAbandoned { why: NoElection::NotElectable(_), .. });
@@ -157,7 +157,7 @@ fn what_forbids_to_stand_ends_a_candidacy() {
     };
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     let mut said = b.reload(|s| s.automatic = false);
     said.extend(b.frozen(term, 0x200));
     said.extend(b.c_reports(term, 0x200));
@@ -165,7 +165,7 @@ fn what_forbids_to_stand_ends_a_candidacy() {
 
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let said = b.c_reports(term, 0x200);
     let asked = vote_asked(&said);
@@ -178,7 +178,7 @@ fn what_forbids_to_stand_ends_a_candidacy() {
     // The operator's word stands above both (E10).
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let term = b.stand();
+    let term = b.run_for_election();
     b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: B }));
     b.reload(|s| s.automatic = false);
     b.frozen(term, 0x200);
@@ -199,7 +199,7 @@ fn what_one_reason_waives_does_not_hide_the_next() {
     // The operator's word ends the pause, not the silence.
     let by_name = |number| {
         Message::VoteRequested(Box::new(VoteAsk {
-            kind: CandidacyKind::OperatorVouched,
+            kind: CandidacyKind::OperatorConfirmed,
             ask: ask(A, 2, number, 2),
             position: None,
             system_id: SYSTEM,
@@ -232,15 +232,15 @@ fn silent_below_a() -> Member {
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     b.hear(A, Message::RenewalRequested(ask(A, 1, 5, 1)));
     b.start(LogFound::Intact);
-    b.told_of_a();
+    b.learn_that_a_is_primary();
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     b.a_confirms_down();
-    b.pass(Deadline::TestimonyEnds);
+    b.pass(Deadline::PreVoteEnds);
     b
 }
 
 #[test]
-fn no_member_stands_twice_in_a_term() {
+fn no_member_runs_for_election_twice_in_a_term() {
     let mut b = silent_below_a();
     let named = Observation::OperatorRequested(OperatorRequest::Adopt { member: B });
     let opened = |d: &[Decision]| {
@@ -266,11 +266,11 @@ fn who_has_no_guard_leaves_the_election_to_others() {
     b.led_by_a();
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     let electable = |b: &mut Member| {
-        let told = b.flushed().into_iter().find_map(|d| match d {
+        let reported = b.flushed().into_iter().find_map(|d| match d {
             Decision::HeartbeatSent(heartbeat) => Some(heartbeat.electable),
             _ => None,
         });
-        told.expect("a heartbeat")
+        reported.expect("a heartbeat")
     };
     b.see(lost.clone());
     assert_eq!(electable(&mut b), Ok(()), "it may just be restarted");
@@ -279,7 +279,7 @@ fn who_has_no_guard_leaves_the_election_to_others() {
     b.see(Observation::GuardReported(GuardReport::Present { armed: None }));
     assert_eq!(electable(&mut b), Ok(()));
 
-    let term = b.stand();
+    let term = b.run_for_election();
     b.frozen(term, 0x200);
     let said = b.c_reports(term, 0x200);
     let asked = vote_asked(&said);
@@ -300,8 +300,8 @@ fn a_pause_ends_a_candidacy_that_is_under_way() {
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
     let asked = b.a_is_silent();
     b.see(Observation::PeerDisconnected { member: A, refused: false });
-    b.testifies(C, &asked, Verdict::Unreachable);
-    let opened = b.pass(Deadline::StandDue);
+    b.answers_pre_vote(C, &asked, Verdict::Unreachable);
+    let opened = b.pass(Deadline::CandidacyDue);
     let term = opened.iter().find_map(|d| match d {
         Decision::CandidacyOpened { term, .. } => Some(*term),
         _ => None,
@@ -319,7 +319,7 @@ fn a_pause_ends_a_candidacy_that_is_under_way() {
 /// What a candidate does about a better placed member.
 #[derive(Debug, PartialEq)]
 enum Then {
-    Stands,
+    Valid,
     Yields(MemberId),
     CatchesUpFrom(MemberId),
 }
@@ -333,9 +333,9 @@ fn heard_by_b(reports: &[(MemberId, bool, u64, u32)]) -> Then {
     let asked = b.a_confirms_down();
     b.see(Observation::PeerDisconnected { member: A, refused: false });
     for (other, ..) in reports {
-        b.testifies(*other, &asked, Verdict::ConfirmedDown);
+        b.answers_pre_vote(*other, &asked, Verdict::ConfirmedDown);
     }
-    b.pass(Deadline::StandDue);
+    b.pass(Deadline::CandidacyDue);
     let mut said = b.frozen(Term(2), 0x200);
     for (from, can, lsn, priority) in reports {
         let electable = if *can { Ok(()) } else { Err(Unelectable::PriorityZero) };
@@ -344,7 +344,7 @@ fn heard_by_b(reports: &[(MemberId, bool, u64, u32)]) -> Then {
     let then = said.iter().find_map(|d| match d {
         Decision::CandidacyYielded { to, .. } => Some(Then::Yields(*to)),
         Decision::CatchUpOrdered { from, .. } => Some(Then::CatchesUpFrom(*from)),
-        Decision::VoteRequested(_) => Some(Then::Stands),
+        Decision::VoteRequested(_) => Some(Then::Valid),
         _ => None,
     });
     then.unwrap_or_else(|| panic!("{said:?}"))
@@ -356,10 +356,10 @@ fn a_candidate_gives_way_to_the_better_placed_and_streams_what_others_have() {
     let (more, same, less) = (0x300, 0x200, 0x100);
     assert_eq!(heard_by_b(&[(C, true, more, 1)]), Then::Yields(C));
     assert_eq!(heard_by_b(&[(C, true, same, 101)]), Then::Yields(C));
-    assert_eq!(heard_by_b(&[(C, true, same, 99)]), Then::Stands);
-    assert_eq!(heard_by_b(&[(C, true, less, 101)]), Then::Stands);
+    assert_eq!(heard_by_b(&[(C, true, same, 99)]), Then::Valid);
+    assert_eq!(heard_by_b(&[(C, true, less, 101)]), Then::Valid);
     assert_eq!(heard_by_b(&[(C, false, more, 101)]), Then::CatchesUpFrom(C));
-    assert_eq!(heard_by_b(&[(C, false, same, 101)]), Then::Stands);
+    assert_eq!(heard_by_b(&[(C, false, same, 101)]), Then::Valid);
     let d = MemberId(3);
     assert_eq!(heard_by_b(&[(C, true, more, 1), (d, true, more + 1, 1)]), Then::Yields(d));
     assert_eq!(heard_by_b(&[(C, true, more + 1, 1), (d, true, more, 1)]), Then::Yields(C));

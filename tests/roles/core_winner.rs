@@ -13,7 +13,7 @@ use pgfo_core::events::{
 use crate::member_support;
 
 use crate::core_candidate::{
-    announced, catch_panics, elsewhere, named, opened, orphan, promotes, streaming, testifies, wins,
+    announced, answers_pre_vote, catch_panics, elsewhere, named, opened, orphan, promotes, streaming, wins,
 };
 
 // ---- promoting (E8, E11) --------------------------------------------------------------------
@@ -23,9 +23,9 @@ fn is_elected(member: &mut Member, asked: &[Decision], timeline: u32) -> Term {
     let heard = |p: &MemberId| member.view.peer(*p).is_some_and(|p| p.connected);
     let others: Vec<MemberId> = member.peers().into_iter().filter(heard).collect();
     for other in &others {
-        testifies(member, *other, asked, |_| {});
+        answers_pre_vote(member, *other, asked, |_| {});
     }
-    let term = opened(&member.pass(Deadline::StandDue));
+    let term = opened(&member.pass(Deadline::CandidacyDue));
     let mut said = member.see(Observation::FreezeCompleted { term, outcome: frozen_on(0x400, timeline) });
     for other in &others {
         said.extend(member.reports(*other, term, 0x200, Err(Unelectable::PriorityZero), 0));
@@ -230,16 +230,16 @@ fn a_winner_opens_a_line_unless_it_writes_its_own_again() {
         let (mut winner, term) = wins();
         catch_panics(&mut winner, term);
         let said = promoted(&mut winner, term, timeline);
-        let told = announced(&said).unwrap_or_else(|| panic!("case {n}: {said:?}"));
+        let reported = announced(&said).unwrap_or_else(|| panic!("case {n}: {said:?}"));
         let expected = left.map_or(first, |_| Lineage { opened: term, timeline: Timeline(timeline) });
-        assert_eq!(told.lineage, expected, "case {n}");
-        assert_eq!(told.forked, left.map(|line| (line, Lsn(0x400))), "case {n}");
+        assert_eq!(reported.lineage, expected, "case {n}");
+        assert_eq!(reported.forked, left.map(|line| (line, Lsn(0x400))), "case {n}");
     }
 }
 
 /// Only the first primary's line came off one that was there before all terms.
 #[test]
-fn who_is_promoted_by_name_from_a_line_that_nobody_knows_forked_off_all_the_same() {
+fn a_member_that_is_promoted_by_name_from_a_line_that_no_member_knows_forked_off_all_the_same() {
     let forked = |led_before: bool| {
         let mut b = Member::new(B, false);
         if led_before {
@@ -256,8 +256,8 @@ fn who_is_promoted_by_name_from_a_line_that_nobody_knows_forked_off_all_the_same
         let ask = ask.unwrap_or_else(|| panic!("it does not stand: {said:?}"));
         assert!(wins(&b.hear(C, Message::VoteGranted(ask))));
         catch_panics(&mut b, ask.term);
-        let told = announced(&promoted(&mut b, ask.term, 2));
-        (ask.term, told.expect("it is announced").forked)
+        let reported = announced(&promoted(&mut b, ask.term, 2));
+        (ask.term, reported.expect("it is announced").forked)
     };
     let (_, first) = forked(false);
     assert_eq!(first, Some((lineage(0, 1), Lsn(0x400))));
@@ -284,9 +284,9 @@ fn a_running_primary_that_is_named_goes_on_with_its_own_line_only() {
         let ask = vote_asked(&said);
         let ask = ask.unwrap_or_else(|| panic!("{me:?} does not stand: {said:?}"));
         let said = writer.hear(C, Message::VoteGranted(ask));
-        let told = announced(&said).unwrap_or_else(|| panic!("{me:?} does not lead: {said:?}"));
+        let reported = announced(&said).unwrap_or_else(|| panic!("{me:?} does not lead: {said:?}"));
         let opened = if is_its_own { Term(1) } else { ask.term };
-        assert_eq!(told.lineage, Lineage { opened, timeline: Timeline(timeline) }, "{me:?}");
+        assert_eq!(reported.lineage, Lineage { opened, timeline: Timeline(timeline) }, "{me:?}");
     }
 }
 
@@ -308,15 +308,15 @@ fn refuses_to_follow(said: &[Decision], winner: u64) -> bool {
 }
 
 #[test]
-fn what_kept_a_standby_from_an_older_winner_is_not_told() {
-    let tells = |term: u64| {
+fn what_kept_a_standby_from_an_older_winner_is_not_reported() {
+    let reports = |term: u64| {
         let (mut b, _) = below_c();
         let outcome = FollowOutcome::Diverged { why: "requested starting point".to_owned() };
         let said = b.see(Observation::FollowCompleted { term: Term(term), outcome, commands: Vec::new() });
         refuses_to_follow(&said, term)
     };
-    assert!(tells(2));
-    assert!(!tells(1));
+    assert!(reports(2));
+    assert!(!reports(1));
 }
 
 /// E3: two winners may bear the same timeline number.

@@ -1,6 +1,6 @@
 //! Membership changes that are accepted and not committed (M9), and lists that are newer than the log (M10).
 
-use crate::core_membership::{proposed, wished};
+use crate::core_membership::{proposed, requested_list};
 use crate::member_support::{A, B, C, Member, announcement, leads, lineage, roster, vote_ask};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
@@ -13,13 +13,13 @@ fn asks(a: &mut Member, list: MemberList) -> Option<Arc<ListedRoster>> {
 }
 
 fn withdraws(a: &mut Member) -> Option<Arc<ListedRoster>> {
-    let request = MemberList { edition: MemberList::WITHDRAWAL, ..wished(a, |_| {}) };
+    let request = MemberList { edition: MemberList::WITHDRAWAL, ..requested_list(a, |_| {}) };
     asks(a, request)
 }
 
 fn proposes_removal_of_c() -> (Member, Arc<ListedRoster>) {
     let mut a = leads();
-    let list = wished(&a, |members| members[usize::from(C.0)].removed = true);
+    let list = requested_list(&a, |members| members[usize::from(C.0)].removed = true);
     let removal = asks(&mut a, list).expect("it is proposed");
     (a, removal)
 }
@@ -68,7 +68,7 @@ fn a_voter_refuses_a_member_whose_removal_it_has_accepted_until_that_is_withdraw
 fn only_a_lease_holder_replaces_a_newer_list_in_the_file() {
     let is_replaced = |lease_left: Option<Nanos>| {
         let mut b = Member::new(B, false);
-        let kept = MemberList { edition: 2, ..wished(&b, |_| {}) };
+        let kept = MemberList { edition: 2, ..requested_list(&b, |_| {}) };
         b.see(Observation::MembersKept(Arc::new(kept)));
         b.hear_heartbeat(A, Some(announcement(1, A, lineage(1, 1))), 1);
         let heard = b.view.heartbeat(A).cloned().expect("it is heard");

@@ -4,7 +4,7 @@
 use crate::model_support;
 
 use model_support::{
-    Found, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
+    Exploration, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
     paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
 };
 use pgfo::simulator::model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
@@ -15,7 +15,7 @@ const GENERATED_MAX: usize = 5_000_000;
 
 fn check(bounds: Bounds, reach: Reach, distinct_min: usize, marks: &'static [&'static str]) {
     let found = explore(ClusterModel::new(bounds), marks, reach);
-    found.tell();
+    found.print();
     assert!(found.broken.is_none(), "{:?}", found.broken);
     assert!(found.missed.is_empty(), "never reached: {:?}", found.missed);
     assert!(found.complete, "{} states are too many", found.generated);
@@ -200,7 +200,7 @@ mod planted {
 
     /// The switch belongs to the thread: each step sets it in whatever thread the checker takes, and the whole
     /// exploration has threads of its own.
-    fn explored(plant: Option<Plant>, bounds: Bounds, depth: usize, may: fn(&Action) -> bool) -> Found {
+    fn explored(plant: Option<Plant>, bounds: Bounds, depth: usize, may: fn(&Action) -> bool) -> Exploration {
         std::thread::spawn(move || {
             let model = ClusterModel::with(bounds, None, move || std::mem::forget(Planting::of(plant)));
             explore(model, &[], Reach { depth, generated_max: 200_000, threads: 1, may, deep: false })
@@ -215,11 +215,11 @@ mod planted {
         for Case { plant, by, bounds, may } in cases().into_iter().filter(|c| by.contains(&c.by)) {
             println!("{} ({})", plant.name(), plant.rule());
             let found = explored(Some(plant), Bounds { judged: vec![by], ..bounds.clone() }, 40, may);
-            found.tell();
+            found.print();
             let Some((id, _, way)) = found.broken else { panic!("{} is not caught", plant.name()) };
             assert_eq!(id, by, "{}", plant.name());
             let sound = explored(None, bounds, way.len(), may);
-            sound.tell();
+            sound.print();
             assert!(sound.broken.is_none() && sound.complete, "without {}: {:?}", plant.name(), sound.broken);
         }
     }

@@ -100,7 +100,7 @@ fn rebuilt(s: Scenario) -> Scenario {
 }
 
 /// Somebody stands above a primary that is well, in vain: its messages are held up, and the first disk is slow.
-fn stood_in_vain() -> Scenario {
+fn lost_election() -> Scenario {
     let slow = (20_700, Fault::SlowDisk { member: B, flush_ms: 500, for_ms: 26_000 });
     let held_up = clog(vec![B], vec![A, C, D, E], 21_250, 5_400);
     let restarts = (21_400, Fault::KillDaemon { member: A, for_ms: 1_300 });
@@ -111,7 +111,7 @@ fn stood_in_vain() -> Scenario {
 
 /// A primary whose messages are held up learns that another stood meanwhile, stands above it, and is then heard by one
 /// member alone.
-fn stood_above_in_vain() -> Scenario {
+fn lost_election_in_higher_term() -> Scenario {
     let faults = vec![
         clog(vec![A], vec![C, D], 19_300, 6_700),
         clog(vec![A], vec![B], 19_600, 4_000),
@@ -258,19 +258,19 @@ fn cases() -> Vec<Case> {
             let reload = (20_000, Fault::Reload { member: A, lease_ms: 3_000 });
             scenario(vec![leased(12_000), data(), data()], vec![reload, split(22_200, 30_000)])
         }),
-        case(Plant::GrantsAfterVote, 0, &["L3"], stood_in_vain()),
+        case(Plant::GrantsAfterVote, 0, &["L3"], lost_election()),
         case(Plant::LateRequestGranted, 117, &["L1"], kept("155_renewal_from_before_it_stood")),
         case(Plant::GrantsAgainstWinner, 0, &["L3"], asked_long_ago()),
         case(Plant::GrantsAgainstPromise, 0, &["L1"], promised_to_the_dead()),
         case(Plant::RepeatedVoteTakesPromise, 135, &["L1"], asked_twice()),
         case(Plant::ReleaseClearsAny, 14, &["L1"], released_long_ago()),
-        case(Plant::ClosedUnderItsLease, 0, &["L8"], stood_above_in_vain()),
+        case(Plant::ClosedUnderItsLease, 0, &["L8"], lost_election_in_higher_term()),
         case(Plant::ReleasedThoughWritable, 0, &["L8"], adopted_and_dead()),
-        case(Plant::ThawsForOldPrimary, 0, &["E2"], stood_in_vain()),
+        case(Plant::ThawsForOldPrimary, 0, &["E2"], lost_election()),
         case(Plant::VotesTwice, 12, &["S4"], two_of_one_term()),
         case(Plant::VotesInOldTerm, 12, &["S3", "S4"], two_of_one_term()),
         case(Plant::VotesAgainstPromise, 0, &["L1", "S2"], won_and_silent()),
-        case(Plant::NoIncumbent, 0, &["V3"], stood_in_vain()),
+        case(Plant::NoIncumbent, 0, &["V3"], lost_election()),
         case(Plant::PauseUnconfirmed, 0, &["S2"], paused_by_itself()),
         case(Plant::OwnDurationPromised, 0, &["L1", "S2"], {
             let members = vec![leased(12_000), leased(3_000), leased(3_000)];

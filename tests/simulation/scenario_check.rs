@@ -51,8 +51,8 @@ fn a_member_that_is_not_there_is_named_by_its_place() {
     refused(&with(flap), "faults[0].fault.Flap.other", "no member 9");
     refused(&with(Fault::Adopt { at: none, member: A }), "faults[0].fault.Adopt.at", "no member 9");
     refused(&Scenario { primary: MemberId(7), ..Scenario::default() }, "primary", "no member 7");
-    let nobody = check(&Scenario { members: vec![], ..Scenario::default() }).unwrap_err();
-    assert!(nobody.iter().any(|f| f.place == "members"), "{nobody:?}");
+    let no_member = check(&Scenario { members: vec![], ..Scenario::default() }).unwrap_err();
+    assert!(no_member.iter().any(|f| f.place == "members"), "{no_member:?}");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn wal_must_come_from_the_primary() {
 }
 
 #[test]
-fn what_is_doubtful_is_told_and_played() {
+fn what_is_doubtful_is_reported_and_played() {
     assert_eq!(check(&Scenario::default()), Ok(vec![]));
     let mut late = with(Fault::KillPrimary);
     late.faults.push(TimedFault { at_ms: 40_000, fault: Fault::KillPrimary });

@@ -36,43 +36,43 @@ fn known<T: DeserializeOwned>(wrong: &str) -> Vec<String> {
 }
 
 /// Every key of `T` is in the table, in this order or another, with its default.
-fn keys_are_told<T: Default + Serialize + DeserializeOwned>(header: &str, left_out: &[(&str, &str)]) {
+fn keys_are_documented<T: Default + Serialize + DeserializeOwned>(header: &str, left_out: &[(&str, &str)]) {
     let default = |rest: &str| rest.split(" | ").next().unwrap().trim_matches('`').to_owned();
-    let told: BTreeMap<String, String> =
+    let documented: BTreeMap<String, String> =
         rows(header).into_iter().map(|(key, rest)| (key.to_owned(), default(rest))).collect();
-    assert_eq!(told.len(), rows(header).len(), "each once");
+    assert_eq!(documented.len(), rows(header).len(), "each once");
     let mut keys = known::<T>("{\"?\": 0}");
     keys.sort();
-    assert_eq!(told.keys().cloned().collect::<Vec<_>>(), keys);
+    assert_eq!(documented.keys().cloned().collect::<Vec<_>>(), keys);
     let defaults = serde_json::to_value(T::default()).unwrap();
-    for (key, told) in &told {
+    for (key, documented) in &documented {
         if let Some((_, words)) = left_out.iter().find(|(k, _)| k == key) {
-            assert_eq!(told, words, "{key}");
+            assert_eq!(documented, words, "{key}");
             continue;
         }
-        let given: T = serde_json::from_str(&format!("{{\"{key}\": {told}}}")).unwrap();
-        assert_eq!(serde_json::to_value(given).unwrap(), defaults, "{key}: {told}");
+        let given: T = serde_json::from_str(&format!("{{\"{key}\": {documented}}}")).unwrap();
+        assert_eq!(serde_json::to_value(given).unwrap(), defaults, "{key}: {documented}");
     }
 }
 
 #[test]
-fn every_key_is_told_with_its_default() {
-    keys_are_told::<Scenario>("key", &[("planted", "none")]);
-    keys_are_told::<ScenarioMember>(
+fn every_key_is_documented_with_its_default() {
+    keys_are_documented::<Scenario>("key", &[("planted", "none")]);
+    keys_are_documented::<ScenarioMember>(
         "key of a member",
         &[("lease_ms", "that of `timings"), ("upstream", "the primary")],
     );
-    keys_are_told::<Timings>("key of `timings`", &[]);
+    keys_are_documented::<Timings>("key of `timings`", &[]);
 }
 
 #[test]
 fn every_kind_of_fault_has_an_example_that_is_one() {
     let faults = faults();
-    let mut told: Vec<&str> = faults.iter().map(|(kind, ..)| kind.as_str()).collect();
+    let mut documented: Vec<&str> = faults.iter().map(|(kind, ..)| kind.as_str()).collect();
     let mut there = known::<Fault>("{\"?\": 0}");
-    told.sort_unstable();
+    documented.sort_unstable();
     there.sort();
-    assert_eq!(told, there);
+    assert_eq!(documented, there);
     for (kind, example, _) in &faults {
         let fault: Fault = serde_json::from_str(example).unwrap_or_else(|e| panic!("{kind}: {e}: {example}"));
         assert_eq!(&fault.kind(), kind);
@@ -90,7 +90,7 @@ fn every_kind_of_fault_has_an_example_that_is_one() {
 }
 
 #[test]
-fn every_word_of_a_fault_is_told() {
+fn every_word_of_a_fault_is_documented() {
     // A field of a few words: another word is refused with all of them.
     for (kind, example, says) in faults() {
         let mut value: Value = serde_json::from_str(example).unwrap();

@@ -29,7 +29,7 @@ fn the_most_advanced_wins_over_a_higher_priority() {
 }
 
 #[test]
-fn a_member_of_priority_zero_never_stands_and_gives_its_wal() {
+fn a_member_of_priority_zero_never_runs_for_election_and_gives_its_wal() {
     let faults = vec![
         (19_000, Fault::LagStandby { member: C, for_ms: 7_000 }),
         (25_000, Fault::KillPostgres { member: A }),
@@ -58,7 +58,7 @@ fn who_streams_what_it_lacks_is_waited_for_while_it_can() {
 }
 
 #[test]
-fn a_manual_member_never_stands_and_says_so() {
+fn a_manual_member_never_runs_for_election_and_says_so() {
     let manual = ScenarioMember { automatic: false, ..data() };
     let s = scenario(
         vec![data(), manual, witness()],
@@ -101,7 +101,7 @@ fn a_promotion_whose_report_is_lost_ends_with_one_primary() {
 }
 
 #[test]
-fn an_incumbent_stands_above_a_failed_candidacy() {
+fn an_incumbent_runs_above_a_failed_candidacy() {
     // B believes the primary gone, opens a term and freezes itself; A, which lives, stands above it.
     let faults = vec![(20_000, Fault::FreezePostgres { member: A, for_ms: 2_600 })];
     play(&scenario(three(), faults), |o, w| {
@@ -122,7 +122,7 @@ fn a_data_member_without_a_vote_may_be_promoted() {
 // ---- logs -----------------------------------------------------------------------------------
 
 #[test]
-fn a_lost_log_is_registered_anew_by_the_lease_holder() {
+fn a_lost_log_is_registered_again_by_the_lease_holder() {
     for (member, fault) in [
         (B, Fault::LoseLog { member: B }),
         (C, Fault::LoseLog { member: C }),
@@ -176,7 +176,7 @@ fn elects_within(name: &str, from_ms: f64, within_ms: f64) {
 
 /// E5: the better placed member, which is yielded to, is heard by too few to be elected.
 #[test]
-fn nobody_yields_for_ever_to_one_that_cannot_win() {
+fn no_member_yields_for_ever_to_one_that_cannot_win() {
     elects_within("144_yields_to_one_that_cannot_win", 15_000.0, 15_000.0);
     elects_within("145_yields_to_one_without_a_vote", 15_000.0, 15_000.0);
     elects_within("154_yields_in_turns_to_two", 20_000.0, 20_000.0);

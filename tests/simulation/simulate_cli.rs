@@ -182,18 +182,18 @@ fn what_breaks_is_shrunk_to_the_faults_it_needs() {
 }
 
 #[test]
-fn what_is_shrunk_is_told_to_machines_too() {
+fn what_is_shrunk_is_sent_to_machines_too() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("scenario.json");
     std::fs::write(&file, serde_json::to_string(&broken_at_its_end()).unwrap()).unwrap();
     let (file, small) = (file.to_str().unwrap(), dir.path().join("small"));
-    let told = |args: &[&str]| -> serde_json::Value {
+    let reported = |args: &[&str]| -> serde_json::Value {
         let output = pgfo(&[&["simulate", "--shrink", "--json"], args].concat());
         serde_json::from_str(&out(&output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
-    assert_eq!(told(&["--seed", "2"])["held"], true);
-    assert_eq!(told(&["--scenario", file])["faults"].as_array().unwrap().len(), 1);
-    let left = told(&["--scenario", file, "--out", small.to_str().unwrap()]);
+    assert_eq!(reported(&["--seed", "2"])["held"], true);
+    assert_eq!(reported(&["--scenario", file])["faults"].as_array().unwrap().len(), 1);
+    let left = reported(&["--scenario", file, "--out", small.to_str().unwrap()]);
     assert_eq!((&left["held"], &left["invariant"]), (&false.into(), &"V1".into()), "{left:#}");
     let reproduce = left["reproduce"].as_str().unwrap();
     assert!(reproduce.ends_with("small/ends_too_early.json"), "{reproduce}");
@@ -255,7 +255,7 @@ fn rehearse(text: &str, more: &[&str]) -> Output {
 }
 
 #[test]
-fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_told_by_place() {
+fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_reported_by_place() {
     let cases = [
         (r#"{"primary": 7}"#, "primary: there is no member 7; members are numbered from 0, so use 0 to 2"),
         (r#"{"members": []}"#, "members: no members are listed"),
@@ -286,18 +286,18 @@ fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_told_by_place() {
 }
 
 #[test]
-fn a_story_is_told_in_words_and_as_records_to_machines() {
+fn a_story_is_reported_in_words_and_as_records_to_machines() {
     let text = r#"{"faults": [{"at_ms": 15000, "fault": {"KillPostgres": {"member": 0}}}]}"#;
-    let told = out(&rehearse(text, &["--story"]));
+    let reported = out(&rehearse(text, &["--story"]));
     for says in [
         "fault: KillPostgres { member: node1 }",
         "node2 won the election in term 2",
         "node2 starts the promotion",
         "the scenario: all invariants held; node2 is the primary at the end",
     ] {
-        assert!(told.contains(says), "no {says:?}: {told}");
+        assert!(reported.contains(says), "no {says:?}: {reported}");
     }
-    assert!(!told.contains("DECIDED"), "{told}");
+    assert!(!reported.contains("DECIDED"), "{reported}");
     let json: serde_json::Value =
         serde_json::from_str(&out(&rehearse(text, &["--story", "--json"]))).unwrap();
     let won = |l: &&serde_json::Value| {
@@ -364,7 +364,7 @@ fn options_that_do_not_go_together_are_refused() {
 }
 
 #[test]
-fn what_is_no_seed_is_told_with_the_remedy() {
+fn what_is_no_seed_is_reported_with_the_remedy() {
     let said = |args: &[&str]| {
         let made = pgfo(&[&["simulate"], args].concat());
         assert_eq!(made.status.code(), Some(2), "{args:?}");
@@ -378,7 +378,7 @@ fn what_is_no_seed_is_told_with_the_remedy() {
 }
 
 #[test]
-fn wrong_usage_is_told_apart() {
+fn wrong_usage_is_distinguished() {
     for args in
         [["--seeds", "5..5"], ["--seeds", "a..b"], ["--minutes", "1"], ["--scenario", "/nowhere.json"]]
     {
@@ -389,7 +389,7 @@ fn wrong_usage_is_told_apart() {
 }
 
 #[test]
-fn a_campaign_that_is_interrupted_tells_what_it_covered() {
+fn a_campaign_that_is_interrupted_reports_what_it_covered() {
     let mut campaign = Command::new(env!("CARGO_BIN_EXE_pgfo"))
         .args(["simulate", "--for", "1h", "--seeds", "5..", "--json"])
         .stdout(Stdio::piped())

@@ -32,9 +32,11 @@ fn courses(plays: &[(String, Scenario)]) -> BTreeMap<String, Course> {
 
 fn compare(plays: &[(String, Scenario)], golden: &str) {
     let found = courses(plays);
-    let told = |tell: fn(&Course) -> String| found.iter().map(|(name, c)| (name.as_str(), tell(c))).collect();
-    let others = differences("courses", golden, &told(Course::to_string))
-        + &differences("decisions", golden, &told(Course::decisions));
+    let reported = |describe: fn(&Course) -> String| {
+        found.iter().map(|(name, c)| (name.as_str(), describe(c))).collect()
+    };
+    let others = differences("courses", golden, &reported(Course::to_string))
+        + &differences("decisions", golden, &reported(Course::decisions));
     assert!(others.is_empty(), "UPDATE_GOLDEN=1 keeps what is meant to be so:\n{others}");
 }
 

@@ -5,7 +5,7 @@ use crate::simulate_support;
 
 use pgfo::events::{Decision, MemberId};
 use pgfo::simulator::{
-    FailingRole, Fault, HostEvent, Mark, PromotionFault, Rejection, Report, Scenario, Timings, run,
+    ActorReport, FailingRole, Fault, HostEvent, Mark, PromotionFault, Rejection, Scenario, Timings, run,
 };
 use simulate_support::*;
 
@@ -13,7 +13,7 @@ fn panics(member: MemberId, role: FailingRole, on: &str, times: u64) -> Fault {
     Fault::RolePanics { member, role, on: on.to_owned(), times, for_ms: 30_000 }
 }
 
-fn loses(member: MemberId, report: Report, times: u64) -> Fault {
+fn loses(member: MemberId, report: ActorReport, times: u64) -> Fault {
     Fault::LoseReports { member, report, times, for_ms: 30_000 }
 }
 
@@ -34,7 +34,7 @@ fn a_role_that_fails_in_an_election_is_rebuilt_and_one_primary_comes_of_it() {
         (FailingRole::Voter, "VoteGranted"),
         (FailingRole::Promoter, "ElectionWon"),
         (FailingRole::EscalationTracker, "VerdictChanged"),
-        (FailingRole::Witness, "TestimonyRequested"),
+        (FailingRole::Witness, "PreVoteAsked"),
     ];
     for (role, on) in failures {
         for members in [three(), with_witness()] {
@@ -108,7 +108,7 @@ fn a_log_with_failures_of_roles_is_derived_again() {
 
 #[test]
 fn any_report_of_a_failover_may_be_lost_anywhere() {
-    for report in Report::ALL {
+    for report in ActorReport::ALL {
         for member in [A, B, C] {
             let faults = vec![(19_900, loses(member, report, 1)), dead(20_000)];
             play(&scenario(three(), faults), |o, w| {
@@ -119,18 +119,21 @@ fn any_report_of_a_failover_may_be_lost_anywhere() {
 }
 
 #[test]
-fn an_end_that_is_not_told_is_found_by_a_probe() {
-    play(&scenario(three(), vec![(19_900, loses(A, Report::PostmasterGone, 1)), dead(20_000)]), |o, w| {
-        logged(o, "m0 never receives the report PostmasterGone");
-        once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 7_000.0);
-        assert_eq!(writers(w), [B]);
-    });
+fn an_end_that_is_not_reported_is_found_by_a_probe() {
+    play(
+        &scenario(three(), vec![(19_900, loses(A, ActorReport::PostmasterGone, 1)), dead(20_000)]),
+        |o, w| {
+            logged(o, "m0 never receives the report PostmasterGone");
+            once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 7_000.0);
+            assert_eq!(writers(w), [B]);
+        },
+    );
 }
 
 #[test]
 fn probes_of_its_own_that_are_lost_are_no_failover() {
     for member in [A, B] {
-        play(&scenario(three(), vec![(20_000, loses(member, Report::Probe, 20))]), |o, w| {
+        play(&scenario(three(), vec![(20_000, loses(member, ActorReport::Probe, 20))]), |o, w| {
             never!(o, HostEvent::Promoted);
             assert_eq!(writers(w), [A]);
         });
@@ -256,7 +259,7 @@ fn members_with_different_timings_still_elect_one() {
 }
 
 #[test]
-fn when_every_log_is_gone_nobody_becomes_primary_by_itself_beside_another() {
+fn when_every_log_is_gone_no_member_becomes_primary_by_itself_beside_another() {
     let s = scenario(three(), vec![(20_000, Fault::PowerCutLogsLost { for_ms: 5_000 })]);
     play(&s, |_, w| assert!(writers(w).len() <= 1));
 }

@@ -3,6 +3,7 @@
 
 use crate::simulate_support;
 
+use pgfo::events::Decision;
 use pgfo::simulator::{Fault, HostEvent, Mark};
 use simulate_support::*;
 
@@ -33,7 +34,7 @@ fn a_killed_guard_stops_nothing() {
 }
 
 #[test]
-fn the_next_guard_fences_a_primary_that_nobody_else_would() {
+fn the_next_guard_fences_a_primary_that_no_other_member_would() {
     let faults = vec![cut_off(), (21_000, daemon(20_000)), (21_000, GUARD)];
     play(&scenario(three(), faults), |o, w| {
         assert!(

@@ -7,7 +7,7 @@ use simulate_support::*;
 
 /// E11: an order to promote would tell the fork of long ago as that of a new line, which all standbys are past.
 #[test]
-fn a_running_primary_that_was_just_looked_for_is_not_promoted() {
+fn a_running_primary_that_was_just_searched_for_is_not_promoted() {
     replay("111_running_primary_restarted_before_it_announced", |o| {
         some!(o, A, Decision::ElectionWon { term: Term(4), .. });
         never!(o, Decision::FollowRefused { .. });

@@ -2,6 +2,7 @@
 
 use crate::simulate_support;
 
+use pgfo::events::Decision;
 use pgfo::events::{FenceReason, MemberId, Term};
 use pgfo::simulator::{Fault, HostEvent, Scenario, TimedFault, TranscriptEvent};
 use simulate_support::*;
@@ -12,7 +13,7 @@ fn five() -> Vec<pgfo::simulator::ScenarioMember> {
 
 /// M3, L6: it could not keep the pause over its own end, and would be fenced when it is back.
 #[test]
-fn a_primary_on_a_stalled_disk_stays_when_told_to_stop() {
+fn a_primary_on_a_stalled_disk_stays_when_asked_to_stop() {
     let faults = vec![
         (10_000, Fault::DiskFull { member: A, for_ms: 2_000 }),
         (10_500, Fault::StopDaemon { member: A, for_ms: 6_000 }),
@@ -71,7 +72,7 @@ fn a_stop_that_is_refused_within_a_pause_arms_no_guard() {
 
 /// M3: its end is kept, and told to who missed it, also by a member that was not paused itself.
 #[test]
-fn who_was_not_paused_tells_the_end_of_a_pause() {
+fn a_member_that_was_not_paused_reports_the_end_of_a_pause() {
     let cut = |from: MemberId, to: MemberId| Fault::Cut { from: vec![from], to: vec![to], for_ms: 100_000 };
     let faults = vec![
         (19_900, cut(C, A)),
@@ -123,7 +124,7 @@ fn who_was_away_for_two_failovers_notices_the_third() {
 /// M3: PostgreSQL is dead and stays so, and the report of its fence was lost: the pause protects nothing, and must not outlast
 /// the time that a report may take.
 #[test]
-fn a_fence_within_a_pause_that_was_not_heard_is_made_again() {
+fn a_fence_within_a_pause_that_was_not_acknowledged_is_made_again() {
     play(&kept("133_fence_unheard_within_a_pause"), |o, _| {
         let promoted = when!(o, Decision::PrimaryAnnounced(_));
         assert!(promoted.iter().any(|at| (35_000.0..150_000.0).contains(at)), "{promoted:?}\n{}", tail(o));

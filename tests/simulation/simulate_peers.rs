@@ -181,7 +181,7 @@ fn t11_an_old_primary_that_returns_between_vote_and_promotion_stays_down() {
 }
 
 #[test]
-fn t12_messages_of_one_election_that_arrive_in_the_next_bind_nobody() {
+fn t12_messages_of_one_election_that_arrive_in_the_next_bind_no_member() {
     let faults = vec![
         (19_500, Fault::Clog { from: vec![B], to: vec![C], for_ms: 25_000 }),
         (20_000, Fault::KillPostgres { member: A }),
@@ -270,7 +270,7 @@ fn t15_a_slow_disk_of_one_member_does_not_keep_the_others_from_electing() {
 }
 
 #[test]
-fn t16_a_wall_clock_set_by_an_hour_costs_a_guarded_primary_its_seat_once_and_nobody_else_anything() {
+fn t16_a_wall_clock_set_by_an_hour_costs_a_guarded_primary_its_seat_once_and_others_nothing() {
     for by_s in [3_600, -3_600] {
         for member in [A, B, C] {
             play(&scenario(with_witness(), vec![(20_000, Fault::WallStep { member, by_s })]), |o, w| {

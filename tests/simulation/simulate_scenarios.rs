@@ -209,7 +209,7 @@ fn gone_within_a_pause(asked: Fault) -> Scenario {
 }
 
 #[test]
-fn within_a_pause_the_operators_word_alone_makes_nobody_the_primary() {
+fn within_a_pause_the_operators_word_alone_makes_no_member_the_primary() {
     for at in [B, C] {
         play(&gone_within_a_pause(Fault::Adopt { at, member: B }), |o, w| {
             some!(o, B, Decision::AdoptionRefused { why: Refusal::Paused });
@@ -221,11 +221,11 @@ fn within_a_pause_the_operators_word_alone_makes_nobody_the_primary() {
 }
 
 #[test]
-fn within_a_pause_the_operator_who_vouches_that_nothing_is_left_is_believed() {
+fn within_a_pause_the_operator_who_confirms_that_nothing_is_left_is_believed() {
     for at in [B, C] {
         play(&gone_within_a_pause(Fault::AdoptVouched { at, member: B }), |o, w| {
             once_within(o, &when!(o, HostEvent::Promoted), 40_000.0, 1_000.0);
-            assert!(w.node(C).view().is_some_and(|l| l.paused.is_none()), "{}", tail(o));
+            assert!(w.node(C).view().is_some_and(|l| l.pauses.paused.is_none()), "{}", tail(o));
             assert_eq!(writers(w), [B]);
         });
     }

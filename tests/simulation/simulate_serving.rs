@@ -38,7 +38,7 @@ fn who_commits_nothing_is_replaced_after_its_bound() {
 }
 
 #[test]
-fn where_nobody_takes_over_a_primary_is_left_alone() {
+fn where_no_member_takes_over_a_primary_is_left_alone() {
     replay("174_nobody_else_could_serve", |o| {
         some!(o, Observation::ServiceSeen { .. });
         never!(o, Decision::FenceOrdered { .. });
@@ -47,7 +47,7 @@ fn where_nobody_takes_over_a_primary_is_left_alone() {
 
 /// A standby is made electable again while its primary does not serve: it takes over then.
 #[test]
-fn whoever_can_take_over_later_does() {
+fn a_member_that_can_take_over_later_does() {
     let fault = Fault::NotServing { member: A, how: Unserving::NoSessions, for_ms: 60_000 };
     let gone = Fault::StopPostgres { member: B, for_ms: 25_000 };
     let members = vec![data(), data(), ScenarioMember { witness: true, ..data() }];

@@ -21,7 +21,7 @@ fn who_can_not_see_its_postgres_is_not_elected() {
 
 /// Its lease ends, since it could not fence; but it only hangs, and two would write if another were elected.
 #[test]
-fn nobody_is_elected_beside_a_primary_that_its_daemon_can_not_see() {
+fn no_member_is_elected_beside_a_primary_that_its_daemon_can_not_see() {
     let faults = vec![
         (15_000, Fault::OutOfSight { member: A, alone: true, for_ms: 55_000 }),
         (30_000, Fault::FreezePostgres { member: A, for_ms: 20_000 }),

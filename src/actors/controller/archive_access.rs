@@ -3,7 +3,7 @@
 //! effect only while the archive has no timeline after the primary's; otherwise the standby restores only the cluster's timelines.
 
 use super::PostgresController;
-use super::operations::{LOOK_INTERVAL, LOOK_TIMEOUT, Tools};
+use super::operations::{POLL_INTERVAL, QUERY_TIMEOUT, Tools};
 use crate::events::{Lsn, Timeline};
 use crate::postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
 use actix::prelude::*;
@@ -49,7 +49,7 @@ impl Tools {
             // An order to follow was interrupted before it restored the settings.
             own.keep_where_untied(&self.upstream.borrow().clone().unwrap_or_default());
         }
-        let command = self.session.lock().await.own_restore_command(&own, self.until(LOOK_TIMEOUT)).await;
+        let command = self.session.lock().await.own_restore_command(&own, self.until(QUERY_TIMEOUT)).await;
         let command = command.map_err(|why| why.to_string())?;
         // The WAL receiver fetches the history file when it connects.
         let (dir, timeline) = (self.config.data_dir.clone(), request.timeline);
@@ -63,7 +63,7 @@ impl Tools {
         let limited = stray.is_some() || current.archive_is_shut() && (found.is_err() || !request.streams);
         let lines = history.iter().map(|(timeline, _)| *timeline).chain([request.timeline]);
         let lines: Vec<Timeline> = lines.filter(|timeline| Some(*timeline) != stray).collect();
-        let (mut session, deadline) = (self.session.lock().await, self.until(LOOK_TIMEOUT));
+        let (mut session, deadline) = (self.session.lock().await, self.until(QUERY_TIMEOUT));
         // The operator may have changed a setting while the archive was being queried.
         let now = session.read_upstream_settings(deadline).await.map_err(|why| why.to_string())?;
         if now.restore_command != current.restore_command {
@@ -111,20 +111,20 @@ impl Tools {
     }
 
     async fn upstream_settings(&self) -> Result<UpstreamSettings, String> {
-        let settings = self.session.lock().await.read_upstream_settings(self.until(LOOK_TIMEOUT)).await;
+        let settings = self.session.lock().await.read_upstream_settings(self.until(QUERY_TIMEOUT)).await;
         settings.map_err(|why| why.to_string())
     }
 
     /// Saves the settings once the reload has taken effect, so that a freeze need not write them.
     async fn save_changed_settings(&self, before: &UpstreamSettings) -> Result<(), String> {
         self.forget_upstream();
-        let deadline = self.until(LOOK_TIMEOUT);
+        let deadline = self.until(QUERY_TIMEOUT);
         while Instant::now() < deadline {
             let settings = self.upstream_settings().await?;
             if settings.restore_command != before.restore_command {
                 return self.save_upstream(&settings).await;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

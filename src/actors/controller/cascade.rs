@@ -2,7 +2,7 @@
 //! Elections do not depend on this: an order to freeze, follow or promote takes precedence.
 
 use super::PostgresController;
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::events::{FollowOutcome, MemberId};
 use crate::postgres::ConnInfo;
 use actix::prelude::*;
@@ -23,7 +23,7 @@ impl Handler<Attach> for PostgresController {
 
 impl Tools {
     async fn attach(&self, to: MemberId) {
-        let settings = self.session.lock().await.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
+        let settings = self.session.lock().await.read_upstream_settings(self.until(QUERY_TIMEOUT)).await.ok();
         // A frozen standby stays frozen until it receives an order to follow.
         if settings.is_none_or(|settings| settings.are_untied()) {
             return;
@@ -41,7 +41,8 @@ impl Tools {
         match self.point_at(to, timeline, &slot, false, self.until(self.config.follow_timeout)).await {
             FollowOutcome::Streaming { .. } => {
                 info!(self.logger, "this standby now streams from a different upstream"; "upstream" => name);
-                let slot = self.session.lock().await.slot_name(self.until(LOOK_TIMEOUT)).await.ok().flatten();
+                let slot =
+                    self.session.lock().await.slot_name(self.until(QUERY_TIMEOUT)).await.ok().flatten();
                 if let (Some(before), Some(slot)) = (before, slot) {
                     self.drop_slot_at(before, &slot).await;
                 }

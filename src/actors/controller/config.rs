@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The settings for operating this member's PostgreSQL instance.
 #[derive(Clone)]
-pub struct OperatorConfig {
+pub struct ControllerConfig {
     pub me: MemberId,
     /// This member's name, used as `application_name`.
     pub name: String,

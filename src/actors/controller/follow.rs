@@ -2,7 +2,7 @@
 //! upstream.
 
 use super::commands::ended;
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
 use crate::events::{Answer, CommandRun, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
 use crate::postgres::{CommandEnd, ConnInfo, Followed, Obstacle, OperationError};
@@ -12,7 +12,7 @@ impl Tools {
     pub(super) async fn follow(&self, term: Term, primary: MemberId) {
         let mut commands = Vec::new();
         let outcome = self.follow_now(primary, &mut commands).await;
-        self.observer.tell(Observation::FollowCompleted { term, outcome, commands }).await;
+        self.observer.report(Observation::FollowCompleted { term, outcome, commands }).await;
         self.drop_left_slots().await;
     }
 
@@ -75,7 +75,7 @@ impl Tools {
             }
             Ok(Followed::Diverged(hint)) => {
                 // The data has not diverged: after the next start PostgreSQL reads a different setting and follows.
-                match session.fixed_timeline(self.until(LOOK_TIMEOUT)).await.ok().flatten() {
+                match session.fixed_timeline(self.until(QUERY_TIMEOUT)).await.ok().flatten() {
                     Some(fixed) => FollowOutcome::Failed { why: Obstacle::FixedTimeline(fixed).to_string() },
                     None => FollowOutcome::Diverged { why: format!("following {name}: {hint:?}") },
                 }
@@ -90,14 +90,14 @@ impl Tools {
     /// name.
     pub(super) async fn standby_name(&self) -> (String, String) {
         let mut session = self.session.lock().await;
-        let now = session.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
+        let now = session.read_upstream_settings(self.until(QUERY_TIMEOUT)).await.ok();
         let now = now.map(|settings| settings.primary_conninfo.value).filter(|value| !value.is_empty());
         let saved =
             || self.upstream.borrow().as_ref().map(|settings| settings.primary_conninfo.value.clone());
         let former = now.or_else(saved).unwrap_or_default();
         let name = match ConnInfo::application_name_of(&former) {
             Some(name) => Some(name),
-            None => session.cluster_name(self.until(LOOK_TIMEOUT)).await.ok().flatten(),
+            None => session.cluster_name(self.until(QUERY_TIMEOUT)).await.ok().flatten(),
         };
         (former, name.unwrap_or_else(|| self.config.name.clone()))
     }
@@ -130,7 +130,7 @@ impl Tools {
         if let FreezeOutcome::NotObserved { why } = frozen {
             outcome = FollowOutcome::Unknown { why };
         }
-        self.observer.tell(Observation::CatchUpCompleted { term, outcome }).await;
+        self.observer.report(Observation::CatchUpCompleted { term, outcome }).await;
         if let Slot::Made(name) = slot {
             // The next operation, such as the promotion, neither waits for this task nor aborts it.
             let tools = self.clone();

@@ -13,7 +13,7 @@ impl Tools {
         if outcome == FreezeOutcome::NothingRuns {
             self.report_wal_end().await;
         }
-        self.observer.tell(Observation::FreezeCompleted { term, outcome }).await;
+        self.observer.report(Observation::FreezeCompleted { term, outcome }).await;
     }
 
     pub(super) async fn freeze_now(&self) -> FreezeOutcome {
@@ -65,7 +65,7 @@ impl Tools {
             // The probes have already compared it, and the freeze has no time for another connection.
             return Some(winner.system_id);
         }
-        self.look(deadline).await.ok().map(|a| a.system_id)
+        self.query_status(deadline).await.ok().map(|a| a.system_id)
     }
 
     /// E2: the old value is recorded first, because it may be the only copy. The record contains no password. The file next to
@@ -85,7 +85,7 @@ impl Tools {
         let redacted = ConnInfo::parse(&conninfo, &environment)
             .map_or_else(|_| "(not readable)".to_owned(), |c| c.redacted());
         *self.upstream.borrow_mut() = Some(settings);
-        self.observer.tell(Observation::UpstreamRecorded { primary_conninfo: redacted }).await;
+        self.observer.report(Observation::UpstreamRecorded { primary_conninfo: redacted }).await;
         Ok(())
     }
 

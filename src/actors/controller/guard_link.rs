@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 /// If the guard does not reply within this time, it is unknown whether it accepted the request.
 pub(super) const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The polling interval while a new guard is replacing the previous one.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for the first pass of a fence. The guard keeps trying after that.
 pub(super) const FENCE_ANSWER_MAX: Duration = Duration::from_secs(5);
 
@@ -53,7 +53,7 @@ pub(super) async fn stand_down(
         if Instant::now() >= until {
             return Err(why_not);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         guard = GuardClient::connect(run_dir).await.ok().map(|(guard, _)| guard);
     }
 }

@@ -2,7 +2,7 @@
 //! open, saves the upstream settings, and removes leftover recovery targets and replication slots. It must never change
 //! anything that a running recovery depends on.
 
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::actors::complaint::Complaint;
 use crate::postgres::{OperationError, Outcome, Session, UpstreamSettings};
 use slog::warn;
@@ -19,14 +19,14 @@ impl Tools {
         let stuck = Complaint::new(self.logger.clone());
         loop {
             let mut session = self.session.lock().await;
-            let opened = session.ensure_open(self.until(LOOK_TIMEOUT)).await;
+            let opened = session.ensure_open(self.until(QUERY_TIMEOUT)).await;
             // Failure is normal while PostgreSQL is down, and the probes report that.
             if opened.is_err() {
                 drop(session);
-                tokio::time::sleep(LOOK_TIMEOUT).await;
+                tokio::time::sleep(QUERY_TIMEOUT).await;
                 continue;
             }
-            let settings = session.read_upstream_settings(self.until(LOOK_TIMEOUT)).await;
+            let settings = session.read_upstream_settings(self.until(QUERY_TIMEOUT)).await;
             drop(session);
             if let Ok(settings) = settings
                 && let Err(why) = self.save_upstream(&settings).await
@@ -41,7 +41,7 @@ impl Tools {
         loop {
             let mut session = self.session.lock().await;
             self.clear_targets(&mut session, false).await;
-            match self.obstacle(&mut session, self.until(LOOK_TIMEOUT)).await {
+            match self.obstacle(&mut session, self.until(QUERY_TIMEOUT)).await {
                 Ok(Some(why)) => stuck.say("this standby cannot be promoted", &why),
                 Ok(None) => stuck.clear(),
                 // The next round checks again.
@@ -60,14 +60,14 @@ impl Tools {
     /// Restores the `restore_command` of a primary whose promotion was interrupted before that step. `archive_access.rs`
     /// manages the setting on a standby.
     async fn open_archive(&self, session: &mut Session) {
-        let settings = session.read_upstream_settings(self.until(LOOK_TIMEOUT)).await.ok();
+        let settings = session.read_upstream_settings(self.until(QUERY_TIMEOUT)).await.ok();
         let Some(mut settings) = settings.filter(UpstreamSettings::archive_is_shut) else { return };
-        let leads = matches!(session.ask(self.until(LOOK_TIMEOUT)).await, Ok(seen) if !seen.in_recovery);
+        let leads = matches!(session.ask(self.until(QUERY_TIMEOUT)).await, Ok(seen) if !seen.in_recovery);
         if !leads {
             return;
         }
         settings.keep_where_untied(&self.upstream.borrow().clone().unwrap_or_default());
-        match session.restore_recovery_settings(&settings, self.until(LOOK_TIMEOUT)).await {
+        match session.restore_recovery_settings(&settings, self.until(QUERY_TIMEOUT)).await {
             Ok(()) => self.forget_upstream(),
             Err(why) => {
                 warn!(self.logger, "could not reset restore_command to its original value"; "why" => %why)
@@ -85,7 +85,7 @@ impl Tools {
     /// Removes the recovery targets that an earlier restore left in the configuration, and logs them. On a standby this happens
     /// only if it `follows` a primary from now on.
     pub(super) async fn clear_targets(&self, session: &mut Session, follows: bool) {
-        match session.clear_recovery_targets(follows, self.until(LOOK_TIMEOUT)).await {
+        match session.clear_recovery_targets(follows, self.until(QUERY_TIMEOUT)).await {
             Ok(cleared) if cleared.is_empty() => self.unseen_targets.clear(),
             Ok(cleared) => {
                 warn!(self.logger, "removed the recovery target of an earlier restore from the configuration: replay would have stopped \

@@ -3,11 +3,11 @@
 //! heartbeat.
 
 use super::fence::Fenced;
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::actors::held::Held;
 use crate::actors::observer::Observer;
 use crate::events::{MemberId, Observation, PostgresIdentity};
-use crate::guard::identity::{Found, identify};
+use crate::guard::identity::{Identification, identify};
 use crate::guard::protocol::ProcessId;
 use crate::postgres::{Answer, Postmaster, ProbeOutcome, Prober};
 use std::cell::{Cell, RefCell};
@@ -26,18 +26,18 @@ pub struct IdentityWatch {
     /// The start time of the postmaster that was checked last, and the backend PID of the session used.
     seen: Cell<Option<(i64, i32)>>,
     /// The last result that was reported.
-    told: RefCell<Option<(i64, PostgresIdentity)>>,
+    last_reported: RefCell<Option<(i64, PostgresIdentity)>>,
 }
 
 impl IdentityWatch {
     /// Creates a watch that reports to `observer`, and passes a postmaster that runs in another directory to `held`.
     pub fn new(data_dir: PathBuf, observer: Observer, held: Held) -> Self {
-        Self { data_dir, observer, held, seen: Cell::new(None), told: RefCell::default() }
+        Self { data_dir, observer, held, seen: Cell::new(None), last_reported: RefCell::default() }
     }
 
     /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports the result when
     /// it changes.
-    pub(crate) async fn look(&self, prober: &mut Prober, answer: &Answer) {
+    pub(crate) async fn identify_instance(&self, prober: &mut Prober, answer: &Answer) {
         let (started, backend) = (answer.postmaster_start.0, answer.backend_pid);
         let known = self
             .seen
@@ -51,15 +51,15 @@ impl IdentityWatch {
         self.seen.set(settled.then_some((started, backend)));
         let new = (started, identity);
         // There is nothing new to report if both this postmaster and the previous one are the member's own.
-        let own = |told: &(i64, PostgresIdentity)| {
-            told.1 == PostgresIdentity::Own && new.1 == PostgresIdentity::Own
+        let own = |reported: &(i64, PostgresIdentity)| {
+            reported.1 == PostgresIdentity::Own && new.1 == PostgresIdentity::Own
         };
-        if self.told.borrow().as_ref().is_some_and(|told| *told == new || own(told)) {
+        if self.last_reported.borrow().as_ref().is_some_and(|reported| *reported == new || own(reported)) {
             return;
         }
-        *self.told.borrow_mut() = Some(new.clone());
+        *self.last_reported.borrow_mut() = Some(new.clone());
         let (postmaster_started, identity) = new;
-        self.observer.tell(Observation::PostgresIdentified { postmaster_started, identity }).await;
+        self.observer.report(Observation::PostgresIdentified { postmaster_started, identity }).await;
     }
 
     /// Records that a first probe was made, whatever its result.
@@ -75,19 +75,21 @@ impl IdentityWatch {
     async fn identify(&self, prober: &mut Prober, answer: &Answer) -> PostgresIdentity {
         let (dir, backend, system_id) = (self.data_dir.clone(), answer.backend_pid, answer.system_id);
         // The data directory's disk may hang.
-        let looking = tokio::task::spawn_blocking(move || identify(&dir, ProcessId(backend), system_id));
-        let found = match timeout(IDENTIFY_TIMEOUT, looking).await {
+        let check_task = tokio::task::spawn_blocking(move || identify(&dir, ProcessId(backend), system_id));
+        let found = match timeout(IDENTIFY_TIMEOUT, check_task).await {
             Ok(Ok(found)) => found,
-            Ok(Err(e)) => Found::Unknown { why: e.to_string() },
-            Err(_) => Found::Unknown { why: "the disk of the data directory is not responding".to_owned() },
+            Ok(Err(e)) => Identification::Unknown { why: e.to_string() },
+            Err(_) => {
+                Identification::Unknown { why: "the disk of the data directory is not responding".to_owned() }
+            }
         };
         let started = answer.postmaster_start.0;
         match found {
-            Found::Own(_) => {
+            Identification::Own(_) => {
                 self.held.answering.own();
                 PostgresIdentity::Own
             }
-            Found::Elsewhere { postmaster, directory } => {
+            Identification::Elsewhere { postmaster, directory } => {
                 // If a postmaster also runs in the data directory, the one that answers is an unrelated instance on the same
                 // host.
                 let alone = self.held.living().is_none();
@@ -95,7 +97,7 @@ impl IdentityWatch {
                 PostgresIdentity::Elsewhere { directory: directory.display().to_string() }
             }
             // A session that has just ended also leaves no process.
-            Found::OutOfSight { why } => {
+            Identification::OutOfSight { why } => {
                 self.held.answering.another(None, started, system_id);
                 let again = prober.probe(false, Instant::now() + IDENTIFY_TIMEOUT).await;
                 match again.outcome {
@@ -105,7 +107,7 @@ impl IdentityWatch {
                     _ => PostgresIdentity::Unknown { why: "the session ended during the check".to_owned() },
                 }
             }
-            Found::Unknown { why } => {
+            Identification::Unknown { why } => {
                 self.held.answering.another(None, started, system_id);
                 PostgresIdentity::Unknown { why }
             }
@@ -121,7 +123,7 @@ impl Tools {
         if !outcome.nothing_left || self.held.answering.is_shown() {
             return fence;
         }
-        let seen = match self.config.local.open(None, Instant::now() + LOOK_TIMEOUT).await {
+        let seen = match self.config.local.open(None, Instant::now() + QUERY_TIMEOUT).await {
             Err(e) if e.outcome == ProbeOutcome::Refused => return fence,
             Err(e) => e.outcome.to_string(),
             Ok(_) => "it still accepts connections".to_owned(),

@@ -1,7 +1,7 @@
 //! The state shared by the PostgresController's operations: freeze, promote, follow and catch up. Each operation observes and
 //! reports its own outcome. No operation makes decisions, and a call that timed out has an unknown outcome.
 
-use super::config::OperatorConfig;
+use super::config::ControllerConfig;
 use super::guard_link::FENCE_ANSWER_MAX;
 use super::promotion_attempt::Attempt;
 use crate::actors::answer::answer_of;
@@ -25,16 +25,16 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// The interval at which PostgreSQL is polled while an operation waits.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout for one query.
-pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The problems that a member found in its own configuration while using it, by configuration key.
 pub type Notes = Rc<RefCell<BTreeMap<&'static str, String>>>;
 
 /// The state that an operation needs. Consecutive operations share it.
 #[derive(Clone)]
 pub(super) struct Tools {
-    pub(super) config: OperatorConfig,
+    pub(super) config: ControllerConfig,
     pub(super) session: Rc<Mutex<Session>>,
     pub(super) upstream: Rc<RefCell<Option<UpstreamSettings>>>,
     /// The settings that this process has saved next to the event log.
@@ -81,7 +81,7 @@ impl Tools {
 
     /// Queries the status of the local PostgreSQL instance. The existing session is used, because clients may have taken all
     /// other connections.
-    pub(super) async fn look(&self, deadline: Instant) -> Result<Answer, String> {
+    pub(super) async fn query_status(&self, deadline: Instant) -> Result<Answer, String> {
         let answer = self.session.lock().await.ask(deadline).await;
         answer.map(|answer| answer_of(&answer)).map_err(|why| why.to_string())
     }
@@ -93,13 +93,13 @@ impl Tools {
         found: impl Fn(&Answer) -> Option<T>,
     ) -> Option<T> {
         loop {
-            if let Some(found) = self.look(deadline).await.ok().as_ref().and_then(&found) {
+            if let Some(found) = self.query_status(deadline).await.ok().as_ref().and_then(&found) {
                 return Some(found);
             }
             if Instant::now() >= deadline {
                 return None;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -125,6 +125,6 @@ impl Tools {
         };
         let took = Nanos(os::boot_now().nanos_since(begun));
         let outcome = FenceOutcome { sealed: false, nothing_left, killed, took, trouble };
-        self.observer.tell(Observation::FenceCompleted(outcome)).await;
+        self.observer.report(Observation::FenceCompleted(outcome)).await;
     }
 }

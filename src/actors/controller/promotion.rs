@@ -2,7 +2,7 @@
 
 use super::commands::ended;
 use super::guard_link::GUARD_ANSWER_MAX;
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use super::saved_upstream;
 use crate::core::Nanos;
 use crate::events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
@@ -71,7 +71,7 @@ impl Tools {
             self.attempt.take();
         }
         let term = order.term;
-        self.observer.tell(Observation::PromotionCompleted { term, outcome, commands }).await;
+        self.observer.report(Observation::PromotionCompleted { term, outcome, commands }).await;
         if restore {
             self.restore_settings().await;
         }
@@ -135,7 +135,7 @@ impl Tools {
     pub(super) async fn restore_settings(&self) {
         let Some(old) = self.upstream.borrow().clone() else { return };
         let mut session = self.session.lock().await;
-        match session.restore_recovery_settings(&old, self.until(LOOK_TIMEOUT)).await {
+        match session.restore_recovery_settings(&old, self.until(QUERY_TIMEOUT)).await {
             Ok(()) => self.forget_upstream(),
             Err(why) => {
                 warn!(self.logger, "could not restore the settings that were changed to stop the WAL receiver"; "why" => %why)
@@ -187,11 +187,11 @@ impl Tools {
         if matches!(seal::is_sealed(&self.config.data_dir), Ok(false)) {
             self.await_promotion(self.until(self.config.promote_timeout)).await;
         }
-        let deadline = self.until(LOOK_TIMEOUT);
+        let deadline = self.until(QUERY_TIMEOUT);
         let mut session = self.session.lock().await;
         match session.ask(deadline).await {
             Ok(seen) if !seen.in_recovery => {
-                told(session.promote(order.named.map(PostmasterStart), deadline).await, order)
+                promotion_outcome(session.promote(order.named.map(PostmasterStart), deadline).await, order)
             }
             _ => outcome,
         }
@@ -211,7 +211,7 @@ impl Tools {
             if matches!(session.ask(deadline).await, Ok(seen) if !seen.in_recovery) {
                 self.forget_unsent(order.term);
                 let answer = session.promote(order.named.map(PostmasterStart), deadline).await;
-                return doubted(told(answer, order), "PostgreSQL has already left recovery");
+                return doubted(promotion_outcome(answer, order), "PostgreSQL has already left recovery");
             }
             // PostgreSQL reads these settings only at startup, so no obstacle can appear between now and the promotion.
             self.obstacle(&mut session, deadline).await
@@ -262,7 +262,7 @@ impl Tools {
                 warn!(self.logger, "{}", ARCHIVE_SILENT);
             }
         }
-        told(answer, order)
+        promotion_outcome(answer, order)
     }
 
     /// Runs `promote_command`, and waits briefly for PostgreSQL to leave recovery. However the command ended, it may have
@@ -314,21 +314,21 @@ impl Tools {
             _ if was_not_run(&end) => Ok(()),
             CommandEnd::NotStarted(_) => Err(PromotionOutcome::Failed { why: ended(&run) }),
             CommandEnd::Exited(_) | CommandEnd::Signalled(_) | CommandEnd::TimedOut => {
-                self.tell_own().await;
+                self.report_own_state().await;
                 Err(PromotionOutcome::Unknown { why: ended(&run) })
             }
         }
     }
 
     /// Reports whether PostgreSQL has left recovery by now, which decides what happens after a failed command.
-    async fn tell_own(&self) {
+    async fn report_own_state(&self) {
         let began = Instant::now();
-        if let Ok(answer) = self.look(self.until(LOOK_TIMEOUT)).await {
+        if let Ok(answer) = self.query_status(self.until(QUERY_TIMEOUT)).await {
             let took = Nanos(u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX));
             let (target, kind, report) =
                 (self.config.me, ProbeKind::Heartbeat, ProbeReport::Answered(answer));
             self.observer
-                .tell(Observation::ProbeCompleted { target, kind, report, took, stalled: Nanos(0) })
+                .report(Observation::ProbeCompleted { target, kind, report, took, stalled: Nanos(0) })
                 .await;
         }
     }
@@ -336,7 +336,7 @@ impl Tools {
     /// A command promotes whichever instance is running, so the daemon checks immediately beforehand that it is the postmaster
     /// named in the order.
     async fn still_run_by(&self, asked: i64) -> Result<(), PromotionOutcome> {
-        match self.look(self.until(LOOK_TIMEOUT)).await {
+        match self.query_status(self.until(QUERY_TIMEOUT)).await {
             Ok(a) if a.postmaster_started == asked => Ok(()),
             Ok(a) => Err(PromotionOutcome::Refused { asked, found: a.postmaster_started }),
             Err(why) => Err(PromotionOutcome::Vetoed {
@@ -378,7 +378,7 @@ const fn was_not_run(end: &CommandEnd) -> bool {
 }
 
 /// Converts PostgreSQL's response to the order into an outcome.
-fn told(answer: Outcome<Promotion>, order: &Order) -> PromotionOutcome {
+fn promotion_outcome(answer: Outcome<Promotion>, order: &Order) -> PromotionOutcome {
     match answer {
         Ok(Promotion::Promoted(done)) => PromotionOutcome::Promoted {
             timeline: done.timeline,
@@ -409,7 +409,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_have_happened_before_is_never_told_as_failed() {
+    fn what_may_have_happened_before_is_never_reported_as_failed() {
         let why = || "no".to_owned();
         let unknown = PromotionOutcome::Unknown { why: "ordered before: no".to_owned() };
         assert_eq!(doubted(PromotionOutcome::Failed { why: why() }, "ordered before"), unknown);

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_taken_back_until_postgresql_is_told() {
+    fn an_order_is_taken_back_until_postgresql_is_notified() {
         let attempt = |known| Attempt { term: Term(2), known, at: BootNanos(100) };
         assert!(attempt(None).is_unsent(Term(2)));
         assert!(!attempt(None).is_unsent(Term(1)), "the order belongs to another term");

@@ -30,22 +30,22 @@ impl Tools {
         let complete = outcome.sealed && outcome.nothing_left;
         let date = FenceDate { began: *begun, took: outcome.took, complete };
         if os::boot_now().nanos_since(date.ended()) > LATE.0 {
-            self.observer.tell(Observation::FenceDated(date)).await;
+            self.observer.report(Observation::FenceDated(date)).await;
         }
     }
 
     /// Reports the outcome of a fence. If no process is left, also reports whether the fence came before the pending promotion
     /// took effect. Without that report this member could never be promoted again, because its data might be on a timeline that
     /// was never announced (E3).
-    pub(super) async fn tell_fence(&self, fence: Fenced) {
+    pub(super) async fn report_fence(&self, fence: Fenced) {
         let fence = self.believed(fence).await;
         // Taken before the fence is reported, because the next promotion may be ordered as soon as it is.
         let ended = self.attempt.borrow_mut().take_if(|attempt| attempt.is_ended_by(&fence));
         self.date(&fence).await;
-        self.observer.tell(Observation::FenceCompleted(fence.outcome)).await;
+        self.observer.report(Observation::FenceCompleted(fence.outcome)).await;
         let Some(Attempt { term, known, .. }) = ended else { return };
         if known.is_none() || self.known_timelines().await == known {
-            self.tell_undone(term, "PostgreSQL was stopped before it left recovery").await;
+            self.report_undone(term, "PostgreSQL was stopped before it left recovery").await;
         }
     }
 
@@ -56,7 +56,7 @@ impl Tools {
             let tools = self.clone();
             actix::spawn(async move {
                 tools
-                    .tell_undone(
+                    .report_undone(
                         term,
                         "the member gave up the primary role before the order was sent to PostgreSQL",
                     )
@@ -71,9 +71,9 @@ impl Tools {
         self.attempt.borrow_mut().take_if(|attempt| attempt.is_unsent(term));
     }
 
-    async fn tell_undone(&self, term: Term, why: &str) {
+    async fn report_undone(&self, term: Term, why: &str) {
         let outcome = PromotionOutcome::Failed { why: why.to_owned() };
-        self.observer.tell(Observation::PromotionCompleted { term, outcome, commands: Vec::new() }).await;
+        self.observer.report(Observation::PromotionCompleted { term, outcome, commands: Vec::new() }).await;
     }
 
     async fn known_timelines(&self) -> Option<BTreeSet<Timeline>> {

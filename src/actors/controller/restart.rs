@@ -1,7 +1,7 @@
 //! Stops the local PostgreSQL for a planned restart, forces a shutdown that hangs, and reports a server that does not come back
 //! (M8). The start itself is a separate decision.
 
-use super::operations::{LOOK_INTERVAL, Tools};
+use super::operations::{POLL_INTERVAL, Tools};
 use crate::actors::stop_progress::{Pace, Stopping};
 use crate::events::{Observation, RestartNotice, StartCheck};
 use crate::postgres::{Postmaster, ServerLog, check_start, is_shutdown_busy, signal_children};
@@ -33,7 +33,7 @@ impl Tools {
     /// Stops PostgreSQL for a restart. The postmaster watch reports that PostgreSQL has exited.
     pub(super) async fn restart(&self, postmaster_started: i64) {
         let stopped = async {
-            let answer = self.look(self.until(ANSWER_MAX)).await?;
+            let answer = self.query_status(self.until(ANSWER_MAX)).await?;
             if answer.postmaster_started != postmaster_started {
                 return Ok(None);
             }
@@ -84,7 +84,7 @@ impl Tools {
         let mut pace = Pace::begin(Instant::now(), WORK_LEAST);
         let mut seen_at = Instant::now();
         while !exits_within(postmaster, PROGRESS_INTERVAL).await? {
-            let hangs = match timeout(SYNC_MAX, Stopping::look(&self.config.data_dir)).await {
+            let hangs = match timeout(SYNC_MAX, Stopping::inspect(&self.config.data_dir)).await {
                 Ok(Ok(seen)) => {
                     if is_shutdown_busy(postmaster)? && seen_at.elapsed() < SYNC_MAX {
                         pace = Pace::begin(Instant::now(), WORK_LEAST);
@@ -110,7 +110,7 @@ impl Tools {
         while stopped.elapsed() < WATCH_MAX {
             sleep(PROGRESS_INTERVAL * 2).await;
             if !self.runs_not() {
-                if self.look(self.until(ANSWER_MAX)).await.is_ok() {
+                if self.query_status(self.until(ANSWER_MAX)).await.is_ok() {
                     self.held.server_log.take();
                     return;
                 }
@@ -138,7 +138,7 @@ impl Tools {
 
     pub(super) async fn report_failed_start(&self, why: String) {
         let notice = RestartNotice::StartFailed { why }.bounded();
-        self.observer.tell(Observation::RestartNoticed(Arc::new(notice))).await;
+        self.observer.report(Observation::RestartNoticed(Arc::new(notice))).await;
     }
 }
 
@@ -148,7 +148,7 @@ async fn exits_within(postmaster: &Postmaster, limit: Duration) -> io::Result<bo
         if Instant::now() >= deadline {
             return Ok(false);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(true)
 }

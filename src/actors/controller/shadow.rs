@@ -14,21 +14,21 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// The interval for checking whether the other tool has promoted a standby.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Another member must be seen accepting writes this many times in a row, to rule out stale information.
-const LOOKS_MIN: u32 = 3;
+const CHECKS_MIN: u32 = 3;
 /// The reason reported for an action that was not performed.
 const NOTHING_DONE: &str = "shadow mode makes no changes";
 
 impl PostgresController {
     /// Observes PostgreSQL instead of performing the effect, and reports the observation as the outcome. `taken` shows whether
     /// another member's PostgreSQL accepts writes.
-    pub(super) fn look_instead(&mut self, effect: Effect, taken: watch::Receiver<bool>) {
+    pub(super) fn observe_instead(&mut self, effect: Effect, taken: watch::Receiver<bool>) {
         let tools = self.shared_tools();
         let ends_waiting =
             matches!(effect, Effect::Freeze { .. } | Effect::Promote { .. } | Effect::Follow { .. });
         if let Some(term) = self.promotes_still().filter(|_| ends_waiting) {
-            self.tell(not_promoted(term));
+            self.report(not_promoted(term));
         }
         match effect {
             Effect::Freeze { term } => self.begin(async move { tools.see_position(term).await }),
@@ -38,19 +38,19 @@ impl PostgresController {
             Effect::Follow { term, .. } => self.begin(async move { tools.see_following(term).await }),
             Effect::CatchUp { term, .. } => {
                 let outcome = FollowOutcome::Failed { why: NOTHING_DONE.to_owned() };
-                self.tell(Observation::CatchUpCompleted { term, outcome });
+                self.report(Observation::CatchUpCompleted { term, outcome });
             }
             Effect::Fence { why } => {
                 actix::spawn(async move { tools.see_end(&why).await });
             }
             Effect::Start { .. } => {
                 let outcome = StartOutcome::Touched { why: NOTHING_DONE.to_owned() };
-                self.tell(Observation::StartCompleted { outcome });
+                self.report(Observation::StartCompleted { outcome });
             }
             Effect::ArmGuard { term, until } => {
-                self.tell(Observation::GuardReported(GuardReport::Armed { term, until }));
+                self.report(Observation::GuardReported(GuardReport::Armed { term, until }));
             }
-            Effect::StandDownGuard => self.tell(Observation::GuardReported(GuardReport::StoodDown)),
+            Effect::StandDownGuard => self.report(Observation::GuardReported(GuardReport::StoodDown)),
             Effect::WatchPrimary(_)
             | Effect::ReleaseGuard { .. }
             | Effect::Restart { .. }
@@ -62,14 +62,14 @@ impl PostgresController {
             | Effect::Massage { .. }
             | Effect::Stop
             | Effect::StayRunning
-            | Effect::StartAnew
+            | Effect::RestartWithNewLog
             | Effect::ChangeMembers(_) => {}
         }
     }
 
-    fn tell(&self, observation: Observation) {
+    fn report(&self, observation: Observation) {
         let observer = self.shared_tools().observer;
-        actix::spawn(async move { observer.tell(observation).await });
+        actix::spawn(async move { observer.report(observation).await });
     }
 }
 
@@ -80,10 +80,10 @@ impl Tools {
         let outcome = if self.runs_not() {
             FreezeOutcome::NothingRuns
         } else {
-            let standing = self.await_answer(deadline, |a| a.waits_for_wal.then_some(*a)).await;
-            let seen = match standing {
+            let last_answer = self.await_answer(deadline, |a| a.waits_for_wal.then_some(*a)).await;
+            let seen = match last_answer {
                 Some(answer) => Ok(answer),
-                None => self.look(self.until(self.config.freeze_timeout)).await,
+                None => self.query_status(self.until(self.config.freeze_timeout)).await,
             };
             match seen {
                 Ok(a) => {
@@ -99,7 +99,7 @@ impl Tools {
                 Err(why) => FreezeOutcome::NotObserved { why },
             }
         };
-        self.observer.tell(Observation::FreezeCompleted { term, outcome }).await;
+        self.observer.report(Observation::FreezeCompleted { term, outcome }).await;
     }
 
     /// Waits until the other tool has promoted this standby or another one.
@@ -118,14 +118,14 @@ impl Tools {
             if taken.has_changed().unwrap_or_default() {
                 seen_to_write = if *taken.borrow_and_update() { seen_to_write + 1 } else { 0 };
             }
-            if seen_to_write >= LOOKS_MIN {
+            if seen_to_write >= CHECKS_MIN {
                 break PromotionOutcome::Vetoed {
                     why: "another member's PostgreSQL accepts writes".to_owned(),
                 };
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         };
-        self.observer.tell(Observation::PromotionCompleted { term, outcome, commands: Vec::new() }).await;
+        self.observer.report(Observation::PromotionCompleted { term, outcome, commands: Vec::new() }).await;
     }
 
     async fn see_following(&self, term: Term) {
@@ -137,7 +137,7 @@ impl Tools {
         let outcome = seen.unwrap_or_else(|| FollowOutcome::Unknown {
             why: "no other tool pointed this standby at the primary".to_owned(),
         });
-        self.observer.tell(Observation::FollowCompleted { term, outcome, commands: Vec::new() }).await;
+        self.observer.report(Observation::FollowCompleted { term, outcome, commands: Vec::new() }).await;
     }
 
     /// Reports PostgreSQL as stopped, and immediately afterwards as running if it is, as if it had been restarted. An instance
@@ -147,11 +147,11 @@ impl Tools {
         let ended = *why != FenceReason::NoLease || living.is_none();
         let trouble = living.is_some().then(|| NOTHING_DONE.to_owned());
         let outcome = FenceOutcome { sealed: ended, nothing_left: ended, killed: 0, took: Nanos(0), trouble };
-        self.observer.tell(Observation::FenceCompleted(outcome)).await;
+        self.observer.report(Observation::FenceCompleted(outcome)).await;
         if let Some(pid) = living.and_then(|watched| u32::try_from(watched.postmaster.pid.0).ok()) {
             // A seal that cannot be checked protects nothing here.
             let sealed = seal::is_sealed(&self.config.data_dir).unwrap_or_default();
-            self.observer.tell(Observation::PostmasterSeen { pid, sealed }).await;
+            self.observer.report(Observation::PostmasterSeen { pid, sealed }).await;
         }
     }
 }

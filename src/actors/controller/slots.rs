@@ -1,7 +1,7 @@
 //! Manages the replication slots of a standby that changes its upstream. A slot is created on the new upstream and dropped
 //! where it is no longer used. A missing slot must never prevent a standby from streaming.
 
-use super::operations::{LOOK_TIMEOUT, Tools};
+use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::events::MemberId;
 use crate::postgres::{ConnInfo, Connector, NO_SLOT, OperationError};
 use slog::{info, warn};
@@ -26,7 +26,7 @@ impl Tools {
     pub(super) async fn provide_slot(&self, upstream: MemberId) -> Slot {
         let Some((_, conninfo)) = self.config.upstreams.get(&upstream) else { return Slot::Kept };
         let before = || Some(self.upstream.borrow().as_ref()?.primary_slot_name.value.clone());
-        let name = match self.session.lock().await.slot_name(self.until(LOOK_TIMEOUT)).await {
+        let name = match self.session.lock().await.slot_name(self.until(QUERY_TIMEOUT)).await {
             // A freeze has replaced the slot name with a placeholder.
             Ok(Some(name)) if name == NO_SLOT => before().filter(|name| !name.is_empty()),
             Ok(name) => name,
@@ -72,14 +72,14 @@ impl Tools {
             return self.drop_slots_of_removed().await;
         }
         self.drop_leftover_failover_slots(conninfo).await;
-        let idle = self.session.lock().await.idle_slots(self.until(LOOK_TIMEOUT)).await;
+        let idle = self.session.lock().await.idle_slots(self.until(QUERY_TIMEOUT)).await;
         // A failed query is repeated in a minute.
         let Some(idle) = idle.ok().filter(|idle| !idle.is_empty()) else { return };
         let Ok(there) = Connector::new(conninfo.clone()) else { return };
         let members: Vec<String> = self.config.upstreams.values().map(|(name, _)| name.clone()).collect();
-        let Some(moved) = there.slots_of(&members, self.until(LOOK_TIMEOUT)).await.ok() else { return };
+        let Some(moved) = there.slots_of(&members, self.until(QUERY_TIMEOUT)).await.ok() else { return };
         for slot in idle.iter().filter(|slot| moved.contains(slot)) {
-            match self.session.lock().await.drop_slot(slot, self.until(LOOK_TIMEOUT)).await {
+            match self.session.lock().await.drop_slot(slot, self.until(QUERY_TIMEOUT)).await {
                 Ok(()) => {
                     info!(self.logger, "dropped a replication slot whose standby now has a different upstream"; "slot" => slot);
                 }
@@ -94,7 +94,7 @@ impl Tools {
     /// Drops the slots that `pgfo join` created for members that have since been removed. No standby needs that WAL any more.
     async fn drop_slots_of_removed(&self) {
         for slot in &self.config.slots_of_removed {
-            match self.session.lock().await.drop_idle_slot(slot, self.until(LOOK_TIMEOUT)).await {
+            match self.session.lock().await.drop_idle_slot(slot, self.until(QUERY_TIMEOUT)).await {
                 Ok(false) => {}
                 Ok(true) => {
                     info!(self.logger, "dropped the replication slot of a member that was removed"; "slot" => slot);
@@ -110,13 +110,13 @@ impl Tools {
     /// Drops the failover slots that a former primary has kept as its own, if the new primary has a slot with the same name.
     /// These slots would retain WAL forever, and would prevent the new primary's slots from being synchronized.
     async fn drop_leftover_failover_slots(&self, primary: &ConnInfo) {
-        let left = self.session.lock().await.leftover_failover_slots(self.until(LOOK_TIMEOUT)).await;
+        let left = self.session.lock().await.leftover_failover_slots(self.until(QUERY_TIMEOUT)).await;
         let Some(left) = left.ok().filter(|left| !left.is_empty()) else { return self.left_slots.clear() };
         let Ok(there) = Connector::new(primary.clone()) else { return };
-        let Some(there) = there.failover_slots(self.until(LOOK_TIMEOUT)).await.ok() else { return };
+        let Some(there) = there.failover_slots(self.until(QUERY_TIMEOUT)).await.ok() else { return };
         let (stale, own): (Vec<_>, Vec<_>) = left.into_iter().partition(|slot| there.contains(slot));
         for slot in stale {
-            match self.session.lock().await.drop_slot(&slot, self.until(LOOK_TIMEOUT)).await {
+            match self.session.lock().await.drop_slot(&slot, self.until(QUERY_TIMEOUT)).await {
                 Ok(()) => {
                     info!(self.logger, "dropped a failover slot of this former primary, because the new primary has the same slot";
                         "slot" => slot);

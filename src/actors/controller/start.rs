@@ -21,7 +21,7 @@ impl Tools {
             StartOutcome::Runs => None,
             StartOutcome::Touched { why } | StartOutcome::Failed { why } => Some(why.clone()),
         };
-        self.observer.tell(Observation::StartCompleted { outcome }).await;
+        self.observer.report(Observation::StartCompleted { outcome }).await;
         if let Some(why) = failure {
             self.report_failed_start(why).await;
         }
@@ -36,8 +36,8 @@ impl Tools {
             return Ok(StartOutcome::Runs);
         }
         let dir = self.config.data_dir.clone();
-        let looked = tokio::task::spawn_blocking(move || Remains::look(&dir)).await;
-        let now = looked
+        let checked = tokio::task::spawn_blocking(move || Remains::inspect(&dir)).await;
+        let now = checked
             .map_err(|e| e.to_string())?
             .map_err(|e| format!("could not read the data directory: {e}"))?;
         if now.is_none() || now != held.left() {

@@ -2,7 +2,7 @@
 //! what the shutdown has to write, clients behind a pooler are paused, the data is sealed, and PostgreSQL gets a fast shutdown
 //! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 
-use super::operations::{LOOK_INTERVAL, Tools};
+use super::operations::{POLL_INTERVAL, Tools};
 use crate::actors::stop_progress::{Pace, Stopping};
 use crate::core::BootNanos;
 use crate::events::{Observation, SwitchoverFailure};
@@ -23,8 +23,8 @@ const HANGS_AFTER: Duration = Duration::from_secs(3);
 /// When everything is written and sent, only the archiver can be left. It archives the remaining segments after the next start.
 const ARCHIVER_MAX: Duration = Duration::from_millis(500);
 /// The delay before the first progress check. Most shutdowns finish earlier.
-const FIRST_LOOK: Duration = Duration::from_millis(300);
-const LOOKS_INTERVAL: Duration = Duration::from_millis(100);
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(300);
+const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The shutdown is forced after this long without a successful progress check.
 const UNSEEN_MAX: Duration = Duration::from_secs(10);
 /// Keepalive messages do not count as progress.
@@ -61,7 +61,7 @@ impl Tools {
         {
             seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
         }
-        self.observer.tell(seen).await;
+        self.observer.report(seen).await;
     }
 
     /// Waits for lagging WAL receivers. The shutdown would wait until every receiver has all WAL, and no client can write
@@ -79,10 +79,10 @@ impl Tools {
                 Ok(_) => return Ok(()),
                 Err(why) => format!("could not read the replication lag from PostgreSQL: {why}"),
             };
-            if Instant::now() + LOOK_INTERVAL >= until {
+            if Instant::now() + POLL_INTERVAL >= until {
                 return Err(why);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -90,13 +90,13 @@ impl Tools {
         self.poolers.pause().await;
         let failure = match self.seal_primary(until).await {
             Err(why) => Some(SwitchoverFailure::GoesOn { why }),
-            Ok(postmaster) => self.stop_in_order(&postmaster).await.err(),
+            Ok(postmaster) => self.stop_cleanly(&postmaster).await.err(),
         };
         if let Some(failure) = failure {
             if matches!(failure, SwitchoverFailure::GoesOn { .. }) {
-                self.poolers.look();
+                self.poolers.check_primary();
             }
-            self.observer.tell(Observation::SwitchoverFailed(failure)).await;
+            self.observer.report(Observation::SwitchoverFailed(failure)).await;
         }
     }
 
@@ -106,7 +106,7 @@ impl Tools {
         let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
         // An instance that is in crash recovery has not sent all of its WAL yet.
         let answer = self
-            .look(self.until(ANSWER_MAX))
+            .query_status(self.until(ANSWER_MAX))
             .await
             .map_err(|e| format!("PostgreSQL is not responding: {e}"))?;
         if answer.in_recovery {
@@ -147,18 +147,19 @@ impl Tools {
                     return;
                 }
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn stop_in_order(&self, postmaster: &Postmaster) -> Result<(), SwitchoverFailure> {
+    async fn stop_cleanly(&self, postmaster: &Postmaster) -> Result<(), SwitchoverFailure> {
         let hangs = |why: String| SwitchoverFailure::Hangs { why };
         postmaster.signal(Signal::INT).map_err(|e| hangs(e.to_string()))?;
         let begun = Instant::now();
-        let (mut pace, mut next, mut seen_at) = (Pace::begin(begun, WORK_LEAST), begun + FIRST_LOOK, begun);
+        let (mut pace, mut next, mut seen_at) =
+            (Pace::begin(begun, WORK_LEAST), begun + FIRST_CHECK_DELAY, begun);
         while !postmaster.has_died().map_err(|e| hangs(e.to_string()))? {
             if Instant::now() >= next {
-                match Stopping::look(&self.config.data_dir).await {
+                match Stopping::inspect(&self.config.data_dir).await {
                     Ok(seen) => {
                         seen_at = Instant::now();
                         let allowed = if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER };
@@ -174,9 +175,9 @@ impl Tools {
                     }
                     Err(_) => {}
                 }
-                next = Instant::now() + LOOKS_INTERVAL;
+                next = Instant::now() + PROGRESS_CHECK_INTERVAL;
             }
-            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+            tokio::time::sleep(POLL_INTERVAL / 4).await;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ impl Tools {
         let read = tokio::time::timeout(READ_MAX, tokio::task::spawn_blocking(move || read(&dir))).await;
         let read = read.map_err(io::Error::from).and_then(|joined| joined.map_err(io::Error::other)?);
         match read {
-            Ok(observation) => self.observer.tell(observation).await,
+            Ok(observation) => self.observer.report(observation).await,
             Err(why) => {
                 slog::info!(
                     self.logger,
@@ -34,7 +34,7 @@ impl Tools {
 }
 
 fn read(data_dir: &Path) -> io::Result<Observation> {
-    let Some(remains) = Remains::look(data_dir)? else { return Ok(Observation::WalEndRead { end: None }) };
+    let Some(remains) = Remains::inspect(data_dir)? else { return Ok(Observation::WalEndRead { end: None }) };
     let end = end_of_wal(data_dir, remains.checkpoint())?;
     let end = end.ok_or_else(|| io::Error::other("pg_wal does not contain the last checkpoint"))?;
     Ok(Observation::WalEndRead { end: Some(end) })

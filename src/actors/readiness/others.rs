@@ -3,10 +3,12 @@
 //! reloaded its configuration, because each refusal is an error in its log.
 
 use super::passing::Passing;
-use super::{ForesightConfig, ROUND, SOON, foreseen, postgres_of};
+use super::{ROUND, ReadinessConfig, SOON, new_finding, postgres_of};
 use crate::core::MemberView;
-use crate::events::{Foreseen, MemberId};
-use crate::postgres::{self, ConnInfo, Connector, Look, Looker, Refused, Stream, Streamed};
+use crate::events::{MemberId, ReadinessFinding};
+use crate::postgres::{
+    self, ConnInfo, Connector, InstanceReadiness, ReadinessChecker, Refused, Stream, Streamed,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,7 +37,7 @@ struct Tried {
     loaded: i64,
     /// Whether the check could be run. If not, it may be retried soon.
     seen: bool,
-    found: Vec<Foreseen>,
+    found: Vec<ReadinessFinding>,
     passing: Passing,
 }
 
@@ -48,13 +50,13 @@ pub(super) struct Others {
 
 /// The result of one check.
 enum Answer {
-    Looked(Vec<Foreseen>),
+    Checked(Vec<ReadinessFinding>),
     /// The finding to report if the condition persists.
-    NotYet(Foreseen),
+    NotYet(ReadinessFinding),
 }
 
 impl Others {
-    pub(super) fn new(config: &ForesightConfig) -> Self {
+    pub(super) fn new(config: &ReadinessConfig) -> Self {
         let name = |m: &MemberId| config.names.get(usize::from(m.0)).cloned().unwrap_or_default();
         let other = |(m, connector): (&MemberId, &Connector)| {
             let stream = config.operator.as_ref().and_then(|o| {
@@ -75,11 +77,15 @@ impl Others {
     }
 
     /// Checks the members that are due, and returns the current findings for all members.
-    pub(super) async fn round(&mut self, view: &MemberView, own: Option<&Look>) -> Vec<Foreseen> {
+    pub(super) async fn round(
+        &mut self,
+        view: &MemberView,
+        own: Option<&InstanceReadiness>,
+    ) -> Vec<ReadinessFinding> {
         let runs = |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive);
         // Nothing is known about an instance that is not running, and the status already reports it.
         self.tried.retain(|m, _| runs(m));
-        let loaded = |m: &MemberId| view.foreseen_by(*m).map_or(0, |f| f.loaded);
+        let loaded = |m: &MemberId| view.readiness_of(*m).map_or(0, |f| f.loaded);
         let due = self.members.iter().filter(|(m, _)| runs(m)).filter(|(m, _)| {
             self.tried.get(m).is_none_or(|t| {
                 let again = !t.found.is_empty() && t.loaded != loaded(m);
@@ -98,7 +104,7 @@ impl Others {
             let passing = self.tried.remove(&member).map(|t| t.passing).unwrap_or_default();
             let mut tried = Tried { at: Instant::now(), loaded, seen: true, found: Vec::new(), passing };
             match answer {
-                Answer::Looked(found) => {
+                Answer::Checked(found) => {
                     tried.passing = Passing::default();
                     tried.found = found;
                 }
@@ -114,11 +120,11 @@ impl Others {
 }
 
 impl Other {
-    async fn ask(&self, own: Option<&Look>, leads: bool) -> Answer {
+    async fn ask(&self, own: Option<&InstanceReadiness>, leads: bool) -> Answer {
         let name = &self.name;
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let mut looker = Looker::new(self.connector.clone());
-        let there = match looker.identify(deadline).await {
+        let mut checker = ReadinessChecker::new(self.connector.clone());
+        let there = match checker.identify(deadline).await {
             Ok(there) => there,
             Err(error) => {
                 let because = postgres::refused(&error, self.connector.conninfo());
@@ -126,12 +132,12 @@ impl Other {
                 return self.answered(because, "login-elsewhere", what, false);
             }
         };
-        looker.close();
+        checker.close();
         let mut found = Vec::new();
         // A setting that is lower than on the primary has already paused replay, and is reported as that.
         for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
             let what = format!("if {name} became the primary, this member could not follow it: {low}");
-            found.push(foreseen(
+            found.push(new_finding(
                 LOWER_SETTING,
                 false,
                 what,
@@ -149,12 +155,12 @@ impl Other {
                 "run SELECT pg_create_physical_replication_slot('{slot}') on {name}, or run ALTER SYSTEM RESET \
                  primary_slot_name on this member and reload PostgreSQL"
             );
-            found.push(foreseen("slot-missing", false, what, remedy));
+            found.push(new_finding("slot-missing", false, what, remedy));
         }
         // The primary's last free WAL sender is left for a standby that reconnects.
         let free = there.senders_left > i64::from(leads);
         let Some((conninfo, stream)) = self.stream.as_ref().filter(|_| free) else {
-            return Answer::Looked(found);
+            return Answer::Checked(found);
         };
         let what = |words: &str| {
             format!("if {name} became the primary, this member could not stream from it: {words}")
@@ -168,7 +174,7 @@ impl Other {
                         "the conninfo of {name} points to a PostgreSQL instance of another cluster: its system \
                          identifier is {system_id}, but this member's is {mine}"
                     );
-                    found.push(foreseen(
+                    found.push(new_finding(
                         "other-cluster",
                         false,
                         what,
@@ -178,13 +184,13 @@ impl Other {
             }
             Streamed::Refused(because) => {
                 match self.answered(because, "replication", what, self.follows_by_command) {
-                    Answer::Looked(more) => found.extend(more),
+                    Answer::Checked(more) => found.extend(more),
                     not_yet => return not_yet,
                 }
             }
             Streamed::NotTried(why) => {
                 let what = format!("could not test whether this member can stream from {name}: {why}");
-                found.push(foreseen(
+                found.push(new_finding(
                     "untried",
                     true,
                     what,
@@ -192,13 +198,13 @@ impl Other {
                 ));
             }
         }
-        Answer::Looked(found)
+        Answer::Checked(found)
     }
 
     fn answered(&self, because: Refused, check: &str, what: impl Fn(&str) -> String, hint: bool) -> Answer {
         match because {
             Refused::ForGood { words, remedy } => {
-                Answer::Looked(vec![foreseen(check, hint, what(&words), remedy)])
+                Answer::Checked(vec![new_finding(check, hint, what(&words), remedy)])
             }
             Refused::NotReached(words) => {
                 let remedy = format!(
@@ -206,12 +212,12 @@ impl Other {
                      resolution, listen_addresses on that host, and conninfo in its [[member]] section",
                     self.name
                 );
-                Answer::NotYet(foreseen(check, hint, what(&words), remedy))
+                Answer::NotYet(new_finding(check, hint, what(&words), remedy))
             }
             Refused::NotReady(words) => {
                 let remedy =
                     "failover readiness is unknown until that instance accepts connections from pgfo";
-                Answer::NotYet(foreseen("unseen", true, what(&words), remedy))
+                Answer::NotYet(new_finding("unseen", true, what(&words), remedy))
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Tracks conditions that may be transient, and reports them only if they persist. A single restart or slow response is not a
 //! finding.
 
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ const LASTS: Duration = Duration::from_secs(15);
 
 /// For each check, the time since which its condition has been seen without interruption.
 #[derive(Debug, Default)]
-pub(super) struct Passing(BTreeMap<String, (Instant, Foreseen)>);
+pub(super) struct Passing(BTreeMap<String, (Instant, ReadinessFinding)>);
 
 impl Passing {
     /// Whether no condition is being tracked.
@@ -20,7 +20,7 @@ impl Passing {
     }
 
     /// Records all conditions seen `now`, and returns the persistent ones.
-    pub(super) fn lasting(&mut self, seen: Vec<Foreseen>, now: Instant) -> Vec<Foreseen> {
+    pub(super) fn lasting(&mut self, seen: Vec<ReadinessFinding>, now: Instant) -> Vec<ReadinessFinding> {
         self.0.retain(|check, _| seen.iter().any(|one| one.check == *check));
         for one in seen {
             let (_, known) = self.0.entry(one.check.clone()).or_insert_with(|| (now, one.clone()));
@@ -43,8 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes_is_never_told() {
-        let seen = |what: &str| vec![super::super::foreseen("unseen", true, what.to_owned(), "wait")];
+    fn what_passes_is_never_reported() {
+        let seen = |what: &str| vec![super::super::new_finding("unseen", true, what.to_owned(), "wait")];
         let (mut passing, start) = (Passing::default(), Instant::now());
         assert!(passing.lasting(seen("full"), start).is_empty());
         let later = start + LASTS;

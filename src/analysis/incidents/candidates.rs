@@ -29,11 +29,11 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
     let decided = incident.winner.or_else(|| incident.promoting(logs));
     let winner = decided.map(|(member, _)| member);
     let Some(placements) = placements(logs, incident, winner) else { return Vec::new() };
-    let term = decided.map(|(_, term)| term).or(incident.stood);
+    let term = decided.map(|(_, term)| term).or(incident.candidacy_term);
     let frozen = |member: MemberId| {
         let own = incident.records(logs).rev().map(|(_, k)| k);
-        let mut own = own.filter(|k| k.deed.who == member && k.deed.term == term);
-        own.find_map(|k| match k.deed.what {
+        let mut own = own.filter(|k| k.action.who == member && k.action.term == term);
+        own.find_map(|k| match k.action.what {
             What::Frozen(position) => position,
             _ => asked_at(&k.record.event),
         })
@@ -43,8 +43,8 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
     let mut rows: Vec<Candidate> = placements
         .iter()
         .map(|p| {
-            let stands_at = frozen(p.member);
-            let position = stands_at.or(p.position);
+            let frozen_at = frozen(p.member);
+            let position = frozen_at.or(p.position);
             let won = Some(p.member) == winner;
             let why = match &best {
                 _ if won && p.member == incident.about.0 => "remained the primary".to_owned(),
@@ -57,7 +57,7 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
             Candidate {
                 member: settings.name(p.member).to_owned(),
                 position: position.map(|at| format!("{} on {}", at.lsn, lineage(&at.lineage))),
-                frozen: stands_at.is_some(),
+                frozen: frozen_at.is_some(),
                 priority: p.priority,
                 rank: rank(logs, incident, p.member).filter(|_| won || p.electable.is_ok()),
                 won,
@@ -117,7 +117,7 @@ fn placements(logs: &[Gathered], incident: &Incident, by: Option<MemberId>) -> O
     let of = |by: Option<MemberId>| {
         incident.records(logs).rev().find_map(|(_, k)| match &k.record.event {
             Event::Decided(Decision::ElectionPlanned { placements, .. })
-                if by.is_none_or(|by| k.deed.who == by) =>
+                if by.is_none_or(|by| k.action.who == by) =>
             {
                 Some(placements.clone())
             }
@@ -130,7 +130,7 @@ fn placements(logs: &[Gathered], incident: &Incident, by: Option<MemberId>) -> O
 fn rank(logs: &[Gathered], incident: &Incident, member: MemberId) -> Option<u8> {
     incident.records(logs).rev().find_map(|(_, k)| match &k.record.event {
         Event::Decided(Decision::ElectionPlanned { rank, .. } | Decision::CandidacyWithheld { rank, .. })
-            if k.deed.who == member =>
+            if k.action.who == member =>
         {
             Some(*rank)
         }

@@ -35,7 +35,8 @@ pub enum Why {
     /// PostgreSQL exited, and the logs do not show whether the shutdown was clean.
     Ended,
     /// The host, or every process on it, was stalled.
-    StoodStill,
+    #[serde(rename = "stood-still")]
+    Stalled,
     /// The host went down.
     HostLost,
     /// The daemon was not running, so the lease expired.
@@ -67,9 +68,10 @@ pub(super) fn cause(logs: &[Gathered], incident: &Incident, settings: &Settings)
     if !incident.grave && !incident.interrupted {
         return None;
     }
-    let case = Case { logs, incident, settings, until: incident.told_at(logs).unwrap_or(incident.ended) };
+    let case =
+        Case { logs, incident, settings, until: incident.announced_at(logs).unwrap_or(incident.ended) };
     let found = case
-        .gave_over()
+        .switchover_cause()
         .or_else(|| case.named())
         .or_else(|| case.by_own_log())
         .or_else(|| case.by_others())?;
@@ -116,33 +118,34 @@ impl<'a> Case<'a> {
 
     /// Returns the records of the former primary's own daemon.
     fn own(&self) -> impl Iterator<Item = (i64, &'a Kept)> {
-        self.marks().filter(|(_, k)| k.deed.who == self.old() && !k.deed.heard)
+        self.marks().filter(|(_, k)| k.action.who == self.old() && !k.action.heard)
     }
 
     fn heartbeats(&self, count: u64) -> i64 {
         heartbeats(self.settings, count)
     }
 
-    fn told(&self, kind: Why, certain: bool, words: String) -> Cause {
+    fn new_cause(&self, kind: Why, certain: bool, words: String) -> Cause {
         Cause { kind, certain, words }
     }
 
     /// Detects a switchover. A switchover stops PostgreSQL, which would otherwise look like a failure.
-    fn gave_over(&self) -> Option<Cause> {
+    fn switchover_cause(&self) -> Option<Cause> {
         let (_, to) = switchover_ordered(self.logs, self.incident)?;
         let to = self.settings.name(to);
         let words = format!("{} switched over to {to} at the operator's request", self.name());
-        Some(self.told(Why::Switchover, true, words))
+        Some(self.new_cause(Why::Switchover, true, words))
     }
 
     /// Detects that an operator chose a new primary while the former primary was healthy.
     fn named(&self) -> Option<Cause> {
-        let is_wrong = |k: &Kept| matches!(k.deed.what, What::HeldDown(_) | What::Expired | What::Fence(_));
-        let first = self.marks().find(|(_, k)| is_wrong(k) || matches!(k.deed.what, What::Stood(_)))?.1;
-        let What::Stood(kind) = first.deed.what else { return None };
-        let by = self.settings.name(first.deed.who);
+        let is_wrong = |k: &Kept| matches!(k.action.what, What::HeldDown(_) | What::Expired | What::Fence(_));
+        let first =
+            self.marks().find(|(_, k)| is_wrong(k) || matches!(k.action.what, What::RanForElection(_)))?.1;
+        let What::RanForElection(kind) = first.action.what else { return None };
+        let by = self.settings.name(first.action.who);
         let words = format!("an operator chose {by} as the primary; {} had not failed", self.name());
-        kind.is_by_name().then(|| self.told(Why::Operator, true, words))
+        kind.is_by_name().then(|| self.new_cause(Why::Operator, true, words))
     }
 
     fn by_own_log(&self) -> Option<Cause> {
@@ -152,14 +155,11 @@ impl<'a> Case<'a> {
             let begins = log.begin();
             (begins.is_some_and(|at| at <= self.incident.began), begins)
         })?;
-        self.stood_still(log)
-            .or_else(|| self.unserved())
-            .or_else(|| self.ended())
-            .or_else(|| self.lived_on(log))
+        self.stalled(log).or_else(|| self.unserved()).or_else(|| self.ended()).or_else(|| self.lived_on(log))
     }
 
     /// Detects that the former primary's daemon recorded nothing for some time.
-    fn stood_still(&self, log: &Gathered) -> Option<Cause> {
+    fn stalled(&self, log: &Gathered) -> Option<Cause> {
         let starts = &log.audit().processes;
         let starts_at = |seq: Seq| starts.iter().any(|(at, _)| *at == seq);
         let longest = self.heartbeats(STILL_HEARTBEATS);
@@ -172,7 +172,7 @@ impl<'a> Case<'a> {
             heard.map_or(last, |heard| heard.max(last))
         };
         // A gap that begins after the daemon reacted to the failure cannot be the cause of the failure.
-        let acted = self.own().find(|(_, k)| k.deed.what.is_of_fence() || is_end(k)).map(|(at, _)| at);
+        let acted = self.own().find(|(_, k)| k.action.what.is_of_fence() || is_end(k)).map(|(at, _)| at);
         let acted = acted.unwrap_or(self.until);
         let (mut last, mut times) = (None, log.times());
         let silence = loop {
@@ -202,29 +202,29 @@ impl<'a> Case<'a> {
                 span(end - since)
             );
             return (since < self.until && end - since > longest)
-                .then(|| self.told(Why::HostLost, false, words));
+                .then(|| self.new_cause(Why::HostLost, false, words));
         };
         let length = span(again - since);
         let Some(start) = starts.iter().position(|(at, _)| *at == seq) else {
             let words =
                 format!("the host of {name}, or at least every pgfo process on it, was stalled for {length}");
-            return Some(self.told(Why::StoodStill, true, words));
+            return Some(self.new_cause(Why::Stalled, true, words));
         };
         let before = start.checked_sub(1).map(|before| starts[before].1.boot_id);
         Some(if before.is_some_and(|boot| boot != starts[start].1.boot_id) {
             let words = format!(
                 "the host of {name} went down; its daemon started again {length} later, after a reboot"
             );
-            self.told(Why::HostLost, true, words)
+            self.new_cause(Why::HostLost, true, words)
         } else if self.ended_before_its_lease(since) {
             let words = format!(
                 "PostgreSQL on {name} exited, and its daemon was also down for {length}; no daemon could confirm \
                  that all PostgreSQL processes had exited, so the other members waited for the lease to expire"
             );
-            self.told(Why::Ended, true, words)
+            self.new_cause(Why::Ended, true, words)
         } else {
             let words = format!("the daemon of {name} was down for {length}, so the lease was not renewed");
-            self.told(Why::DaemonGone, true, words)
+            self.new_cause(Why::DaemonGone, true, words)
         })
     }
 
@@ -239,7 +239,7 @@ impl<'a> Case<'a> {
     fn ended_before_its_lease(&self, since: i64) -> bool {
         let lease = self.settings.lease_duration.0.saturating_sub(self.settings.fence_reserve.0);
         let fenced = since.saturating_add_unsigned(lease) - self.heartbeats(2);
-        self.marks().any(|(at, k)| at < fenced && k.deed.who != self.old() && shows_end(&k.record.event))
+        self.marks().any(|(at, k)| at < fenced && k.action.who != self.old() && shows_end(&k.record.event))
     }
 
     /// Adds to another cause that the former primary was also partitioned, which explains why the failover took longer.
@@ -249,7 +249,7 @@ impl<'a> Case<'a> {
             Why::Killed | Why::Stopped | Why::Ended | Why::Hung | Why::NotServing | Why::CouldNotCommit
         );
         let lost = |voter: &MemberId| {
-            let is_meant = |k: &Kept| k.deed.what == What::Lost(*voter);
+            let is_meant = |k: &Kept| k.action.what == What::Lost(*voter);
             let refused = |k: &Kept| {
                 matches!(k.record.event, Event::Observed(Observation::PeerDisconnected { refused: true, .. }))
             };
@@ -269,35 +269,35 @@ impl<'a> Case<'a> {
 
     /// Detects that PostgreSQL was fenced because it was not serving clients.
     fn unserved(&self) -> Option<Cause> {
-        let is_for_that = |k: &Kept| k.deed.what == What::Fence(Some(FenceReason::NotServing));
-        let fenced = self.own().find(|(_, k)| k.deed.what.is_of_fence()).filter(|(_, k)| is_for_that(k))?.0;
-        let seen = self.own().filter(|(at, _)| *at <= fenced).filter_map(|(_, k)| match k.deed.what {
+        let is_for_that = |k: &Kept| k.action.what == What::Fence(Some(FenceReason::NotServing));
+        let fenced = self.own().find(|(_, k)| k.action.what.is_of_fence()).filter(|(_, k)| is_for_that(k))?.0;
+        let seen = self.own().filter(|(at, _)| *at <= fenced).filter_map(|(_, k)| match k.action.what {
             What::Serves(service) => Some((service, k.text.clone())),
             _ => None,
         });
         Some(match seen.last() {
             Some((Service::Stopped | Service::Refused(SignOfLife::ShuttingDown), words)) => {
-                self.told(Why::Stopped, true, words)
+                self.new_cause(Why::Stopped, true, words)
             }
-            Some((Service::NoCommit, words)) => self.told(Why::CouldNotCommit, true, words),
-            Some((Service::Refused(_), words)) => self.told(Why::NotServing, true, words),
+            Some((Service::NoCommit, words)) => self.new_cause(Why::CouldNotCommit, true, words),
+            Some((Service::Refused(_), words)) => self.new_cause(Why::NotServing, true, words),
             Some((Service::Given, _)) | None => {
                 let words = format!("PostgreSQL on {} was running but not serving clients", self.name());
-                self.told(Why::NotServing, false, words)
+                self.new_cause(Why::NotServing, false, words)
             }
         })
     }
 
     /// Detects that PostgreSQL exited before pgfo fenced it.
     fn ended(&self) -> Option<Cause> {
-        let (_, first) = self.own().find(|(_, k)| k.deed.what.is_of_fence() || is_end(k))?;
+        let (_, first) = self.own().find(|(_, k)| k.action.what.is_of_fence() || is_end(k))?;
         if !is_end(first) {
             return None;
         }
         // The kind of exit is recorded shortly afterwards, when the next primary may already have been elected.
-        let mut of_old = self.incident.records(self.logs).filter(|(_, k)| k.deed.who == self.old());
-        let how = of_old.find_map(|(_, k)| match k.deed.what {
-            What::Ended { in_order } if k.record.seq > first.record.seq => Some(in_order),
+        let mut of_old = self.incident.records(self.logs).filter(|(_, k)| k.action.who == self.old());
+        let how = of_old.find_map(|(_, k)| match k.action.what {
+            What::Ended { clean_shutdown } if k.record.seq > first.record.seq => Some(clean_shutdown),
             _ => None,
         });
         let name = self.name();
@@ -306,7 +306,7 @@ impl<'a> Case<'a> {
             Some(false) => {
                 let words =
                     format!("PostgreSQL on {name} was killed or crashed: it wrote no shutdown checkpoint");
-                self.told(Why::Killed, true, words)
+                self.new_cause(Why::Killed, true, words)
             }
             None if self.shut_down() || is_restart(self.logs, self.incident) => self.stopped(),
             None => {
@@ -314,7 +314,7 @@ impl<'a> Case<'a> {
                     "PostgreSQL on {name} exited; check the PostgreSQL log on that host to see whether it was shut \
                      down, was killed or crashed"
                 );
-                self.told(Why::Ended, true, words)
+                self.new_cause(Why::Ended, true, words)
             }
         })
     }
@@ -323,7 +323,7 @@ impl<'a> Case<'a> {
         let by =
             if is_restart(self.logs, self.incident) { "`pgfo restart`" } else { "a command outside pgfo" };
         let words = format!("PostgreSQL on {} was shut down cleanly by {by}", self.name());
-        self.told(Why::Stopped, true, words)
+        self.new_cause(Why::Stopped, true, words)
     }
 
     /// Returns whether any probe received the error that PostgreSQL is shutting down.
@@ -338,25 +338,25 @@ impl<'a> Case<'a> {
         let old = self.old();
         let name = self.name();
         let hung =
-            self.own().any(|(_, k)| k.deed.what == What::Fence(Some(FenceReason::HungAndQuorumAgrees)));
+            self.own().any(|(_, k)| k.action.what == What::Fence(Some(FenceReason::HungAndQuorumAgrees)));
         let others =
-            self.marks().find(|(_, k)| k.deed.who != old && k.deed.what.is_doubt()).map(|(at, _)| at);
+            self.marks().find(|(_, k)| k.action.who != old && k.action.what.is_doubt()).map(|(at, _)| at);
         let answered =
             |at: i64| log.probes(old).any(|(seen, g)| g.writes() && at < seen && seen <= self.until);
-        let expired = self.own().any(|(_, k)| k.deed.what == What::Expired);
-        let lost = self.own().find(|(_, k)| matches!(k.deed.what, What::Lost(_))).map(|(at, _)| at);
+        let expired = self.own().any(|(_, k)| k.action.what == What::Expired);
+        let lost = self.own().find(|(_, k)| matches!(k.action.what, What::Lost(_))).map(|(at, _)| at);
         if !hung && (expired || lost.is_some()) && others.or(lost).is_some_and(answered) {
             let words = format!(
                 "{name} was cut off from the other members: PostgreSQL still responded to the local daemon, but too \
                  few members were reachable"
             );
-            return Some(self.told(Why::CutOff, true, words));
+            return Some(self.new_cause(Why::CutOff, true, words));
         }
-        let is_mute = self.own().any(|(_, k)| matches!(k.deed.what, What::Sign | What::HeldDown(_)));
+        let is_mute = self.own().any(|(_, k)| matches!(k.action.what, What::Sign | What::HeldDown(_)));
         let words = format!(
             "PostgreSQL on {name} hung: it was running but did not respond, even to the local daemon"
         );
-        (hung || is_mute).then(|| self.told(Why::Hung, hung, words))
+        (hung || is_mute).then(|| self.new_cause(Why::Hung, hung, words))
     }
 
     /// Determines the cause without the former primary's own log.
@@ -371,34 +371,34 @@ impl<'a> Case<'a> {
             }
             _ => None,
         });
-        let confirmed = self.marks().any(|(_, k)| k.deed.who == old && k.deed.what == What::Confirmed);
+        let confirmed = self.marks().any(|(_, k)| k.action.who == old && k.action.what == What::Confirmed);
         if confirmed || self.marks().any(|(_, k)| shows_end(&k.record.event)) {
             let words = format!(
                 "PostgreSQL on {name} exited while its host was up; the log of that member shows whether it was shut \
                  down or killed"
             );
-            return Some(self.told(Why::Ended, confirmed, words));
+            return Some(self.new_cause(Why::Ended, confirmed, words));
         }
         failed.or_else(|| (!self.incident.down.is_empty()).then_some(ProbeFailure::TimedOut))?;
         let (before, after) = self.processes();
         Some(match before.zip(after) {
             Some((before, after)) if before.boot_id != after.boot_id => {
                 let words = format!("the host of {name} went down: it had rebooted when it returned");
-                self.told(Why::HostLost, true, words)
+                self.new_cause(Why::HostLost, true, words)
             }
             Some((before, after)) if before.nonce == after.nonce => {
                 let words = format!(
                     "{name} was stalled or cut off from the network: the same daemon process reconnected later; the \
                      event log of that member shows which of the two happened"
                 );
-                self.told(Why::Unreachable, true, words)
+                self.new_cause(Why::Unreachable, true, words)
             }
             _ => {
                 let words = format!(
                     "{name} was unreachable: its host was lost, stalled or cut off from the network, and the other \
                      members cannot distinguish these cases"
                 );
-                self.told(Why::Unreachable, false, words)
+                self.new_cause(Why::Unreachable, false, words)
             }
         })
     }

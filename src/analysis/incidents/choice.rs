@@ -23,8 +23,9 @@ impl Choice {
     pub fn pick(self, incidents: &[Incident]) -> Option<usize> {
         if let Some(term) = self.term {
             let won = |i: &Incident| i.winner.is_some_and(|(_, t)| t.0 == term);
-            let stood = |i: &Incident| i.stood.is_some_and(|t| t.0 >= term) && i.about.1.0 < term;
-            return incidents.iter().rposition(won).or_else(|| incidents.iter().rposition(stood));
+            let candidacy =
+                |i: &Incident| i.candidacy_term.is_some_and(|t| t.0 >= term) && i.about.1.0 < term;
+            return incidents.iter().rposition(won).or_else(|| incidents.iter().rposition(candidacy));
         }
         match self.at {
             Some(at) => {

@@ -20,7 +20,7 @@ pub(super) struct Passed {
 const AGREE_NANOS: i64 = 1_000_000_000;
 
 /// A clock offset below this is not mentioned in a report.
-const TOLD_NANOS: i64 = 1_000_000_000;
+const REPORTED_OFFSET_MIN_NANOS: i64 = 1_000_000_000;
 
 /// Sets every clock's offset from the common time.
 pub(super) fn align(logs: &mut [Gathered]) {
@@ -97,7 +97,7 @@ impl<'a> Distances<'a> {
             let open = || clocks.iter().copied().filter(|clock| !distances.known.contains_key(clock));
             let next = open()
                 .find_map(|clock| Some((clock, distances.both_ways(clock)?)))
-                .or_else(|| open().find_map(|clock| Some((clock, distances.set_anew(clock)?))))
+                .or_else(|| open().find_map(|clock| Some((clock, distances.offset_after_step(clock)?))))
                 .or_else(|| open().find_map(|clock| Some((clock, distances.one_way(clock)?))))
                 .or_else(|| open().find_map(|clock| Some((clock, distances.booted(clock)?))));
             let (clock, ahead) = next.unwrap_or((*unknown, 0));
@@ -117,7 +117,7 @@ impl<'a> Distances<'a> {
     }
 
     /// Derives the offset from the previous or next segment, and the step between the two segments.
-    fn set_anew(&self, (log, at): Clock) -> Option<i64> {
+    fn offset_after_step(&self, (log, at): Clock) -> Option<i64> {
         let stretches = &self.logs[log].stretches;
         let before = at.checked_sub(1).and_then(|before| self.known.get(&(log, before)));
         if let (Some(before), Some(by)) = (before, stretches[at].set_by_nanos) {
@@ -170,22 +170,20 @@ pub(super) fn clock_words(logs: &[Gathered], began: i64, ended: i64, undated: &[
 fn words(log: &Gathered, began: i64, ended: i64) -> Option<String> {
     let member = log.audit().member()?;
     let at = |stretch: &Stretch| log.at(stretch.from);
-    let mut set = log
-        .stretches
-        .iter()
-        .filter_map(|stretch| Some((stretch, stretch.set_by_nanos?)))
-        .filter(|(stretch, by)| by.abs() >= TOLD_NANOS && (began..=ended).contains(&at(stretch)));
+    let mut set = log.stretches.iter().filter_map(|stretch| Some((stretch, stretch.set_by_nanos?))).filter(
+        |(stretch, by)| by.abs() >= REPORTED_OFFSET_MIN_NANOS && (began..=ended).contains(&at(stretch)),
+    );
     let corrected = "the times in this report are corrected";
     if let Some((stretch, by)) = set.next() {
         let how = if by < 0 { "back" } else { "forward" };
-        let stood = if by < 0 { "" } else { " (or its host was stalled for that long)" };
+        let stall_note = if by < 0 { "" } else { " (or its host was stalled for that long)" };
         let again = match set.count() {
             0 => String::new(),
             more => format!(", with {more} more clock changes"),
         };
         let length = span(by.saturating_abs());
         return Some(format!(
-            "the clock of {member} was set {how} by {length} at {member}{}{stood}{again}; {corrected}",
+            "the clock of {member} was set {how} by {length} at {member}{}{stall_note}{again}; {corrected}",
             stretch.from
         ));
     }
@@ -193,6 +191,6 @@ fn words(log: &Gathered, began: i64, ended: i64) -> Option<String> {
     let how = if then.ahead_nanos < 0 { "behind" } else { "ahead" };
     let since = then.set_by_nanos.map_or(String::new(), |_| format!(" since {member}{}", then.from));
     let length = span(then.ahead_nanos.saturating_abs());
-    (then.ahead_nanos.abs() >= TOLD_NANOS)
+    (then.ahead_nanos.abs() >= REPORTED_OFFSET_MIN_NANOS)
         .then(|| format!("the clock of {member} was {length} {how}{since}; {corrected}"))
 }

@@ -3,14 +3,14 @@
 
 use super::clock_segments::ClockWatch;
 use super::clocks::align;
-use super::gathered::{Foretold, Gathered, Glance, Kept, Met, Paused, Standing, Told};
+use super::gathered::{Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility};
 use crate::analysis::{AuditOptions, Log, Seen, audit_path, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
 use crate::events::{
     Answer, Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, SignOfLife, Term,
 };
 use crate::log::ReadError;
-use crate::story::{StoryMemory, describe, tell};
+use crate::story::{StoryMemory, describe, describe_record};
 use pgfo_replay::Seq;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl Gathering {
                 self.memory.resume(&view.settings, self.reading.known());
                 self.found.pauses.push(Paused { seq: Seq(0), planned: view.pauses.planned_pause.clone() });
                 for who in view.settings.ids() {
-                    let found = view.foreseen_by(who).map(|found| Arc::new(found.clone()));
+                    let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
                     let foretold = |found| Foretold { seq: Seq(0), who, found };
                     self.found.foretold.extend(found.map(foretold));
                 }
@@ -70,9 +70,9 @@ impl Gathering {
         }
     }
 
-    fn stands(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
-        let standing = Standing { seq: record.seq, able: h.able, electable: h.electable };
-        self.found.standings.insert(who, standing);
+    fn note_eligibility(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
+        let eligibility = ReportedEligibility { seq: record.seq, able: h.able, electable: h.electable };
+        self.found.eligibilities.insert(who, eligibility);
     }
 
     fn see(&mut self, record: &Record) {
@@ -102,9 +102,9 @@ impl Gathering {
             }) => {
                 let writes = h.postgres.filter(|p| p.in_recovery == Some(false));
                 let lsn = writes.and_then(|p| p.received.max(p.replayed));
-                self.stands(record, *from, h);
+                self.note_eligibility(record, *from, h);
                 let standby = h.postgres.filter(|p| p.in_recovery == Some(true));
-                self.found.told.push(Told {
+                self.found.heartbeats.push(HeartbeatSummary {
                     seq,
                     from: *from,
                     lsn,
@@ -113,11 +113,13 @@ impl Gathering {
                     streams: standby.is_some_and(|p| p.streaming),
                 });
             }
-            Event::Observed(Observation::Foreseen(found)) => {
+            Event::Observed(Observation::ReadinessChecked(found)) => {
                 self.found.foretold.extend(me.map(|who| Foretold { seq, who, found: found.clone() }));
             }
             Event::Observed(Observation::MessageReceived {
-                from, message: Message::Foreseen(found), ..
+                from,
+                message: Message::ReadinessChecked(found),
+                ..
             }) => {
                 self.found.foretold.push(Foretold { seq, who: *from, found: found.clone() });
             }
@@ -138,19 +140,19 @@ impl Gathering {
             Event::Decided(Decision::RestartOrdered { .. }) => self.found.restarts.push(seq),
             Event::Decided(Decision::HeartbeatSent(h)) => {
                 if let Some(me) = me {
-                    self.stands(record, me, h);
+                    self.note_eligibility(record, me, h);
                 }
             }
             Event::Observed(_) | Event::Decided(_) => {}
         }
         let Some(settings) = self.reading.settings() else { return };
-        let line = tell(record, settings, &mut self.memory);
+        let line = describe_record(record, settings, &mut self.memory);
         let is_new = |_: &Shown| !self.found.kept.iter().rev().any(|k| is_same_fence(&k.record, record));
-        let Some(Shown { deed, known, words }) = shown.filter(is_new) else { return };
+        let Some(Shown { action, known, words }) = shown.filter(is_new) else { return };
         let text = words
             .or(line.map(|line| line.text))
             .unwrap_or_else(|| describe(record, settings, &self.memory).text);
-        self.found.kept.push(Kept { record: record.clone(), deed, text, known });
+        self.found.kept.push(Kept { record: record.clone(), action, text, known });
     }
 }
 
@@ -161,16 +163,16 @@ fn is_same_fence(one: &Record, other: &Record) -> bool {
         Event::Observed(Observation::FenceDated(fence)) => Some((fence.ended(), fence.took)),
         _ => None,
     };
-    let told = |record: &Record| match &record.event {
+    let reported = |record: &Record| match &record.event {
         Event::Observed(Observation::FenceCompleted(outcome)) => Some((record.boot, outcome.took)),
         _ => None,
     };
     match (ended(one), ended(other)) {
         (Some(one), Some(other)) => one == other,
         // The fence was reported late, and its time was recorded just before the report.
-        (Some((_, took)), None) => told(other).is_some_and(|told| told.1 == took),
+        (Some((_, took)), None) => reported(other).is_some_and(|reported| reported.1 == took),
         // The fence was reported when it happened, and a daemon that started later recorded its time again.
-        (None, Some((_, took))) => told(one).is_some_and(|told| told.1 == took),
+        (None, Some((_, took))) => reported(one).is_some_and(|reported| reported.1 == took),
         (None, None) => false,
     }
 }

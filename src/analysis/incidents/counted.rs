@@ -4,13 +4,13 @@ use super::gathered::{Counted, Gathered};
 use super::incident::Incident;
 use crate::detection::What;
 use crate::events::loss::Count;
-use crate::events::rejoin::{News, Outcome, Plan, Report};
+use crate::events::rejoin::{News, Outcome, Plan, RejoinReport};
 use crate::events::{Event, Lsn, MemberId, Message, Observation, Record};
 
 /// Returns the counts that a record of the member `me` holds.
 pub(super) fn in_record(record: &Record, me: MemberId) -> Vec<Counted> {
     let seq = record.seq;
-    let reported = |member: MemberId, report: &Report| {
+    let reported = |member: MemberId, report: &RejoinReport| {
         let (News::Plan(Plan { loss: Some(loss), .. }) | News::Result(Outcome { loss: Some(loss), .. })) =
             &report.news
         else {
@@ -60,7 +60,7 @@ pub(super) fn of_fenced(logs: &[Gathered], incident: &Incident) -> Option<Count>
     let fenced = |member: MemberId| {
         let stops = |what: What| matches!(what, What::Fence(_) | What::FollowRefused { .. });
         member != incident.about.0
-            && incident.records(logs).any(|(_, k)| k.deed.who == member && stops(k.deed.what))
+            && incident.records(logs).any(|(_, k)| k.action.who == member && stops(k.action.what))
     };
     let dated =
         logs.iter().flat_map(|log| log.counted.iter().map(move |counted| (log.at(counted.seq), counted)));

@@ -11,16 +11,16 @@ pub(super) const BEFORE_NANOS: i64 = 3_000_000_000;
 
 /// Returns the common time of the first sign of failure, or `None` if the incident contains only requests and responses.
 pub(super) fn first_sign(logs: &[Gathered], incident: &Incident) -> Option<i64> {
-    let until = incident.told_at(logs).unwrap_or(i64::MAX);
+    let until = incident.announced_at(logs).unwrap_or(i64::MAX);
     let marks: Vec<Mark> = incident.marks.iter().copied().filter(|m| m.at <= until).collect();
-    let signs = || marks.iter().enumerate().filter(|(_, m)| kept(logs, **m).deed.what.is_sign());
-    let standing = signs().find(|(at, m)| !is_taken_back(logs, **m, &marks[at + 1..], until));
+    let signs = || marks.iter().enumerate().filter(|(_, m)| kept(logs, **m).action.what.is_sign());
+    let unretracted = signs().find(|(at, m)| !is_taken_back(logs, **m, &marks[at + 1..], until));
     // If every sign was retracted, the incident is about those retracted signs.
-    let (_, first) = standing.or_else(|| signs().next())?;
+    let (_, first) = unretracted.or_else(|| signs().next())?;
     let lost = marks.iter().find(|m| {
-        let deed = kept(logs, **m).deed;
-        let of_primary = deed.what == What::Lost(incident.about.0)
-            || (deed.who == incident.about.0 && matches!(deed.what, What::Lost(_)));
+        let action = kept(logs, **m).action;
+        let of_primary = action.what == What::Lost(incident.about.0)
+            || (action.who == incident.about.0 && matches!(action.what, What::Lost(_)));
         of_primary && (0..=BEFORE_NANOS).contains(&(first.at - m.at)) && !is_restored(logs, **m, first.at)
     });
     Some(lost.unwrap_or(first).at)
@@ -28,11 +28,11 @@ pub(super) fn first_sign(logs: &[Gathered], incident: &Incident) -> Option<i64> 
 
 /// Returns whether the member that recorded the sign saw the primary accept writes again afterwards, before `until`.
 fn is_taken_back(logs: &[Gathered], mark: Mark, later: &[Mark], until: i64) -> bool {
-    let deed = kept(logs, mark).deed;
-    deed.what.is_doubt()
+    let action = kept(logs, mark).action;
+    action.what.is_doubt()
         && later.iter().any(|m| {
             let then = kept(logs, *m);
-            then.deed.who == deed.who && then.deed.what == What::SeenAgain && answers(logs, *m, until)
+            then.action.who == action.who && then.action.what == What::SeenAgain && answers(logs, *m, until)
         })
 }
 
@@ -51,7 +51,7 @@ fn answers(logs: &[Gathered], seen_again: Mark, until: i64) -> bool {
 /// Returns whether a lost connection was restored before `until`.
 fn is_restored(logs: &[Gathered], mark: Mark, until: i64) -> bool {
     let (log, lost) = (&logs[mark.log], kept(logs, mark));
-    let What::Lost(peer) = lost.deed.what else { return false };
+    let What::Lost(peer) = lost.action.what else { return false };
     let mut met = log.met.iter().filter(|met| met.peer == peer && met.seq > lost.record.seq);
     met.next().is_some_and(|met| log.at(met.seq) <= until)
 }

@@ -23,7 +23,7 @@ pub(super) struct Beginning {
 pub(super) fn beginning<'a>(logs: &'a [Gathered], number: usize, won: Term) -> Option<Beginning> {
     let find = |is: fn(&Kept) -> bool| {
         let first_of = |log: &'a Gathered| {
-            let meant = log.kept.iter().find(|k| k.deed.term == Some(won) && is(k))?;
+            let meant = log.kept.iter().find(|k| k.action.term == Some(won) && is(k))?;
             Some((log.at(meant.record.seq), log, meant.record.seq))
         };
         tied(logs, number).filter_map(first_of).min_by_key(|(at, ..)| *at)
@@ -33,16 +33,16 @@ pub(super) fn beginning<'a>(logs: &'a [Gathered], number: usize, won: Term) -> O
     }
     let first = |is| find(is).map(|(at, ..)| at);
     let latest =
-        first(|k| matches!(k.deed.what, What::Promoted { done: true } | What::Announced | What::Learned))?;
+        first(|k| matches!(k.action.what, What::Promoted { done: true } | What::Announced | What::Learned))?;
     // The promotion followed the order to promote, and that order followed the first vote.
-    let earliest = first(|k| k.deed.what == What::PromotionOrdered)
-        .or_else(|| first(|k| matches!(k.deed.what, What::Voted { .. })));
+    let earliest = first(|k| k.action.what == What::PromotionOrdered)
+        .or_else(|| first(|k| matches!(k.action.what, What::Voted { .. })));
     Some(Beginning { earliest: earliest.filter(|at| *at <= latest), latest })
 }
 
 /// Returns whether the record is the local daemon's observation that the promotion completed.
 fn is_report(kept: &Kept) -> bool {
-    kept.deed.what == What::Promoted { done: true }
+    kept.action.what == What::Promoted { done: true }
         && matches!(kept.record.event, Event::Observed(Observation::PromotionCompleted { .. }))
 }
 

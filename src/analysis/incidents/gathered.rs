@@ -4,10 +4,10 @@
 use super::clock_segments::{Stretch, stretch_of};
 use crate::analysis::{Audit, Log, Part};
 use crate::core::Nanos;
-use crate::detection::Deed;
+use crate::detection::MemberAction;
 use crate::events::loss::Count;
 use crate::events::{
-    Ability, Announcement, Event, Foresight, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity,
+    Ability, Announcement, Event, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity, Readiness,
     Record, Settings, Term, Unelectable,
 };
 use pgfo_replay::{Seq, WallNanos};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub struct Kept {
     pub record: Record,
     /// The action that the record shows, and the member that performed it. A few records show more than one action.
-    pub deed: Deed,
+    pub action: MemberAction,
     pub text: String,
     /// The primary that the record is about.
     pub known: Option<(MemberId, Term)>,
@@ -50,7 +50,7 @@ impl Glance {
 
 /// A compact summary of a received heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub struct Told {
+pub struct HeartbeatSummary {
     pub seq: Seq,
     pub from: MemberId,
     /// The end of the WAL, if the sender's PostgreSQL is not a standby.
@@ -64,7 +64,7 @@ pub struct Told {
 
 /// A member's last report of whether it can vote and be promoted.
 #[derive(Clone, Copy, Debug)]
-pub struct Standing {
+pub struct ReportedEligibility {
     pub seq: Seq,
     pub able: Ability,
     /// Whether the member can be promoted.
@@ -85,7 +85,7 @@ pub struct Met {
 pub struct Foretold {
     pub seq: Seq,
     pub who: MemberId,
-    pub found: Arc<Foresight>,
+    pub found: Arc<Readiness>,
 }
 
 /// An operator's pause that a member learned of. `planned` is `None` when the pause ended.
@@ -114,7 +114,7 @@ pub struct Gathered {
     pub kept: Vec<Kept>,
     pub glances: Vec<Glance>,
     /// All received heartbeats, in order.
-    pub told: Vec<Told>,
+    pub heartbeats: Vec<HeartbeatSummary>,
     /// All established connections, in order.
     pub met: Vec<Met>,
     /// The members that the local WAL receiver was seen to stream from, in order.
@@ -126,7 +126,7 @@ pub struct Gathered {
     /// The records that ordered a restart of the local PostgreSQL instance.
     pub restarts: Vec<Seq>,
     /// Each member's last report of whether it can vote and be promoted, including this member's.
-    pub standings: BTreeMap<MemberId, Standing>,
+    pub eligibilities: BTreeMap<MemberId, ReportedEligibility>,
     /// The latest primary that this member knew at the point where its log was truncated. Earlier records are no longer in the
     /// log.
     pub resumed: Option<Announcement>,
@@ -147,7 +147,7 @@ impl Part for Gathered {
     fn end_before(&mut self, seq: Seq) {
         self.kept.retain(|k| k.record.seq < seq);
         self.glances.retain(|g| g.seq < seq);
-        self.told.retain(|t| t.seq < seq);
+        self.heartbeats.retain(|t| t.seq < seq);
         self.met.retain(|m| m.seq < seq);
         self.streamed.retain(|m| m.seq < seq);
         self.foretold.retain(|f| f.seq < seq);
@@ -239,8 +239,11 @@ impl Gathered {
     }
 
     /// Returns the heartbeats of a member, each with the common time at which it was received.
-    pub fn heartbeats(&self, from: MemberId) -> impl DoubleEndedIterator<Item = (i64, &Told)> {
-        self.told.iter().filter(move |told| told.from == from).map(|told| (self.at(told.seq), told))
+    pub fn heartbeats(&self, from: MemberId) -> impl DoubleEndedIterator<Item = (i64, &HeartbeatSummary)> {
+        self.heartbeats
+            .iter()
+            .filter(move |reported| reported.from == from)
+            .map(|reported| (self.at(reported.seq), reported))
     }
 
     /// Returns the last probe response that this member received from `target` before the common time `before`.

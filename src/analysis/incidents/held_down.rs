@@ -17,29 +17,29 @@ pub(super) fn quorum_held_down(logs: &[Gathered], incident: &Incident, settings:
     let (mut first, mut last) = (None, None);
     // A voter whose log does not cover the incident may have reported the primary as down long before the last voter of the
     // quorum in these logs.
-    let tells = |voter: MemberId| {
+    let reports = |voter: MemberId| {
         let mut own = tied(logs, incident.tied).filter(|log| log.me() == Some(voter));
         own.any(|log| log.begin().is_some_and(|begin| begin <= incident.began))
     };
-    let all_tell = settings.ids().filter(|member| settings.votes(*member)).all(tells);
+    let all_reported = settings.ids().filter(|member| settings.votes(*member)).all(reports);
     for (at, k) in incident.records(logs).filter(|(at, _)| incident.began <= *at) {
-        match k.deed.what {
-            What::HeldDown(_) if settings.votes(k.deed.who) => {
-                down.insert(k.deed.who);
+        match k.action.what {
+            What::HeldDown(_) if settings.votes(k.action.who) => {
+                down.insert(k.action.who);
                 first = first.or(Some(at));
                 last = Some(at);
             }
             What::SeenAgain => {
-                down.remove(&k.deed.who);
+                down.remove(&k.action.who);
             }
             _ => {}
         }
-        if all_tell && down.len() >= needed {
+        if all_reported && down.len() >= needed {
             return Some(at);
         }
         // The candidate started the pre-vote after reaching its own verdict, and the other voters had reached theirs by then.
         if holders(&k.record.event).len() >= needed {
-            return if all_tell { last } else { first }.or(Some(at));
+            return if all_reported { last } else { first }.or(Some(at));
         }
     }
     None
@@ -58,7 +58,7 @@ const fn holders(event: &Event) -> &[MemberId] {
 
 /// Returns which members could not run for election by a common time, and why. Returns `None` if a member could run, or if no
 /// member recorded a reason.
-pub(super) fn could_not_stand(
+pub(super) fn ineligible_members(
     logs: &[Gathered],
     incident: &Incident,
     settings: &Settings,
@@ -66,8 +66,10 @@ pub(super) fn could_not_stand(
 ) -> Option<String> {
     let last_word = |member: MemberId| {
         let before = incident.records(logs).rev().filter(|(at, _)| (incident.began..until).contains(at));
-        let mut own = before.filter(|(_, k)| k.deed.who == member).map(|(_, k)| k.deed.what);
-        own.find(|what| matches!(what, What::Withheld(_) | What::Planned | What::Abandoned | What::Stood(_)))
+        let mut own = before.filter(|(_, k)| k.action.who == member).map(|(_, k)| k.action.what);
+        own.find(|what| {
+            matches!(what, What::Withheld(_) | What::Planned | What::Abandoned | What::RanForElection(_))
+        })
     };
     let mut who: Vec<String> = Vec::new();
     for member in settings.ids() {

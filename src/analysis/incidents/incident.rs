@@ -54,8 +54,8 @@ impl Incident {
     }
 
     /// Returns the common time at which these logs first show an election winner.
-    pub(super) fn told_at(&self, logs: &[Gathered]) -> Option<i64> {
-        self.first_told(logs).map(|mark| mark.at)
+    pub(super) fn announced_at(&self, logs: &[Gathered]) -> Option<i64> {
+        self.first_announced(logs).map(|mark| mark.at)
     }
 
     /// Returns the records of the incident, each with its common time.
@@ -68,12 +68,12 @@ impl Incident {
 
     /// Returns the mark at which the winner was announced or its announcement was first received, if there is a winner. For a
     /// winner that was never announced, returns the mark at which its promotion was observed.
-    pub(super) fn first_told(&self, logs: &[Gathered]) -> Option<Mark> {
+    pub(super) fn first_announced(&self, logs: &[Gathered]) -> Option<Mark> {
         let (_, won) = self.winner?;
-        let of_winner = || self.marks.iter().copied().filter(|m| kept(logs, *m).deed.term == Some(won));
-        let what = |m: &Mark| kept(logs, *m).deed.what;
-        let told = of_winner().find(|m| matches!(what(m), What::Announced | What::Learned));
-        told.or_else(|| of_winner().find(|m| what(m) == What::Promoted { done: true }))
+        let of_winner = || self.marks.iter().copied().filter(|m| kept(logs, *m).action.term == Some(won));
+        let what = |m: &Mark| kept(logs, *m).action.what;
+        let announced = of_winner().find(|m| matches!(what(m), What::Announced | What::Learned));
+        announced.or_else(|| of_winner().find(|m| what(m) == What::Promoted { done: true }))
     }
 
     /// Returns the winner and its term, if the promotion was still in progress at the end of these logs.
@@ -81,15 +81,15 @@ impl Incident {
         if self.winner.is_some() {
             return None;
         }
-        let mut latest = self.records(logs).rev().map(|(_, k)| k.deed);
+        let mut latest = self.records(logs).rev().map(|(_, k)| k.action);
         let mut fenced: BTreeSet<MemberId> = BTreeSet::new();
-        let last = latest.find(|deed| {
-            fenced.extend(deed.what.is_of_fence().then_some(deed.who));
+        let last = latest.find(|action| {
+            fenced.extend(action.what.is_of_fence().then_some(action.who));
             let is_of_promotion = matches!(
-                deed.what,
-                What::PromotionOrdered | What::Won { .. } | What::Promoted { .. } | What::Stood(_)
+                action.what,
+                What::PromotionOrdered | What::Won { .. } | What::Promoted { .. } | What::RanForElection(_)
             );
-            deed.term > Some(self.about.1) && is_of_promotion
+            action.term > Some(self.about.1) && is_of_promotion
         })?;
         let goes_on = matches!(last.what, What::PromotionOrdered | What::Won { .. });
         (goes_on && !fenced.contains(&last.who)).then_some((last.who, last.term?))
@@ -97,22 +97,23 @@ impl Incident {
 
     /// Returns the members that suspect the primary at the end of these logs, and have neither reached a verdict nor restarted.
     pub fn suspects(&self, logs: &[Gathered]) -> Vec<MemberId> {
-        let started_anew = |who: MemberId| {
+        let restarted = |who: MemberId| {
             let own = self.marks.iter().rev().find(|m| {
-                let deed = kept(logs, **m).deed;
-                deed.who == who && deed.what == What::Sign && !deed.heard
+                let action = kept(logs, **m).action;
+                action.who == who && action.what == What::Sign && !action.heard
             });
-            own.is_some_and(|m| logs[m.log].kept[m.kept..].iter().any(|k| k.deed.what == What::Started))
+            own.is_some_and(|m| logs[m.log].kept[m.kept..].iter().any(|k| k.action.what == What::Started))
         };
-        self.suspected_by.iter().copied().filter(|who| !started_anew(*who)).collect()
+        self.suspected_by.iter().copied().filter(|who| !restarted(*who)).collect()
     }
 
     /// Moves the marks whose clocks cannot be compared with those of most members to `undated`. In a tie, the winner's clock is
     /// the reference.
     fn set_aside_undated(&mut self, logs: &[Gathered]) {
         let of_winner = |m: &&Mark| {
-            let deed = kept(logs, **m).deed;
-            !deed.heard && self.winner.is_some_and(|(who, term)| deed.who == who && deed.term == Some(term))
+            let action = kept(logs, **m).action;
+            !action.heard
+                && self.winner.is_some_and(|(who, term)| action.who == who && action.term == Some(term))
         };
         let winner = self.marks.iter().find(of_winner).map(|m| m.log);
         let mut all: Vec<usize> = self.marks.iter().map(|m| m.log).collect();
@@ -138,10 +139,10 @@ pub fn kept(logs: &[Gathered], mark: Mark) -> &Kept {
 /// Returns the terms whose winner was seen to be promoted but was never announced. Most members never knew of such a primary.
 pub(super) fn silent_terms(logs: &[Gathered]) -> BTreeSet<Term> {
     let terms = |is: fn(&What) -> bool| {
-        let deeds = logs.iter().flat_map(|log| &log.kept).map(|k| k.deed);
-        deeds.filter(|deed| is(&deed.what)).filter_map(|deed| deed.term).collect::<BTreeSet<Term>>()
+        let deeds = logs.iter().flat_map(|log| &log.kept).map(|k| k.action);
+        deeds.filter(|action| is(&action.what)).filter_map(|action| action.term).collect::<BTreeSet<Term>>()
     };
     let promoted = terms(|what| matches!(what, What::Promoted { done: true }));
-    let told = terms(|what| matches!(what, What::Announced | What::Learned));
-    promoted.difference(&told).copied().collect()
+    let announced = terms(|what| matches!(what, What::Announced | What::Learned));
+    promoted.difference(&announced).copied().collect()
 }

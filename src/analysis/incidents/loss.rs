@@ -4,7 +4,7 @@
 use super::candidates::asked_at;
 use super::clocks::tied;
 use super::counted::at_fork;
-use super::gathered::{Gathered, Kept, Told};
+use super::gathered::{Gathered, HeartbeatSummary, Kept};
 use super::incident::Incident;
 use crate::analysis::span;
 use crate::detection::What;
@@ -60,32 +60,33 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
         let is_left = new.opened.is_some_and(|opened| opened < tenure);
         is_left.then_some(own.at.min(new.at))
     });
-    let reckoned = marks().find_map(|(_, k)| match k.deed.what {
-        What::Won { loss_bytes } if k.deed.term == Some(won) => loss_bytes,
+    let reckoned = marks().find_map(|(_, k)| match k.action.what {
+        What::Won { loss_bytes } if k.action.term == Some(won) => loss_bytes,
         _ => None,
     });
-    let conceded = marks().filter_map(|(_, k)| match k.deed.what {
-        What::Voted { loss_bytes, .. } if k.deed.term == Some(won) => Some(loss_bytes),
+    let conceded = marks().filter_map(|(_, k)| match k.action.what {
+        What::Voted { loss_bytes, .. } if k.action.term == Some(won) => Some(loss_bytes),
         _ => None,
     });
     let conceded = conceded.max().filter(|bytes| *bytes > 0);
     // In that case the voters computed the loss against the primary that they knew, which is a different one.
     let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none());
     let forked = own_line.or(fork.map(|fork| fork.at));
-    let end = incident.told_at(logs).unwrap_or(incident.ended);
-    let found = marks().find_map(|(_, k)| match k.deed.what {
-        What::FollowRefused { past_fork_bytes } if k.deed.who == old => past_fork_bytes,
+    let end = incident.announced_at(logs).unwrap_or(incident.ended);
+    let found = marks().find_map(|(_, k)| match k.action.what {
+        What::FollowRefused { past_fork_bytes } if k.action.who == old => past_fork_bytes,
         _ => None,
     });
     let heard = last_heard(logs, incident, end);
     let own = log_of(logs, incident, old);
     let past_fork = forked.and_then(|fork| Some(own?.last_answer(old, end)?.lsn?.bytes_since(fork)));
     let heard_past = heard.zip(forked).map(|(heard, fork)| heard.lsn.bytes_since(fork));
-    let came_back_whole =
+    let rejoined_without_loss =
         own_line.is_none() && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
     // The former primary does not know where its WAL ends until it has replayed all of it.
-    let exact =
-        found.filter(|_| settled(logs, incident).next().is_some()).or_else(|| came_back_whole.then_some(0));
+    let exact = found
+        .filter(|_| settled(logs, incident).next().is_some())
+        .or_else(|| rejoined_without_loss.then_some(0));
     let bytes_min = exact.or(reckoned.max(heard_past).max(past_fork).max(found));
     Some(Loss {
         bytes_min,
@@ -115,7 +116,7 @@ struct Fork {
 fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     let events = || {
         let kept = logs.iter().flat_map(|log| &log.kept);
-        kept.filter(|k| k.deed.term == Some(won)).map(|k| &k.record.event)
+        kept.filter(|k| k.action.term == Some(won)).map(|k| &k.record.event)
     };
     let announced = events().find_map(|event| match event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
@@ -123,7 +124,7 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
         }
         _ => None,
     });
-    let stood = events().find_map(|event| {
+    let candidacy = events().find_map(|event| {
         let position = asked_at(event)?;
         Some(Fork { at: position.lsn, opened: Some(position.lineage.opened) })
     });
@@ -131,10 +132,10 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
         Event::Observed(Observation::PromotionCompleted {
             outcome: PromotionOutcome::Promoted { switched_at, .. },
             ..
-        }) => Some(Fork { at: *switched_at, opened: stood.and_then(|stood| stood.opened) }),
+        }) => Some(Fork { at: *switched_at, opened: candidacy.and_then(|candidacy| candidacy.opened) }),
         _ => None,
     });
-    announced.or(promoted).or(stood)
+    announced.or(promoted).or(candidacy)
 }
 
 /// Returns the log of a member, if its clock can be compared with the incident's.
@@ -147,10 +148,12 @@ fn last_heard(logs: &[Gathered], incident: &Incident, end: i64) -> Option<Heard>
     let old = incident.about.0;
     let of = |(by, log): (usize, &Gathered)| {
         let probe = log.last_answer(old, end).and_then(|g| Some((log.at(g.seq), g.lsn?)));
-        let is_before = |told: &&Told| told.from == old && told.lsn.is_some() && log.at(told.seq) <= end;
-        let told = log.told.iter().rev().find(is_before);
-        let told = told.and_then(|told| Some((log.at(told.seq), told.lsn?)));
-        let newest = probe.into_iter().chain(told).max_by_key(|(at, lsn)| (*lsn, *at))?;
+        let is_before = |heartbeat: &&HeartbeatSummary| {
+            heartbeat.from == old && heartbeat.lsn.is_some() && log.at(heartbeat.seq) <= end
+        };
+        let heartbeat = log.heartbeats.iter().rev().find(is_before);
+        let heartbeat = heartbeat.and_then(|heartbeat| Some((log.at(heartbeat.seq), heartbeat.lsn?)));
+        let newest = probe.into_iter().chain(heartbeat).max_by_key(|(at, lsn)| (*lsn, *at))?;
         Some(Heard { at: newest.0, lsn: newest.1, by })
     };
     let dated = logs.iter().enumerate().filter(|(_, log)| log.tied == incident.tied);
@@ -169,7 +172,7 @@ fn settled(logs: &[Gathered], incident: &Incident) -> impl DoubleEndedIterator<I
 /// Returns whether the former primary's WAL ends at or before the fork, as seen by its own daemon before it was attached to the
 /// new timeline.
 fn ended_by(logs: &[Gathered], incident: &Incident, fork: Lsn) -> bool {
-    let is_order = |k: &Kept| k.deed.who == incident.about.0 && k.deed.what == What::FollowOrdered;
+    let is_order = |k: &Kept| k.action.who == incident.about.0 && k.action.what == What::FollowOrdered;
     let until = incident.records(logs).find(|(_, k)| is_order(k)).map_or(i64::MAX, |(at, _)| at);
     let last = settled(logs, incident).rfind(|(at, _)| *at <= until);
     last.and_then(|(_, lsn)| lsn).is_some_and(|lsn| lsn <= fork)
@@ -179,7 +182,7 @@ fn ended_by(logs: &[Gathered], incident: &Incident, fork: Lsn) -> bool {
 fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
     let old = incident.about.0;
     tied(logs, incident.tied).any(|log| {
-        log.heartbeats(old).any(|(at, told)| end < at && told.standby)
+        log.heartbeats(old).any(|(at, heartbeat)| end < at && heartbeat.standby)
             || log.probes(old).any(|(at, g)| end < at && g.in_recovery)
     })
 }

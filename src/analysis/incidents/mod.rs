@@ -35,7 +35,7 @@ pub use choice::Choice;
 pub use clock_segments::Stretch;
 pub use collect::gather;
 pub use delays::{Still, stills, usual_delay};
-pub use gathered::{Gathered, Glance, Kept, Told};
+pub use gathered::{Gathered, Glance, HeartbeatSummary, Kept};
 pub use incident::{Incident, Mark, kept};
 pub use loss::Loss;
 pub use loss::loss_words;

@@ -15,7 +15,7 @@ const FIRST_HEARTBEATS: u64 = 5;
 pub fn no_incident(logs: &[Gathered]) -> String {
     let none = "no incident: no member reported a primary as down in these logs";
     let begun = logs.iter().filter_map(|log| Some((log.begin()?, log))).min_by_key(|(at, _)| *at);
-    let told = begun.and_then(|(at, log)| {
+    let reported = begun.and_then(|(at, log)| {
         // A primary without a parent timeline was the cluster's first primary.
         let known = known_at_first(log, at).filter(|a| a.forked.is_some())?;
         let settings = log.settings()?;
@@ -30,7 +30,7 @@ pub fn no_incident(logs: &[Gathered]) -> String {
              recorded in {earlier} or in another member's log"
         ))
     });
-    told.unwrap_or_else(|| none.to_owned())
+    reported.unwrap_or_else(|| none.to_owned())
 }
 
 /// Returns the latest primary that a member knew when its log began, or learned of immediately afterwards.
@@ -47,7 +47,7 @@ fn known_at_first(log: &Gathered, begin: i64) -> Option<Announcement> {
 
 /// Returns the path of the member's previous log, if known: the path that the daemon moved it to, or a path next to this log.
 fn log_before(log: &Gathered) -> Option<PathBuf> {
-    let started = log.kept.iter().find(|k| k.deed.what == What::Started);
+    let started = log.kept.iter().find(|k| k.action.what == What::Started);
     if let Some(Event::Observed(Observation::ProcessStarted(start))) = started.map(|k| &k.record.event)
         && let LogFound::PutAside { path, .. } = &start.log
     {

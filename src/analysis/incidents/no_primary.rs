@@ -7,7 +7,7 @@ use super::clocks::{tied, tied_most};
 use super::gathered::{Gathered, heartbeats};
 use super::outage::{Outage, last_writing, since_words};
 use super::page::{Kind, Page};
-use super::why_not::where_all_stand;
+use super::why_not::last_member_states;
 
 /// A missing primary is reported only after this many heartbeats, because a cluster that is starting has no primary yet.
 const STARTING_HEARTBEATS: u64 = 10;
@@ -39,7 +39,7 @@ pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
         headline: format!(
             "no primary: at the end of these logs the cluster has no primary, and no member knows of a former one; {words}"
         ),
-        why_not: where_all_stand(logs, settings),
+        why_not: last_member_states(logs, settings),
         write_outage: Some(outage),
         clocks: clock_words(logs, since, end, &[]),
         ..Page::blank(logs, settings, Kind::NoPrimary, since, number)

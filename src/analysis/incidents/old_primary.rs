@@ -1,7 +1,7 @@
 //! Describes the state of the former primary after another member took over, as far as the available logs show it.
 
 use super::clocks::tied;
-use super::gathered::{Gathered, Kept, Told};
+use super::gathered::{Gathered, HeartbeatSummary, Kept};
 use super::incident::{Incident, Mark, kept};
 use crate::analysis::span;
 use crate::detection::What;
@@ -17,11 +17,11 @@ pub(super) fn became(logs: &[Gathered], incident: &Incident, settings: &Settings
         return None;
     }
     let name = settings.name(old);
-    let taken = incident.told_at(logs).unwrap_or(incident.ended);
-    let own = || incident.records(logs).filter(|(_, k)| k.deed.who == old);
+    let taken = incident.announced_at(logs).unwrap_or(incident.ended);
+    let own = || incident.records(logs).filter(|(_, k)| k.action.who == old);
     let last = last_state(logs, incident, old, taken).map(|m| (m.at, kept(logs, m)));
-    let sealed = own().find(|(_, k)| k.deed.what == What::FenceEnded { complete: true });
-    let stopped = sealed.or_else(|| own().find(|(_, k)| k.deed.what == What::Confirmed));
+    let sealed = own().find(|(_, k)| k.action.what == What::FenceEnded { complete: true });
+    let stopped = sealed.or_else(|| own().find(|(_, k)| k.action.what == What::Confirmed));
     let at = |at: i64| format!("+{}", span(at - incident.began));
     let of_postgres = match (last, stopped) {
         _ if writes_on(logs, incident, old, taken) => {
@@ -29,7 +29,7 @@ pub(super) fn became(logs: &[Gathered], incident: &Incident, settings: &Settings
              it with the new primary's"
                 .to_owned()
         }
-        (Some((when, k)), _) => match k.deed.what {
+        (Some((when, k)), _) => match k.action.what {
             What::Followed { .. } => format!("has followed the new primary since {}", at(when)),
             What::FollowRefused { .. } => {
                 "remains read-only: it has WAL after the fork point and needs a rewind or a new base backup"
@@ -67,7 +67,7 @@ fn writes_on(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) 
     let last = answers.max_by_key(|(at, _)| *at).filter(|(at, g)| *at > taken && g.writes());
     let ended = |at: i64| {
         let mut later = incident.records(logs).filter(|(when, _)| *when >= at);
-        later.any(|(_, k)| k.deed.who == old && k.deed.what == What::FenceEnded { complete: true })
+        later.any(|(_, k)| k.action.who == old && k.action.what == What::FenceEnded { complete: true })
     };
     last.is_some_and(|(at, _)| !ended(at))
 }
@@ -75,9 +75,10 @@ fn writes_on(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) 
 /// Returns the last mark that shows the state of the former primary's PostgreSQL. A daemon that starts also finds an instance
 /// that was running all the time, which does not count as a restart of PostgreSQL.
 fn last_state(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64) -> Option<Mark> {
-    let tells =
-        |m: &&Mark| m.at >= taken && kept(logs, **m).deed.who == old && tells(&kept(logs, **m).deed.what);
-    incident.marks.iter().filter(tells).fold(None, |state: Option<Mark>, mark| {
+    let is_relevant = |m: &&Mark| {
+        m.at >= taken && kept(logs, **m).action.who == old && shows_state(&kept(logs, **m).action.what)
+    };
+    incident.marks.iter().filter(is_relevant).fold(None, |state: Option<Mark>, mark| {
         state.filter(|state| ran_on(logs, *state, *mark)).or(Some(*mark))
     })
 }
@@ -86,13 +87,13 @@ fn last_state(logs: &[Gathered], incident: &Incident, old: MemberId, taken: i64)
 /// known without its own log.
 fn heard_back(logs: &[Gathered], incident: &Incident, taken: i64) -> Option<(i64, bool)> {
     let (_, won) = incident.winner?;
-    let told = tied(logs, incident.tied).flat_map(|log| log.heartbeats(incident.about.0));
-    let mut told: Vec<(i64, &Told)> = told.filter(|(at, _)| taken <= *at).collect();
-    told.sort_by_key(|(at, _)| *at);
+    let heartbeat = tied(logs, incident.tied).flat_map(|log| log.heartbeats(incident.about.0));
+    let mut heartbeat: Vec<(i64, &HeartbeatSummary)> = heartbeat.filter(|(at, _)| taken <= *at).collect();
+    heartbeat.sort_by_key(|(at, _)| *at);
     // Only the state at the end of the logs counts.
-    told.last().filter(|(_, last)| last.standby)?;
-    let follows = told.iter().find(|(_, told)| told.streams && told.knows >= won);
-    let back = told.iter().find(|(_, told)| told.standby)?;
+    heartbeat.last().filter(|(_, last)| last.standby)?;
+    let follows = heartbeat.iter().find(|(_, heartbeat)| heartbeat.streams && heartbeat.knows >= won);
+    let back = heartbeat.iter().find(|(_, heartbeat)| heartbeat.standby)?;
     Some((follows.unwrap_or(back).0, follows.is_some()))
 }
 
@@ -111,8 +112,9 @@ fn streams_since<'a>(
 /// Returns whether the postmaster at the mark `found` is the same process as at the mark `before`, as far as the member's own
 /// log shows it.
 fn ran_on(logs: &[Gathered], before: Mark, found: Mark) -> bool {
-    let is_found = matches!(kept(logs, found).deed.what, What::PostmasterSeen { .. });
-    let was_up = matches!(kept(logs, before).deed.what, What::Followed { .. } | What::PostmasterSeen { .. });
+    let is_found = matches!(kept(logs, found).action.what, What::PostmasterSeen { .. });
+    let was_up =
+        matches!(kept(logs, before).action.what, What::Followed { .. } | What::PostmasterSeen { .. });
     if !is_found || !was_up || before.log != found.log {
         return false;
     }
@@ -132,7 +134,7 @@ fn ran_on(logs: &[Gathered], before: Mark, found: Mark) -> bool {
 }
 
 /// Returns whether the action shows the state of the former primary's PostgreSQL.
-const fn tells(what: &What) -> bool {
+const fn shows_state(what: &What) -> bool {
     matches!(
         what,
         What::Followed { streams: true }
@@ -154,7 +156,7 @@ fn daemon(logs: &[Gathered], incident: &Incident, settings: &Settings, taken: i6
         Some(last) if end - last <= 2 * i64::try_from(settings.heartbeat_interval.0).unwrap_or(i64::MAX) => {
             let started = incident
                 .records(logs)
-                .rfind(|(at, k)| *at > taken && k.deed.who == old && k.deed.what == What::Started);
+                .rfind(|(at, k)| *at > taken && k.action.who == old && k.action.what == What::Started);
             let again = started.map_or(String::new(), |(at, _)| {
                 format!("was restarted at +{} and ", span(at - incident.began))
             });

@@ -69,8 +69,9 @@ pub(super) fn outage(logs: &[Gathered], incident: &Incident, settings: &Settings
     let begins = beginning(logs, incident.tied, winner.1)?;
     let old = incident.about.0;
     // A re-elected primary may have been seen to accept writes again before its announcement arrived.
-    let stood = || incident.records(logs).find(|(_, k)| k.deed.term == Some(winner.1)).map(|(at, _)| at);
-    let until = if winner.0 == old { stood().unwrap_or(begins.latest) } else { begins.latest };
+    let candidacy =
+        || incident.records(logs).find(|(_, k)| k.action.term == Some(winner.1)).map(|(at, _)| at);
+    let until = if winner.0 == old { candidacy().unwrap_or(begins.latest) } else { begins.latest };
     // The writes that a partitioned former primary accepted are lost, so it counts as serving only while other members could
     // reach it.
     let why = cause(logs, incident, settings).map(|cause| cause.kind);
@@ -135,18 +136,18 @@ fn is_witnessed(logs: &[Gathered], incident: &Incident, settings: &Settings, sto
     let Some(End { at, heard: false }) = stopped else { return false };
     let old = incident.about.0;
     let own = tied(logs, incident.tied).filter(|log| log.me() == Some(old));
-    let Some(looked) = last_written((logs, incident), own.clone(), Some(old), at) else { return false };
+    let Some(checked) = last_written((logs, incident), own.clone(), Some(old), at) else { return false };
     let mut starts = own.flat_map(|log| {
-        let starts = log.kept.iter().filter(|k| k.deed.what == What::Started);
+        let starts = log.kept.iter().filter(|k| k.action.what == What::Started);
         starts.map(|k| log.at(k.record.seq))
     });
     // A daemon that was stalled for less than a heartbeat may have missed no probe, but other members then noticed the failure
     // first.
     let is_earlier = |(seen, k): (i64, &Kept)| {
-        k.deed.who != old && k.deed.what == What::Sign && looked <= seen && seen < at - AT_ONCE_NANOS
+        k.action.who != old && k.action.what == What::Sign && checked <= seen && seen < at - AT_ONCE_NANOS
     };
-    at - looked <= heartbeats(settings, PROMPT_TENTHS) / 10
-        && !starts.any(|start| looked <= start && start <= at)
+    at - checked <= heartbeats(settings, PROMPT_TENTHS) / 10
+        && !starts.any(|start| checked <= start && start <= at)
         && !incident.records(logs).any(is_earlier)
 }
 
@@ -186,8 +187,9 @@ fn last_within<'a>(
     });
     // A heartbeat may arrive long after it was sent, so it counts only if no member has a probe response.
     let heard = || {
-        let told = logs.clone().flat_map(|log| log.told.iter().map(|t| (log.at(t.seq), t)));
-        told.filter(|(at, t)| is_meant(t.from) && t.lsn.is_some() && when.contains(at))
+        let heartbeat = logs.clone().flat_map(|log| log.heartbeats.iter().map(|t| (log.at(t.seq), t)));
+        heartbeat
+            .filter(|(at, t)| is_meant(t.from) && t.lsn.is_some() && when.contains(at))
             .map(|(at, _)| at)
             .max()
     };
@@ -198,18 +200,18 @@ fn last_within<'a>(
 /// all earlier events.
 fn stopped(logs: &[Gathered], incident: &Incident, writing: Option<i64>, before: i64) -> Option<End> {
     let stopped = incident.records(logs).find(|(at, k)| {
-        k.deed.who == incident.about.0
+        k.action.who == incident.about.0
             && *at <= before
             && writing.is_none_or(|seen| seen <= *at)
-            && stops(&k.deed.what, &k.record.event)
+            && stops(&k.action.what, &k.record.event)
     });
-    stopped.map(|(at, k)| End { at, heard: k.deed.heard })
+    stopped.map(|(at, k)| End { at, heard: k.action.heard })
 }
 
 /// Returns when other members first lost contact with the former primary after they last saw it.
 fn lost_by_others(logs: &[Gathered], incident: &Incident, seen: Option<i64>) -> Option<End> {
     let lost = incident.records(logs).find(|(at, k)| {
-        seen.is_none_or(|seen| seen <= *at) && k.deed.who != incident.about.0 && k.deed.what.is_doubt()
+        seen.is_none_or(|seen| seen <= *at) && k.action.who != incident.about.0 && k.action.what.is_doubt()
     });
     lost.map(|(at, _)| End { at, heard: true })
 }

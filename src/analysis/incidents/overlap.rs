@@ -80,11 +80,11 @@ fn reigns(logs: &[Gathered], number: usize, settings: &Settings, who: MemberId) 
 /// Returns the latest announcement that names `who` as the primary. The other members follow a primary because of its
 /// announcement.
 fn announced(logs: &[Gathered], who: MemberId) -> Option<Announcement> {
-    let told = logs.iter().flat_map(|log| &log.kept).filter_map(|k| match &k.record.event {
+    let actions = logs.iter().flat_map(|log| &log.kept).filter_map(|k| match &k.record.event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => Some(*a),
         _ => None,
     });
-    told.filter(|a| a.primary == who).max_by_key(|a| a.term)
+    actions.filter(|a| a.primary == who).max_by_key(|a| a.term)
 }
 
 fn both(

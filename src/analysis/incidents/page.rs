@@ -32,7 +32,8 @@ pub enum Kind {
     /// The primary kept its role, or came back.
     PrimaryStayed,
     /// The cluster has no primary at the end of these logs.
-    NobodyTookOver,
+    #[serde(rename = "nobody-took-over")]
+    NoNewPrimary,
     /// These logs end before the outcome was decided.
     LogsEnd,
     /// A former primary was prevented from writing.
@@ -85,7 +86,8 @@ pub struct Page {
     /// What each member observed, in order.
     pub seen: Vec<Line>,
     /// Which members ran for election, which did not, and why.
-    pub stood: Vec<Line>,
+    #[serde(rename = "stood")]
+    pub candidacies: Vec<Line>,
     /// Why no member was elected, if none was.
     pub why_not: Vec<String>,
     pub candidates: Vec<Candidate>,
@@ -144,14 +146,14 @@ impl Page {
             won_term: incident.winner.map(|(_, term)| term.0),
             known_before: foretold(logs, incident, &settings),
             seen: view.lines(|mark, k| view.is_seen(mark, k)),
-            stood: view.lines(|mark, k| {
+            candidacies: view.lines(|mark, k| {
                 !view.is_over(mark)
                     && matches!(
-                        k.deed.what,
+                        k.action.what,
                         What::Planned
                             | What::Abandoned
                             | What::Withheld(_)
-                            | What::Stood(_)
+                            | What::RanForElection(_)
                             | What::Yielded
                             | What::CaughtUp
                     )
@@ -159,7 +161,7 @@ impl Page {
             why_not: why_not(logs, incident, &settings, write_outage.as_ref()),
             candidates: candidates(logs, incident, &settings),
             votes: view.lines(|_, k| {
-                matches!(k.deed.what, What::Voted { .. } | What::Refused { .. } | What::FreezeRefused)
+                matches!(k.action.what, What::Voted { .. } | What::Refused { .. } | What::FreezeRefused)
             }),
             voters: view.voters(),
             taken_over: view.lines(|_, k| view.is_of_take_over(k)),
@@ -208,7 +210,7 @@ impl View<'_> {
         } else if self.is_of_former_primary() {
             Kind::FormerPrimaryRefused
         } else if is_without_primary {
-            Kind::NobodyTookOver
+            Kind::NoNewPrimary
         } else if !self.incident.suspects(self.logs).is_empty() {
             Kind::LogsEnd
         } else {
@@ -218,8 +220,8 @@ impl View<'_> {
 
     /// Returns whether the incident only concerns a former primary that was prevented from writing.
     fn is_of_former_primary(&self) -> bool {
-        let fails = |k: &Kept| matches!(k.deed.what, What::HeldDown(_) | What::Sign | What::Expired);
-        !self.marks().any(fails) && self.marks().any(|k| kept_from_writing(&k.deed.what).is_some())
+        let fails = |k: &Kept| matches!(k.action.what, What::HeldDown(_) | What::Sign | What::Expired);
+        !self.marks().any(fails) && self.marks().any(|k| kept_from_writing(&k.action.what).is_some())
     }
 
     fn headline(&self, kind: Kind, outage: Option<&Outage>) -> String {
@@ -239,7 +241,7 @@ impl View<'_> {
                         log.audit().member().unwrap_or("this member"),
                         if self.logs.len() == 1 { "this log" } else { "these logs" }
                     ),
-                    None => self.incident.told_at(self.logs).map_or(String::new(), |at| {
+                    None => self.incident.announced_at(self.logs).map_or(String::new(), |at| {
                         format!(", {} after the first sign of failure", span(at - self.incident.began))
                     }),
                 };
@@ -252,7 +254,7 @@ impl View<'_> {
                     "{by} took over from {old}, {of_term}, by winning the election in term {won}{silent}{after}{outage}"
                 )
             }
-            (Kind::NobodyTookOver, _) => {
+            (Kind::NoNewPrimary, _) => {
                 let known = if missing_logs(self.logs, self.settings).next().is_some() {
                     ", as far as these logs show"
                 } else {
@@ -277,9 +279,9 @@ impl View<'_> {
                 names(self.settings, self.incident.suspects(self.logs).into_iter())
             ),
             (Kind::FormerPrimaryRefused, _) => {
-                let kept = self.marks().find(|k| kept_from_writing(&k.deed.what).is_some());
-                let who = kept.map_or(primary, |k| k.deed.who);
-                let why = kept.and_then(|k| kept_from_writing(&k.deed.what));
+                let kept = self.marks().find(|k| kept_from_writing(&k.action.what).is_some());
+                let who = kept.map_or(primary, |k| k.action.who);
+                let why = kept.and_then(|k| kept_from_writing(&k.action.what));
                 let why = why.map_or(String::new(), |why| format!(": {why}"));
                 let name = self.settings.name(who);
                 if who == primary {
@@ -290,7 +292,7 @@ impl View<'_> {
                 format!("{name}, a former primary, was prevented from writing{why}")
             }
             _ => {
-                let is_suspected = self.marks().any(|k| k.deed.what == What::Sign);
+                let is_suspected = self.marks().any(|k| k.action.what == What::Sign);
                 let why = match (self.incident.grave, is_suspected) {
                     (true, _) => "it was reported as down, and then became reachable again",
                     (false, true) => "a failure was suspected but not confirmed",
@@ -303,12 +305,12 @@ impl View<'_> {
 
     fn voters(&self) -> Vec<String> {
         let mut voters: Vec<MemberId> = Vec::new();
-        for deed in self.marks().map(|k| k.deed) {
-            let What::Voted { candidate, .. } = deed.what else { continue };
+        for action in self.marks().map(|k| k.action) {
+            let What::Voted { candidate, .. } = action.what else { continue };
             let is_for_winner =
-                self.incident.winner.is_some_and(|won| (candidate, deed.term) == (won.0, Some(won.1)));
-            if is_for_winner && !voters.contains(&deed.who) {
-                voters.push(deed.who);
+                self.incident.winner.is_some_and(|won| (candidate, action.term) == (won.0, Some(won.1)));
+            if is_for_winner && !voters.contains(&action.who) {
+                voters.push(action.who);
             }
         }
         voters.into_iter().map(|voter| self.settings.name(voter).to_owned()).collect()
@@ -326,26 +328,26 @@ impl View<'_> {
     /// Returns whether another member had already taken over at the mark. Later observations had no effect on the failover.
     fn is_over(&self, mark: Mark) -> bool {
         let is_dated = self.logs[mark.log].tied == self.incident.tied;
-        is_dated && self.incident.told_at(self.logs).is_some_and(|taken| mark.at > taken)
+        is_dated && self.incident.announced_at(self.logs).is_some_and(|taken| mark.at > taken)
     }
 
     /// Returns whether the record belongs to the fence of a member that had run for election to replace the failed primary.
     fn is_of_try(&self, k: &Kept) -> bool {
-        k.deed.what.is_of_fence() && self.incident.has_tried(k.deed.who)
+        k.action.what.is_of_fence() && self.incident.has_tried(k.action.who)
     }
 
     fn is_of_take_over(&self, k: &Kept) -> bool {
         // An announcement of the failed primary itself may still be forwarded.
-        let is_later = k.deed.term > Some(self.incident.about.1);
-        match k.deed.what {
+        let is_later = k.action.term > Some(self.incident.about.1);
+        match k.action.what {
             What::Won { .. } | What::PromotionOrdered | What::Promoted { .. } | What::Announced => is_later,
             _ => self.is_of_try(k),
         }
     }
 
     fn is_seen(&self, mark: Mark, k: &Kept) -> bool {
-        let old = k.deed.who == self.incident.about.0;
-        match k.deed.what {
+        let old = k.action.who == self.incident.about.0;
+        match k.action.what {
             What::Sign
             | What::HeldDown(_)
             | What::SeenAgain
@@ -356,7 +358,7 @@ impl View<'_> {
                 !self.is_over(mark) && !self.is_of_try(k)
             }
             // For a member whose log is not available, its pre-vote request is the only evidence of what it observed.
-            What::Asked => k.deed.heard && !self.is_over(mark),
+            What::Asked => k.action.heard && !self.is_over(mark),
             What::Ended { .. } | What::Serves(_) => old && !self.is_over(mark),
             What::Lost(peer) => (peer == self.incident.about.0 || old) && !self.is_over(mark),
             _ => false,
@@ -364,9 +366,9 @@ impl View<'_> {
     }
 
     fn is_afterwards(&self, mark: Mark, k: &Kept) -> bool {
-        let old = k.deed.who == self.incident.about.0;
+        let old = k.action.who == self.incident.about.0;
         let after_win = self.is_over(mark);
-        match k.deed.what {
+        match k.action.what {
             What::FollowOrdered | What::Followed { .. } | What::FollowRefused { .. } => true,
             What::Fence(_) | What::FenceEnded { .. } | What::Released => old && after_win,
             What::PostmasterSeen { .. } | What::Started => old,
@@ -388,9 +390,9 @@ impl View<'_> {
             // Two logs received the same message from a third member, whose log is not available.
             let heard_twice = last.is_some_and(|(m, what)| {
                 let before = kept(self.logs, m);
-                k.deed.heard && what == k.deed.what && before.deed == k.deed && m.log != mark.log
+                k.action.heard && what == k.action.what && before.action == k.action && m.log != mark.log
             });
-            last = Some((*mark, k.deed.what));
+            last = Some((*mark, k.action.what));
             let member = self.logs[mark.log].audit().member().unwrap_or("?").to_owned();
             let is_dated = self.logs[mark.log].tied == self.incident.tied;
             let after_ns = is_dated.then_some(mark.at - self.incident.began);

@@ -2,10 +2,10 @@
 //! unless the logs contain both its start and its end.
 
 use super::gathered::Gathered;
-use super::held_down::{could_not_stand, quorum_held_down};
+use super::held_down::{ineligible_members, quorum_held_down};
 use super::incident::{Incident, Mark, kept};
-use super::late_log::{back_too_late, told_too_late};
-use crate::detection::{Deed, What};
+use super::late_log::{back_too_late, notified_too_late};
+use crate::detection::{MemberAction, What};
 use crate::events::{Decision, Event, MemberId, NoElection, Settings};
 use serde::Serialize;
 
@@ -17,7 +17,7 @@ const GAP_NANOS: i64 = 100_000_000;
 const PAUSE_NANOS: i64 = 5_000_000_000;
 
 /// An action, and the mark that records it.
-type Told = (Mark, Deed);
+type MarkedAction = (Mark, MemberAction);
 
 /// One phase.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -40,12 +40,12 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     let candidate = decided.map(|(member, _)| member);
     // Signs before the first sign of failure were retracted, and belong to no phase.
     let since = incident.marks.iter().filter(|m| sign <= m.at);
-    let told: Vec<Told> = since.map(|m| (*m, kept(logs, *m).deed)).collect();
-    let first = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(told.iter(), by, is);
-    let last = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(told.iter().rev(), by, is);
+    let actions: Vec<MarkedAction> = since.map(|m| (*m, kept(logs, *m).action)).collect();
+    let first = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(actions.iter(), by, is);
+    let last = |by: Option<MemberId>, is: &dyn Fn(&What) -> bool| at(actions.iter().rev(), by, is);
     let old = Some(incident.about.0);
     // The former primary's actions after its return belong to the section "Afterwards".
-    let taken = incident.told_at(logs);
+    let taken = incident.announced_at(logs);
     let held_down = |by: Option<MemberId>| first(by, &|w| matches!(w, What::HeldDown(_)));
     let agreed =
         quorum_held_down(logs, incident, settings).filter(|at| taken.is_none_or(|taken| *at <= taken));
@@ -61,32 +61,33 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
         first(old, &|w| matches!(w, What::Fence(_))).filter(|at| taken.is_none_or(|taken| *at <= taken));
     let over = first(old, &|w| matches!(w, What::Released | What::Confirmed))
         .or_else(|| first(old, &|w| matches!(w, What::FenceEnded { complete: true })));
-    let stood = decided.and_then(|(member, term)| {
-        let of_term = told.iter().filter(|(_, deed)| deed.term == Some(term));
-        at(of_term, Some(member), &|w| matches!(w, What::Stood(_)))
+    let candidacy = decided.and_then(|(member, term)| {
+        let of_term = actions.iter().filter(|(_, action)| action.term == Some(term));
+        at(of_term, Some(member), &|w| matches!(w, What::RanForElection(_)))
     });
     let before = |until: Option<i64>, is: &dyn Fn(&What) -> bool| {
         let until = until?;
-        at(told.iter().rev().filter(|(m, _)| m.at <= until), candidate, is)
+        at(actions.iter().rev().filter(|(m, _)| m.at <= until), candidate, is)
     };
-    let planned = before(stood, &|w| *w == What::Planned);
-    let asked = before(planned.or(stood), &|w| *w == What::Asked);
+    let planned = before(candidacy, &|w| *w == What::Planned);
+    let asked = before(planned.or(candidacy), &|w| *w == What::Asked);
     let votes = last(candidate, &|w| *w == What::AskedForVotes);
     let won = last(candidate, &|w| matches!(w, What::Won { .. }));
     let ordered = last(candidate, &|w| *w == What::PromotionOrdered);
     let promoted = last(candidate, &|w| matches!(w, What::Promoted { done: true }));
     // The former primary, like any member that was offline, learns of the winner and follows it when it returns. The failover
     // does not wait for those members. The winner itself only learns announcements that it lost with its log.
-    let late = told_too_late(logs, incident);
+    let late = notified_too_late(logs, incident);
     let last_other = |is: &dyn Fn(&What) -> bool| {
-        let is_other =
-            |(m, deed): &&Told| ![old, candidate].contains(&Some(deed.who)) && !late.contains(&m.log);
-        at(told.iter().rev().filter(is_other), None, is)
+        let is_other = |(m, action): &&MarkedAction| {
+            ![old, candidate].contains(&Some(action.who)) && !late.contains(&m.log)
+        };
+        at(actions.iter().rev().filter(is_other), None, is)
     };
     // If the winner's records are missing, the first member that learned of it is the only evidence of the announcement.
     let learned = last_other(&|w| *w == What::Learned).filter(|at| promoted.is_some() || taken < Some(*at));
     let followed = last_other(&|w| matches!(w, What::Followed { streams: true }));
-    let tried = asked.map_or_else(Vec::new, |until| tries(&told, incident, until));
+    let tried = asked.map_or_else(Vec::new, |until| tries(&actions, incident, until));
     let tried = tried.into_iter().map(|(from, to)| {
         let what = "elections that were abandoned, got too few votes, or ended in a failed promotion";
         ("earlier tries", Some(from), Some(to), what)
@@ -114,10 +115,10 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
         (
             "waiting",
             planned,
-            stood,
+            candidacy,
             "for the leases granted to the former primary to expire, and for higher-ranked candidates",
         ),
-        ("freeze", stood, votes, "until the WAL receivers had stopped"),
+        ("freeze", candidacy, votes, "until the WAL receivers had stopped"),
         ("vote", votes, won, "until a quorum had voted"),
         ("arming", won, ordered, "until the guard was armed for the new term"),
         ("promotion", ordered, promoted, "until PostgreSQL had left recovery"),
@@ -143,15 +144,19 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
         })
         .collect();
     phases.sort_by_key(|p| p.begins_ns);
-    let is_told = won.is_some() || incident.winner.is_none();
+    let is_announced = won.is_some() || incident.winner.is_none();
     let undecided = |until_ns: i64| {
-        let why = could_not_stand(logs, incident, settings, sign + until_ns)
+        let why = ineligible_members(logs, incident, settings, sign + until_ns)
             .or_else(|| last_refusal(logs, incident, sign + until_ns));
         let any = "too few voters reported the primary as down, it still accepted writes, or no member could run for election";
         ("undecided", why.unwrap_or_else(|| any.to_owned()))
     };
     let gap = |until_ns: i64| {
-        if is_told { undecided(until_ns) } else { ("not told", not_told(settings, logs, candidate)) }
+        if is_announced {
+            undecided(until_ns)
+        } else {
+            ("not told", why_not_in_logs(settings, logs, candidate))
+        }
     };
     fill(&mut phases, taken.map(|taken| taken - sign), gap);
     phases
@@ -159,24 +164,24 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
 
 /// Returns the time of the first matching action by the member `by`, or by any member.
 fn at<'a>(
-    mut told: impl Iterator<Item = &'a Told>,
+    mut actions: impl Iterator<Item = &'a MarkedAction>,
     by: Option<MemberId>,
     is: &dyn Fn(&What) -> bool,
 ) -> Option<i64> {
-    let found = told.find(|(_, deed)| by.is_none_or(|by| deed.who == by) && is(&deed.what));
+    let found = actions.find(|(_, action)| by.is_none_or(|by| action.who == by) && is(&action.what));
     found.map(|(mark, _)| mark.at)
 }
 
 /// Returns the periods before the common time `until` in which failed elections in lower terms were in progress.
-fn tries(told: &[Told], incident: &Incident, until: i64) -> Vec<(i64, i64)> {
+fn tries(actions: &[MarkedAction], incident: &Incident, until: i64) -> Vec<(i64, i64)> {
     let Some((_, won)) = incident.winner else { return Vec::new() };
     let mut tries: Vec<(i64, i64)> = Vec::new();
-    for (mark, deed) in told.iter().take_while(|(m, _)| m.at < until) {
-        let is_lower = deed.term > Some(incident.about.1) && deed.term < Some(won);
+    for (mark, action) in actions.iter().take_while(|(m, _)| m.at < until) {
+        let is_lower = action.term > Some(incident.about.1) && action.term < Some(won);
         match tries.last_mut() {
-            _ if !is_lower || !deed.what.is_of_election() => {}
+            _ if !is_lower || !action.what.is_of_election() => {}
             Some((_, to)) if mark.at - *to < PAUSE_NANOS => *to = mark.at,
-            _ if matches!(deed.what, What::Stood(_)) => tries.push((mark.at, mark.at)),
+            _ if matches!(action.what, What::RanForElection(_)) => tries.push((mark.at, mark.at)),
             _ => {}
         }
     }
@@ -198,7 +203,7 @@ fn last_refusal(logs: &[Gathered], incident: &Incident, until: i64) -> Option<St
 }
 
 /// Returns why the election and the promotion are not in these logs.
-fn not_told(settings: &Settings, logs: &[Gathered], candidate: Option<MemberId>) -> String {
+fn why_not_in_logs(settings: &Settings, logs: &[Gathered], candidate: Option<MemberId>) -> String {
     let name = candidate.map_or("the winner", |member| settings.name(member));
     let why = if logs.iter().any(|log| log.me() == candidate) {
         "has lost the records of that period"
@@ -208,14 +213,14 @@ fn not_told(settings: &Settings, logs: &[Gathered], candidate: Option<MemberId>)
     format!("election and promotion: the event log of {name} {why}")
 }
 
-/// Adds an entry for each gap that no phase covers, up to the takeover if there was one. `told` describes a gap, given its end.
-fn fill(phases: &mut Vec<Phase>, taken_ns: Option<i64>, told: impl Fn(i64) -> (&'static str, String)) {
+/// Adds an entry for each gap that no phase covers, up to the takeover if there was one. `actions` describes a gap, given its end.
+fn fill(phases: &mut Vec<Phase>, taken_ns: Option<i64>, actions: impl Fn(i64) -> (&'static str, String)) {
     let mut filled: Vec<Phase> = Vec::new();
     let mut until = 0;
     let gap = |until: i64, to: i64| {
         let took_ns = to - until;
         (took_ns >= GAP_NANOS).then(|| {
-            let (name, what) = told(to);
+            let (name, what) = actions(to);
             Phase { name, begins_ns: until, took_ns, what }
         })
     };

@@ -55,13 +55,13 @@ pub(super) fn is_restart(logs: &[Gathered], incident: &Incident) -> bool {
 /// Returns when the switchover was ordered and its target, if the incident is a switchover.
 pub fn switchover_ordered(logs: &[Gathered], incident: &Incident) -> Option<(i64, MemberId)> {
     let (old, term) = incident.about;
-    let told = tied(logs, incident.tied).filter_map(|log| {
-        let of_it = log.kept.iter().filter(|k| k.deed.who == old && k.deed.term == Some(term));
-        let last = of_it.rev().find(|k| matches!(k.deed.what, What::GivesOver(_) | What::GoesOn))?;
-        Some((log.happened(last), last.deed.what))
+    let reported = tied(logs, incident.tied).filter_map(|log| {
+        let of_it = log.kept.iter().filter(|k| k.action.who == old && k.action.term == Some(term));
+        let last = of_it.rev().find(|k| matches!(k.action.what, What::SwitchesOver(_) | What::GoesOn))?;
+        Some((log.happened(last), last.action.what))
     });
-    match told.max_by_key(|(at, _)| *at)? {
-        (at, What::GivesOver(to)) => Some((at, to)),
+    match reported.max_by_key(|(at, _)| *at)? {
+        (at, What::SwitchesOver(to)) => Some((at, to)),
         _ => None,
     }
 }

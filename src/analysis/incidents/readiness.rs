@@ -2,12 +2,12 @@
 
 use super::gathered::Gathered;
 use super::incident::Incident;
-use crate::events::{Foresight, MemberId, Settings};
+use crate::events::{MemberId, Readiness, Settings};
 use std::collections::BTreeMap;
 
 /// Returns the findings that each member had last reported when the incident began. Hints are omitted.
 pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<String> {
-    let mut last: BTreeMap<MemberId, (i64, &Foresight)> = BTreeMap::new();
+    let mut last: BTreeMap<MemberId, (i64, &Readiness)> = BTreeMap::new();
     for log in logs {
         for one in &log.foretold {
             let at = log.at(one.seq);
@@ -17,7 +17,7 @@ pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settin
             }
         }
     }
-    let graves = |(who, (_, found)): (&MemberId, &(i64, &Foresight))| {
+    let graves = |(who, (_, found)): (&MemberId, &(i64, &Readiness))| {
         let name = settings.name(*who).to_owned();
         let graves = found.found.iter().filter(|one| !one.hint);
         graves.map(|one| format!("{name}: {one}")).collect::<Vec<_>>()

@@ -11,20 +11,24 @@ use pgfo_replay::WallNanos;
 /// Returns the description, or `None` if these logs were not written in shadow mode.
 pub(super) fn supposed(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<String> {
     let title = settings.cluster.strip_suffix(SHADOW)?;
-    let told = format!("These logs of cluster {title} were written in shadow mode: pgfo changed nothing");
+    let description =
+        format!("These logs of cluster {title} were written in shadow mode: pgfo changed nothing");
     // The actions of the cluster's actual manager may look like a separate incident.
     let first = |since: i64, until: i64, is: fn(&What) -> bool| {
         let later = |(at, kept): &(i64, &Kept)| {
-            (since..=until).contains(at) && is(&kept.deed.what) && kept.deed.term > Some(incident.about.1)
+            (since..=until).contains(at) && is(&kept.action.what) && kept.action.term > Some(incident.about.1)
         };
         let dated = logs.iter().flat_map(|log| log.kept.iter().map(|kept| (log.at(kept.record.seq), kept)));
-        dated.filter(later).min_by_key(|(at, _)| *at).map(|(at, kept)| (at, kept.deed.who))
+        dated.filter(later).min_by_key(|(at, _)| *at).map(|(at, kept)| (at, kept.action.who))
     };
     let Some((ordered, who)) = first(i64::MIN, incident.ended, |what| *what == What::PromotionOrdered) else {
-        return Some(told);
+        return Some(description);
     };
-    let would =
-        format!("{told}. It would have promoted {} at {}", settings.name(who), time(WallNanos(ordered)));
+    let would = format!(
+        "{description}. It would have promoted {} at {}",
+        settings.name(who),
+        time(WallNanos(ordered))
+    );
     Some(match first(ordered, i64::MAX, |what| *what == What::Announced) {
         Some((taken, winner)) => {
             format!(

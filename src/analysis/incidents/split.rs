@@ -16,15 +16,15 @@ pub fn incidents(logs: &[Gathered]) -> Vec<Incident> {
     // A lost connection alone is not an incident, but it can be the first sign of an incident that follows.
     let mut before: Vec<Mark> = Vec::new();
     for mark in in_order(logs) {
-        let Kept { record, deed, known: Some(known), .. } = kept(logs, mark) else { continue };
-        match detector.see(mark.at, &record.event, deed, *known) {
+        let Kept { record, action, known: Some(known), .. } = kept(logs, mark) else { continue };
+        match detector.see(mark.at, &record.event, action, *known) {
             Some(number) if number == marks.len() => {
                 let about = detector.cases[&number].about;
                 let signs = before.drain(..).filter(|lost| is_first(logs, about, *lost, mark.at));
                 marks.push(signs.chain([mark]).collect());
             }
             Some(number) => marks[number].push(mark),
-            None if matches!(deed.what, What::Lost(_)) => before.push(mark),
+            None if matches!(action.what, What::Lost(_)) => before.push(mark),
             None => {}
         }
     }
@@ -47,9 +47,9 @@ fn in_order(logs: &[Gathered]) -> Vec<Mark> {
     let senders = Senders::of(&audits);
     let mut marks: Vec<Mark> = Vec::new();
     for (log, gathered) in logs.iter().enumerate() {
-        let counts = |(at, k): &(usize, &Kept)| match k.deed.heard {
+        let counts = |(at, k): &(usize, &Kept)| match k.action.heard {
             true => !matches!(senders.find_at(log, k.record.seq), Sent::Here(_)),
-            false => is_drawn_on(&k.record, &k.deed, gathered.kept.get(at + 1).map(|next| &next.record)),
+            false => is_drawn_on(&k.record, &k.action, gathered.kept.get(at + 1).map(|next| &next.record)),
         };
         let counting = gathered.kept.iter().enumerate().filter(counts);
         marks.extend(counting.map(|(kept, k)| Mark { at: gathered.happened(k), log, kept }));
@@ -62,6 +62,6 @@ fn in_order(logs: &[Gathered]) -> Vec<Mark> {
 /// Returns whether a lost connection belongs to the failure of a primary that becomes visible at `shown`.
 fn is_first(logs: &[Gathered], about: (MemberId, Term), lost: Mark, shown: i64) -> bool {
     let k = kept(logs, lost);
-    let of_primary = k.deed.what == What::Lost(about.0) || k.deed.who == about.0;
+    let of_primary = k.action.what == What::Lost(about.0) || k.action.who == about.0;
     of_primary && k.known == Some(about) && shown - lost.at <= BEFORE_NANOS
 }

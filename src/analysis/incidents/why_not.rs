@@ -2,7 +2,7 @@
 //! do. It must never report a reason that no record contains.
 
 use super::clocks::tied;
-use super::gathered::{Gathered, Standing};
+use super::gathered::{Gathered, ReportedEligibility};
 use super::incident::{Incident, silent_terms};
 use super::outage::Outage;
 use crate::analysis::span;
@@ -39,7 +39,7 @@ pub(super) fn why_not(
     if said.is_empty() {
         said.push("no member requested votes within these logs".to_owned());
     }
-    said.extend(where_all_stand(logs, settings));
+    said.extend(last_member_states(logs, settings));
     let (primary, term) = incident.about;
     if silent_terms(logs).contains(&term) {
         let name = settings.name(primary);
@@ -52,10 +52,10 @@ pub(super) fn why_not(
 }
 
 /// Returns each member's last reported state, and the remedy.
-pub(super) fn where_all_stand(logs: &[Gathered], settings: &Settings) -> Vec<String> {
+pub(super) fn last_member_states(logs: &[Gathered], settings: &Settings) -> Vec<String> {
     let last: Vec<_> = settings.ids().map(|m| (m, last_said(logs, m))).collect();
-    let told = last.iter().map(|(member, last)| told(settings, *member, *last));
-    told.chain(what_to_do(settings, &last)).collect()
+    let description = last.iter().map(|(member, last)| describe_member(settings, *member, *last));
+    description.chain(what_to_do(settings, &last)).collect()
 }
 
 /// Returns the last reason of each member that could not be elected, and when the members that refused had last reached the
@@ -64,7 +64,7 @@ fn tries(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<Str
     let mut said: Vec<String> = Vec::new();
     for member in settings.ids() {
         let last = incident.records(logs).rfind(|(_, k)| {
-            k.deed.who == member && matches!(k.deed.what, What::Abandoned | What::Withheld(_))
+            k.action.who == member && matches!(k.action.what, What::Abandoned | What::Withheld(_))
         });
         let Some((at, k)) = last else { continue };
         let mut text = k.text.clone();
@@ -115,21 +115,25 @@ fn seers(event: &Event) -> Vec<MemberId> {
 
 /// Returns a member's last report in any log of whether it can vote and be promoted, and the report's age at the end of the
 /// logs.
-fn last_said(logs: &[Gathered], member: MemberId) -> Option<(i64, &Standing)> {
+fn last_said(logs: &[Gathered], member: MemberId) -> Option<(i64, &ReportedEligibility)> {
     let said = logs.iter().filter_map(|log| {
-        let standing = log.standings.get(&member)?;
+        let eligibility = log.eligibilities.get(&member)?;
         let end = tied(logs, log.tied).filter_map(Gathered::end).max()?;
-        Some((end - log.at(standing.seq), standing))
+        Some((end - log.at(eligibility.seq), eligibility))
     });
     said.min_by_key(|(ago, _)| *ago)
 }
 
-fn told(settings: &Settings, member: MemberId, last: Option<(i64, &Standing)>) -> String {
+fn describe_member(
+    settings: &Settings,
+    member: MemberId,
+    last: Option<(i64, &ReportedEligibility)>,
+) -> String {
     let name = settings.name(member);
-    let Some((ago, standing)) = last else { return format!("no heartbeat was received from {name}") };
-    let mut text = ability(settings, member, &standing.able);
-    if !matches!(standing.electable, Err(Unelectable::Witness)) {
-        text = format!("{text}; it {}", electable(&standing.electable));
+    let Some((ago, eligibility)) = last else { return format!("no heartbeat was received from {name}") };
+    let mut text = ability(settings, member, &eligibility.able);
+    if !matches!(eligibility.electable, Err(Unelectable::Witness)) {
+        text = format!("{text}; it {}", electable(&eligibility.electable));
     }
     let recent = RECENT_HEARTBEATS * settings.heartbeat_interval.0;
     if ago > i64::try_from(recent).unwrap_or(i64::MAX) {
@@ -139,26 +143,29 @@ fn told(settings: &Settings, member: MemberId, last: Option<(i64, &Standing)>) -
 }
 
 /// Returns the remedy if too few members can vote or no member can be promoted.
-fn what_to_do(settings: &Settings, last: &[(MemberId, Option<(i64, &Standing)>)]) -> Option<String> {
+fn what_to_do(
+    settings: &Settings,
+    last: &[(MemberId, Option<(i64, &ReportedEligibility)>)],
+) -> Option<String> {
     let said = || last.iter().filter_map(|(member, last)| Some((*member, last.as_ref()?.1)));
     let quorum = Quorum::of(settings);
     let (voters, needed) = (quorum.voters, quorum.needed());
-    let able = said().filter(|(m, standing)| settings.votes(*m) && standing.able.is_ok()).count();
+    let able = said().filter(|(m, eligibility)| settings.votes(*m) && eligibility.able.is_ok()).count();
     if able < needed {
-        let remedy = said().find_map(|(_, standing)| of_refusal(standing.able.as_ref().err()?));
+        let remedy = said().find_map(|(_, eligibility)| of_refusal(eligibility.able.as_ref().err()?));
         let remedy = remedy.unwrap_or_else(|| "bring the unreachable daemons back online".to_owned());
         return Some(format!("only {able} of {voters} voters can vote, and {needed} are needed: {remedy}"));
     }
-    if said().any(|(_, standing)| standing.electable.is_ok()) {
+    if said().any(|(_, eligibility)| eligibility.electable.is_ok()) {
         return None;
     }
-    let remedy = said().find_map(|(_, standing)| of_unelectable(standing.electable.as_ref().err()?))?;
+    let remedy = said().find_map(|(_, eligibility)| of_unelectable(eligibility.electable.as_ref().err()?))?;
     Some(format!("no member can be promoted: {remedy}"))
 }
 
 fn of_refusal(why: &Refusal) -> Option<String> {
     let remedy = match why {
-        Refusal::NotRegistered | Refusal::NotHeardYet | Refusal::MemberUnheard { .. } => {
+        Refusal::NotRegistered | Refusal::NoHeartbeatYet | Refusal::MemberUnreachable { .. } => {
             return Some(logs_lost());
         }
         Refusal::Paused => PAUSED,

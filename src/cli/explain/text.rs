@@ -55,7 +55,7 @@ pub(super) fn list(logs: &[Gathered], pages: &[Page], out: &mut impl Write) -> i
 pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result<()> {
     let style = match page.kind {
         Kind::FailedOver | Kind::PrimaryStayed => GOOD,
-        Kind::NobodyTookOver | Kind::NoPrimary => BAD,
+        Kind::NoNewPrimary | Kind::NoPrimary => BAD,
         Kind::FormerPrimaryRefused | Kind::LogsEnd => WARNING,
     };
     let (cluster, began) = (printable(&page.cluster), time(WallNanos(page.began_ns)));
@@ -88,7 +88,7 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
     }
     words("Problems known before the incident", &page.known_before, out)?;
     lines("Detection", &page.seen, out)?;
-    lines("Candidates", &page.stood, out)?;
+    lines("Candidates", &page.candidacies, out)?;
     words("Why no member took over", &page.why_not, out)?;
     candidates(page, out)?;
     lines("Votes", &page.votes, out)?;

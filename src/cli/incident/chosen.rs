@@ -22,15 +22,16 @@ pub(super) struct Chosen {
 pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result<Chosen> {
     let logs = gather(&[log.to_owned()]).map_err(anyhow::Error::msg)?;
     let found = incidents(&logs);
-    let told = |page: &Page| format!("  {}  {}", time(WallNanos(page.began_ns)), printable(&page.headline));
-    let line = |at: usize| told(&Page::of(&logs, &found[at], at + 1));
+    let reported =
+        |page: &Page| format!("  {}  {}", time(WallNanos(page.began_ns)), printable(&page.headline));
+    let line = |at: usize| reported(&Page::of(&logs, &found[at], at + 1));
     let orphaned = no_primary(&logs, found.len() + 1);
     let meant = orphaned.as_ref().filter(|page| choice.means(page));
     if let Some(chosen) = meant.and_then(|page| without_primary(&logs, page)) {
         return Ok(chosen);
     }
     let Some(at) = choice.pick(&found) else {
-        let there: Vec<String> = (0..found.len()).map(line).chain(orphaned.as_ref().map(told)).collect();
+        let there: Vec<String> = (0..found.len()).map(line).chain(orphaned.as_ref().map(reported)).collect();
         let damage = logs.iter().find_map(|log| log.audit().damage.as_ref());
         let readable = damage.map_or(String::new(), |damage| format!(" as far as it can be read ({damage})"));
         let (such, remedy) = match there.as_slice() {

@@ -15,7 +15,7 @@ use crate::postgres::MAJOR_MIN;
 use crate::rejoin::free_bytes;
 use crate::set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
 use crate::set_up::instance::{self, Instance};
-use crate::set_up::settings::{self, Changes, Server, Wishes};
+use crate::set_up::settings::{self, Changes, Server, SetupOptions};
 use crate::set_up::{role, systemd};
 use anyhow::Context as _;
 use serde::Serialize;
@@ -85,7 +85,7 @@ impl Plan {
         self.changes.push(Change { what: what.into(), lines });
     }
 
-    fn tell(&self, json: bool) -> io::Result<()> {
+    fn print(&self, json: bool) -> io::Result<()> {
         let mut out = pipe::stdout();
         if json {
             return writeln!(out, "{}", serde_json::to_string(self)?);
@@ -101,7 +101,7 @@ impl Plan {
 }
 
 /// The state found on this host, from which the plan is derived.
-struct Found {
+struct HostState {
     cluster: String,
     member: ListedMember,
     instance: Instance,
@@ -122,17 +122,17 @@ struct Found {
 pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
     let done =
         host::only_root("pgfo init").and_then(|()| if args.undo { undo::undo(args) } else { init(args) });
-    Ok(done.unwrap_or_else(|refusal| refusal.told()))
+    Ok(done.unwrap_or_else(|refusal| refusal.report()))
 }
 
 fn init(args: &InitArgs) -> Result<Exit, Refusal> {
-    let found = look(args)?;
+    let found = inspect(args)?;
     let plan = found.plan();
     if plan.changes.is_empty() {
         say(&format!("{} is already set up: nothing to do", found.member.name));
         return Ok(Exit::Ok);
     }
-    plan.tell(args.json).context("could not write to standard output")?;
+    plan.print(args.json).context("could not write to standard output")?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -171,7 +171,7 @@ fn agreed(yes: bool) -> Result<(), Refusal> {
     }
 }
 
-fn look(args: &InitArgs) -> Result<Found, Refusal> {
+fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     host::only_with_systemd()?;
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name =
@@ -227,7 +227,7 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
     }
     let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
     units.require_owner()?;
-    let server = settings::look(&instance)?;
+    let server = settings::inspect(&instance)?;
     if server.in_recovery {
         let why = format!("the PostgreSQL instance in {} is a standby", instance.data_dir.display());
         return Err(Refusal::refused(format!(
@@ -239,14 +239,14 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
             format!("this is PostgreSQL {}, but pgfo requires version {MAJOR_MIN} or later", server.major);
         return Err(Refusal::refused(why));
     }
-    let wishes = Wishes {
+    let options = SetupOptions {
         host: address.host().to_owned(),
         free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
         held_bytes: settings::held_bytes(&instance)?,
-        ..Wishes::default()
+        ..SetupOptions::default()
     };
     let changes =
-        settings::changes(&server, &wishes, &args.networks).map_err(|e| Refusal::refused(e.to_string()))?;
+        settings::changes(&server, &options, &args.networks).map_err(|e| Refusal::refused(e.to_string()))?;
     if !changes.is_empty() {
         require_valid_files(&instance)?;
     }
@@ -260,7 +260,7 @@ fn look(args: &InitArgs) -> Result<Found, Refusal> {
         upstream: None,
         removed: false,
     };
-    Ok(Found {
+    Ok(HostState {
         cluster: args.cluster.clone(),
         role: !instance.ask(&format!("SELECT 1 FROM pg_roles WHERE rolname = '{}'", role::ROLE))?.is_empty(),
         password: host::password(),
@@ -292,7 +292,7 @@ fn has_authority(cluster: &str) -> Result<bool, Refusal> {
     }
 }
 
-impl Found {
+impl HostState {
     fn has_role(&self) -> bool {
         self.role && self.password.is_some()
     }
@@ -404,7 +404,7 @@ fn require_valid_files(instance: &Instance) -> Result<(), Refusal> {
 /// Makes PostgreSQL apply its changed configuration files. While a daemon runs, only the daemon may restart PostgreSQL.
 pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Result<(), Refusal> {
     require_valid_files(instance)?;
-    let server = settings::look(instance)?;
+    let server = settings::inspect(instance)?;
     match (&instance.unit, changes.needs_restart()) {
         (_, false) => instance.ask("SELECT pg_reload_conf()").map(drop)?,
         (_, true) if runs => {

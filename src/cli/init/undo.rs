@@ -53,7 +53,7 @@ pub(super) fn undo(args: &InitArgs) -> Result<Exit, Refusal> {
         }
         None => {}
     }
-    plan.tell(args.json).context("could not write to standard output")?;
+    plan.print(args.json).context("could not write to standard output")?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
@@ -112,7 +112,7 @@ fn stop() -> Result<(), Refusal> {
 }
 
 fn clean(instance: &Instance) -> Result<(), Refusal> {
-    let server = settings::look(instance)?;
+    let server = settings::inspect(instance)?;
     settings::take_back(&server)?;
     if !server.in_recovery {
         // These slots would retain WAL for standbys that have left.

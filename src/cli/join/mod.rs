@@ -11,7 +11,7 @@ use super::{load, member};
 use crate::config::{Config, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
 use crate::daemon::api::membership::Members;
-use crate::daemon::api::status::{Report, State};
+use crate::daemon::api::status::{State, StatusReport};
 use crate::daemon::unit::Units;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
@@ -19,11 +19,11 @@ use crate::rejoin::free_bytes;
 use crate::set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::invitation::Invitation;
-use crate::set_up::settings::{self, Wishes};
+use crate::set_up::settings::{self, SetupOptions};
 use crate::set_up::sources::{self, Sources};
 use crate::set_up::systemd;
 use anyhow::Context as _;
-use place::{Data, Place};
+use place::{Data, LocalInstallation};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 /// A standby with compatible data streams within seconds, unless it has much WAL to replay.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `pgfo join`.
 #[derive(clap::Args, Debug)]
@@ -58,7 +58,7 @@ pub struct JoinArgs {
 /// Runs the command.
 pub fn run(args: &JoinArgs) -> anyhow::Result<Exit> {
     let joined = host::only_root("pgfo join").and_then(|()| join(args));
-    Ok(joined.map_or_else(|refusal| refusal.told(), |()| Exit::Ok))
+    Ok(joined.map_or_else(|refusal| refusal.report(), |()| Exit::Ok))
 }
 
 fn join(args: &JoinArgs) -> Result<(), Refusal> {
@@ -112,7 +112,11 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
 
 /// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other
 /// files exist.
-fn write_config(args: &JoinArgs, invitation: &Invitation, place: Option<&Place>) -> Result<(), Refusal> {
+fn write_config(
+    args: &JoinArgs,
+    invitation: &Invitation,
+    place: Option<&LocalInstallation>,
+) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     host::write_certificates(member, ca, certificate, key)?;
     let owner = Owner::named(USER)?;
@@ -137,7 +141,11 @@ fn write_config(args: &JoinArgs, invitation: &Invitation, place: Option<&Place>)
 }
 
 /// Finds the existing or future data directory, and adjusts PostgreSQL's configuration to match the primary's.
-fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) -> Result<Place, Refusal> {
+fn data_member(
+    args: &JoinArgs,
+    invitation: &Invitation,
+    listed: &ListedMember,
+) -> Result<LocalInstallation, Refusal> {
     let sources = sources(invitation)?;
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
     let primary = sources.primary().map_err(unreachable)?;
@@ -155,7 +163,7 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
         place.units().try_drop_in()?;
     }
     if let (Data::Streams(instance) | Data::Empty(Some(instance)), false) = (&place.data, args.dry_run) {
-        let wishes = Wishes {
+        let options = SetupOptions {
             host: PeerAddress::parse(&listed.address)
                 .map(|address| address.host().to_owned())
                 .unwrap_or_default(),
@@ -163,12 +171,12 @@ fn data_member(args: &JoinArgs, invitation: &Invitation, listed: &ListedMember) 
             free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
             primary: primary.alike.clone(),
         };
-        let server = settings::look(instance)?;
+        let server = settings::inspect(instance)?;
         if matches!(place.data, Data::Empty(_)) {
             let_the_same_in(invitation, instance, &server.hba_file)?;
         }
-        tell_settings(invitation, instance)?;
-        let changes = settings::changes(&server, &wishes, &invitation.networks);
+        print_differing_settings(invitation, instance)?;
+        let changes = settings::changes(&server, &options, &invitation.networks);
         let changes = changes.map_err(|why| Refusal::refused(why.to_string()))?;
         changes.write()?;
         if matches!(place.data, Data::Streams(_)) && !changes.is_empty() {
@@ -203,7 +211,7 @@ fn let_the_same_in(invitation: &Invitation, instance: &Instance, hba_file: &Path
 
 /// Lists the settings that differ from the inviting host, without copying them. Memory settings depend on the host, but a
 /// library that is missing here would cause problems after a failover.
-fn tell_settings(invitation: &Invitation, instance: &Instance) -> Result<(), Refusal> {
+fn print_differing_settings(invitation: &Invitation, instance: &Instance) -> Result<(), Refusal> {
     let here = settings::set_in_files(instance)?;
     let other = invitation.settings.iter().filter(|(name, value)| here.get(*name) != Some(value));
     let other: Vec<String> = other
@@ -226,11 +234,11 @@ fn tell_settings(invitation: &Invitation, instance: &Instance) -> Result<(), Ref
 fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
     let members = invitation.members.members.iter().filter(|m| !m.removed);
     let with_postgres = members.filter_map(|m| Some((m.name.clone(), m.conninfo.clone()?)));
-    sources::look(&with_postgres.collect::<Vec<_>>(), &invitation.member)
+    sources::inspect(&with_postgres.collect::<Vec<_>>(), &invitation.member)
 }
 
 /// Copies the data, unless it is already present.
-fn bring_data(args: &JoinArgs, place: &Place) -> Result<(), Refusal> {
+fn bring_data(args: &JoinArgs, place: &LocalInstallation) -> Result<(), Refusal> {
     let fresh = match &place.data {
         Data::Streams(_) | Data::Copied => return Ok(()),
         Data::Empty(fresh) => fresh,
@@ -300,7 +308,7 @@ fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
                 why: format!("{me} has no vote yet: {why}; run this command again"),
             });
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -314,7 +322,7 @@ fn become_member(
     let me = &listed.name;
     let within = Duration::from_nanos(args.timeout.0);
     say("waiting for the member to come online …");
-    let mut takes_part = |report: &Report| {
+    let mut takes_part = |report: &StatusReport| {
         let own =
             report.members.iter().find(|member| member.name == *me).ok_or("this host is not a member yet")?;
         if report.primary.is_none() {

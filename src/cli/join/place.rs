@@ -23,7 +23,7 @@ pub(super) enum Data {
     Empty(Option<Instance>),
 }
 
-pub(super) struct Place {
+pub(super) struct LocalInstallation {
     pub(super) data: Data,
     pub(super) data_dir: PathBuf,
     pub(super) bin_dir: PathBuf,
@@ -34,7 +34,7 @@ pub(super) struct Place {
     pub(super) tablespaces: Vec<PathBuf>,
 }
 
-impl Place {
+impl LocalInstallation {
     pub(super) fn units(&self) -> Units {
         Units::packaged(&self.data_dir, &self.bin_dir)
     }
@@ -55,7 +55,7 @@ impl Place {
 }
 
 /// Finds the data directory for a standby of `primary`.
-pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, Refusal> {
+pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<LocalInstallation, Refusal> {
     let major = primary.major;
     let mut running = instance::running()?;
     // Run the program as the instance's owner, because it is not yet known who controls that program.
@@ -99,11 +99,11 @@ pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<Place, R
     };
     let conninfo = format!("host=/var/run/postgresql user={USER} dbname=postgres");
     let tablespaces = primary.tablespaces.clone();
-    Ok(Place { data, data_dir, bin_dir, conninfo, unit, tablespaces })
+    Ok(LocalInstallation { data, data_dir, bin_dir, conninfo, unit, tablespaces })
 }
 
-fn of_running(primary: &Source, instance: Instance) -> Result<Place, Refusal> {
-    let server = settings::look(&instance)?;
+fn of_running(primary: &Source, instance: Instance) -> Result<LocalInstallation, Refusal> {
+    let server = settings::inspect(&instance)?;
     let dir = instance.data_dir.display();
     if instance.owner != Owner::named(USER)? {
         return Err(Refusal::refused(format!(
@@ -134,7 +134,7 @@ fn of_running(primary: &Source, instance: Instance) -> Result<Place, Refusal> {
         );
         return Err(Refusal::refused(why));
     }
-    Ok(Place {
+    Ok(LocalInstallation {
         data_dir: instance.data_dir.clone(),
         bin_dir: instance.bin_dir.clone(),
         conninfo: instance.conninfo(&server.superuser),

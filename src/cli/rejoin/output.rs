@@ -14,7 +14,7 @@ use std::time::Instant;
 /// The maximum number of tables listed. The report contains all of them.
 const TABLES_MAX: usize = 10;
 
-pub(in crate::cli) struct Teller {
+pub(in crate::cli) struct ProgressPrinter {
     json: bool,
     member: String,
     begun: Instant,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Teller {
     reporter: Option<Reporter>,
 }
 
-impl Teller {
+impl ProgressPrinter {
     /// Creates the printer for the rejoin of `member`.
     pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
         Self { json, member: member.to_owned(), begun: Instant::now(), bar: None, loss: None, reporter: None }
@@ -35,9 +35,9 @@ impl Teller {
         Self { reporter, ..self }
     }
 
-    pub(in crate::cli) fn tell(&mut self, news: &News) {
+    pub(in crate::cli) fn report(&mut self, news: &News) {
         if let Some(reporter) = &self.reporter {
-            reporter.tell(news);
+            reporter.report(news);
         }
         if let Some(bar) = self.bar.take_if(|_| !matches!(news, News::Progress(_) | News::Busy(_))) {
             bar.finish_and_clear();
@@ -61,7 +61,7 @@ impl Teller {
         let (exit, why) =
             ended.map_or_else(|refusal| (refusal.exit, Some(refusal.why)), |()| (Exit::Ok, None));
         let member = self.member.clone();
-        self.tell(&News::Result(Outcome { member, why, exit: exit.code(), ..outcome }));
+        self.report(&News::Result(Outcome { member, why, exit: exit.code(), ..outcome }));
         if let Some(reporter) = self.reporter {
             reporter.finish();
         }

@@ -3,7 +3,7 @@
 
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, Request};
-use crate::events::rejoin::{News, Report, RunId};
+use crate::events::rejoin::{News, RejoinReport, RunId};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ impl Reporter {
         Self { news, done }
     }
 
-    pub(super) fn tell(&self, news: &News) {
+    pub(super) fn report(&self, news: &News) {
         // The thread ends only once this sender is gone.
         let _queued = self.news.send(news.clone());
     }
@@ -60,7 +60,7 @@ fn report(socket: &Path, run: RunId, queue: &Receiver<News>) {
             _ => true,
         };
         if is_due {
-            let request = Request::RejoinReport { report: Box::new(Report::new(run, news)) };
+            let request = Request::RejoinReport { report: Box::new(RejoinReport::new(run, news)) };
             let _missed = Client::connect_with(socket, TAKEN_WITHIN).and_then(|mut c| c.call(&request));
         }
         news = match queue.recv_timeout(BUSY_INTERVAL) {

@@ -1,28 +1,33 @@
 //! R2: a rejoin waits for another member's rejoin, because a stopped PostgreSQL has no WAL position. It must never wait for a
 //! rejoin that is stuck.
 
-use super::output::Teller;
+use super::output::ProgressPrinter;
 use crate::config::Config;
 use crate::events::rejoin::{Method, News, Step};
 use crate::exit::Refusal;
-use crate::rejoin::{self, Job, Looked};
+use crate::rejoin::{self, Inspection, Job};
 use std::time::Duration;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// When several rejoins waited together, each gives every member before it this much time to report that it has started.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Waits until no other member's rejoin is changing data, and then returns the plan.
-pub(super) fn look_in_turn(config: &Config, job: &Job, teller: &mut Teller) -> Result<Looked, Refusal> {
+pub(super) fn inspect_in_turn(
+    config: &Config,
+    job: &Job,
+    printer: &mut ProgressPrinter,
+) -> Result<Inspection, Refusal> {
     loop {
-        let looked = rejoin::look(job)?;
-        if looked.plan.method == Method::Nothing {
-            return Ok(looked);
+        let inspection = rejoin::inspect(job)?;
+        if inspection.plan.method == Method::Nothing {
+            return Ok(inspection);
         }
-        let Some(other) = under_way(config)? else { return Ok(looked) };
-        teller.tell(&News::Note(format!("waiting for the rejoin of {other}: members rejoin one at a time")));
+        let Some(other) = under_way(config)? else { return Ok(inspection) };
+        printer
+            .report(&News::Note(format!("waiting for the rejoin of {other}: members rejoin one at a time")));
         while under_way(config)?.as_ref() == Some(&other) {
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let before = config.membership.members().iter().take_while(|member| member.name != job.member);
         let may_wait_too =

@@ -104,7 +104,7 @@ impl ReplayArgs {
 
     /// Rejects a range that contains no record of these logs.
     pub(super) fn holds_some(&self, held: &[Held]) -> Result<(), String> {
-        if held.iter().all(|held| held.records.is_none()) || held.iter().any(|held| held.is_some_told) {
+        if held.iter().all(|held| held.records.is_none()) || held.iter().any(|held| held.printed_any) {
             return Ok(());
         }
         let there: Vec<String> = held.iter().filter_map(Held::words).collect();
@@ -117,7 +117,7 @@ impl ReplayArgs {
     }
 
     /// Returns whether a line with this record number and time lies in the range to print.
-    pub fn tells(&self, seq: Seq, wall: WallNanos) -> bool {
+    pub fn includes(&self, seq: Seq, wall: WallNanos) -> bool {
         self.from.is_none_or(|from| from.is_reached_by(seq, wall))
             && self.to.is_none_or(|to| !to.is_passed_by(seq, wall))
     }
@@ -128,7 +128,7 @@ impl ReplayArgs {
 pub(super) struct Held {
     records: Option<(Seq, Seq)>,
     times: Option<(WallNanos, WallNanos)>,
-    is_some_told: bool,
+    printed_any: bool,
 }
 
 impl Held {
@@ -137,7 +137,7 @@ impl Held {
         self.records = Some((self.records.map_or(seq, |(first, _)| first), seq));
         let (earliest, latest) = self.times.unwrap_or((wall, wall));
         self.times = Some((earliest.min(wall), latest.max(wall)));
-        self.is_some_told |= args.tells(seq, wall);
+        self.printed_any |= args.includes(seq, wall);
     }
 
     fn words(&self) -> Option<String> {

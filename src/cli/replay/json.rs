@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 #[derive(Serialize)]
-struct Report<'a> {
+struct ReplayJson<'a> {
     exit: u8,
     core_revision: u32,
     logs: Vec<LogReport<'a>>,
@@ -96,14 +96,14 @@ pub(super) fn write(
     args: &ReplayArgs,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let report = Report {
+    let report = ReplayJson {
         exit: exit.code(),
         core_revision: CORE_REVISION,
         logs: logs.iter().map(|log| log_report(log, args)).collect(),
         timeline: timeline.map(|timeline| timeline_report(logs, timeline, args)),
         contradictions: timeline.map(|t| t.contradictions),
         lost_in_crash: timeline.map(|t| t.missing.lost),
-        of_unknown_processes: timeline.map(|t| t.missing.of_strangers),
+        of_unknown_processes: timeline.map(|t| t.missing.of_unknown_senders),
     };
     serde_json::to_writer_pretty(&mut *out, &report).map_err(io::Error::from)?;
     writeln!(out)
@@ -113,7 +113,7 @@ fn timeline_report<'a>(logs: &'a [Log], timeline: &Timeline, args: &ReplayArgs) 
     let lines =
         timeline.places.iter().map(|place| (&logs[place.log], &logs[place.log].audit.story[place.line]));
     lines
-        .filter(|(_, line)| args.tells(line.seq, line.wall))
+        .filter(|(_, line)| args.includes(line.seq, line.wall))
         .map(|(log, line)| line_report(log, line))
         .collect()
 }
@@ -150,7 +150,7 @@ fn log_report<'a>(log: &'a Log, args: &ReplayArgs) -> LogReport<'a> {
         story: audit
             .story
             .iter()
-            .filter(|line| args.tells(line.seq, line.wall))
+            .filter(|line| args.includes(line.seq, line.wall))
             .map(|line| line_report(log, line))
             .collect(),
     }
@@ -166,18 +166,18 @@ fn divergence_report(deviation: &Deviation) -> DivergenceReport<'_> {
     }
 }
 
-fn line_report<'a>(log: &'a Log, told: &'a StoryLine) -> LineReport<'a> {
+fn line_report<'a>(log: &'a Log, line: &'a StoryLine) -> LineReport<'a> {
     LineReport {
-        seq: told.seq.0,
-        wall: nanos(told.wall),
-        boot_ns: told.boot.0,
+        seq: line.seq.0,
+        wall: nanos(line.wall),
+        boot_ns: line.boot.0,
         member: log.audit.member(),
-        term: told.line.term.map(|term| term.0),
-        kind: if told.line.decision { "decision" } else { "observation" },
-        level: told.line.level.word(),
-        subject: told.line.subject,
-        text: &told.line.text,
-        cause: told.cause.map(|seq| seq.0),
+        term: line.line.term.map(|term| term.0),
+        kind: if line.line.decision { "decision" } else { "observation" },
+        level: line.line.level.word(),
+        subject: line.line.subject,
+        text: &line.line.text,
+        cause: line.cause.map(|seq| seq.0),
     }
 }
 

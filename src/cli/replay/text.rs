@@ -9,7 +9,7 @@ use anstyle::{AnsiColor, Style};
 use std::io::{self, Write};
 
 /// The minimum number of omitted records between two lines for which a summary line is printed.
-const FOLDED_TOLD_MIN: u64 = 20;
+const FOLDED_SUMMARY_MIN: u64 = 20;
 
 pub const DIM: Style = Style::new().dimmed();
 pub const BOLD: Style = Style::new().bold();
@@ -114,31 +114,31 @@ struct Story<'a> {
 
 impl Story<'_> {
     /// Prints a line such as `12:00:01.123  ! node2#17  t4  node2 suspects that node1 ...`.
-    fn line(&mut self, audit: &Audit, told: &StoryLine, out: &mut impl Write) -> io::Result<()> {
-        if !self.args.tells(told.seq, told.wall) {
+    fn line(&mut self, audit: &Audit, line: &StoryLine, out: &mut impl Write) -> io::Result<()> {
+        if !self.args.includes(line.seq, line.wall) {
             return Ok(());
         }
-        let stamp = time(told.wall);
+        let stamp = time(line.wall);
         let (date, clock) = stamp.split_once('T').unwrap_or(("", &stamp));
         if self.date != date {
             self.date = date.to_owned();
             writeln!(out, "{DIM}{date}, times in UTC{DIM:#}")?;
         }
-        if told.folded.total() >= FOLDED_TOLD_MIN {
-            writeln!(out, "{DIM}                 {}{DIM:#}", told.folded)?;
+        if line.folded.total() >= FOLDED_SUMMARY_MIN {
+            writeln!(out, "{DIM}                 {}{DIM:#}", line.folded)?;
         }
-        let (mark, style) = match (told.line.level, told.line.decision) {
+        let (mark, style) = match (line.line.level, line.line.decision) {
             (Level::Critical, _) => ("!!", BAD),
             (Level::Warning, _) => ("! ", WARNING),
             (Level::Info, true) => ("  ", Style::new()),
             (Level::Info, false) => ("  ", DIM),
             (Level::Debug, _) => (". ", DIM),
         };
-        let term = told.line.term.map_or("-".to_owned(), |term| format!("t{term}"));
+        let term = line.line.term.map_or("-".to_owned(), |term| format!("t{term}"));
         let clock = clock.trim_end_matches('Z');
-        let place = format!("{}{}", printable(audit.member().unwrap_or("?")), told.seq);
+        let place = format!("{}{}", printable(audit.member().unwrap_or("?")), line.seq);
         let width = self.width;
-        writeln!(out, "{clock} {mark} {place:<width$}  {term:<3} {style}{}{style:#}", told.line.text)
+        writeln!(out, "{clock} {mark} {place:<width$}  {term:<3} {style}{}{style:#}", line.line.text)
     }
 }
 
@@ -165,13 +165,13 @@ pub(crate) fn missing(missing: Missing, out: &mut impl Write) -> io::Result<()> 
             grouped(missing.lost)
         )?;
     }
-    if missing.of_strangers > 0 {
+    if missing.of_unknown_senders > 0 {
         writeln!(
             out,
             "{WARNING}{} messages came from daemon processes that do not appear in the sender's log: that log was \
              replaced by a new one, or does not belong with the others; specify only logs from the same cluster and \
              period{WARNING:#}",
-            grouped(missing.of_strangers)
+            grouped(missing.of_unknown_senders)
         )?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
-use crate::daemon::api::status::{Health, Member, Report, Role, SeesPrimary, bytes};
+use crate::daemon::api::status::{Health, Member, Role, SeesPrimary, StatusReport, bytes};
 use crate::events::Lsn;
 use crate::runbook::PAGE;
 use anstyle::Style;
@@ -12,7 +12,7 @@ use std::io::{self, Write};
 /// One column of the table.
 struct Column {
     title: &'static str,
-    cell: fn(&Report, &Member) -> String,
+    cell: fn(&StatusReport, &Member) -> String,
     /// The column with the lowest number is omitted first. A column with `None` is never omitted.
     gives_way: Option<u8>,
 }
@@ -42,7 +42,7 @@ const COLUMNS: [Column; 12] = [
 const GAP: &str = "  ";
 
 /// Prints a report in lines of at most `width`, unless a name alone is longer.
-pub(super) fn print(report: &Report, width: usize, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -> io::Result<()> {
     let style = match report.health {
         Health::Healthy => GOOD,
         Health::Degraded => WARNING,
@@ -100,7 +100,7 @@ fn styled(style: Style, start: &str, text: &str, out: &mut impl Write) -> io::Re
 }
 
 /// Returns the table with as many columns as fit. Returns `None` if even the required columns do not fit.
-fn table(report: &Report, width: usize) -> Option<Vec<String>> {
+fn table(report: &StatusReport, width: usize) -> Option<Vec<String>> {
     let mut columns: Vec<(Option<u8>, Vec<String>)> = COLUMNS
         .iter()
         .map(|column| {
@@ -122,13 +122,15 @@ fn table(report: &Report, width: usize) -> Option<Vec<String>> {
 }
 
 /// Prints each member as a paragraph, because names can be up to 63 characters long.
-fn list(report: &Report, width: usize, out: &mut impl Write) -> io::Result<()> {
+fn list(report: &StatusReport, width: usize, out: &mut impl Write) -> io::Result<()> {
     for member in &report.members {
         writeln!(out, "{BOLD}{}{BOLD:#}", member.name)?;
-        let told = COLUMNS[1..].iter().map(|column| (column.title, (column.cell)(report, member)));
-        let told: Vec<String> =
-            told.filter(|(_, cell)| cell != NONE).map(|(title, cell)| format!("{title}: {cell}")).collect();
-        writeln!(out, "{}", wrapped("  ", &told.join("; "), width))?;
+        let reported = COLUMNS[1..].iter().map(|column| (column.title, (column.cell)(report, member)));
+        let reported: Vec<String> = reported
+            .filter(|(_, cell)| cell != NONE)
+            .map(|(title, cell)| format!("{title}: {cell}"))
+            .collect();
+        writeln!(out, "{}", wrapped("  ", &reported.join("; "), width))?;
     }
     Ok(())
 }
@@ -155,7 +157,7 @@ fn sees_primary(m: &Member) -> String {
 
 /// Returns what the member can do now. Without a quorum it can do nothing. A fault explains why a member cannot vote, and the
 /// role column explains why a primary, a witness or a stopped member cannot take over.
-fn able_to(report: &Report, m: &Member) -> String {
+fn able_to(report: &StatusReport, m: &Member) -> String {
     let Some(can_vote) = m.able else { return NONE.to_owned() };
     let can = match (can_vote, m.electable == Some(true)) {
         _ if report.out_of_touch => "nothing (isolated)",
@@ -169,7 +171,7 @@ fn able_to(report: &Report, m: &Member) -> String {
 }
 
 /// Returns, for each standby that can vote, the reason why it cannot be elected, unless a fault already states that reason.
-fn not_promoted(report: &Report) -> impl Iterator<Item = String> {
+fn not_promoted(report: &StatusReport) -> impl Iterator<Item = String> {
     let is_said = |why: &str| report.faults.iter().any(|fault| fault.what.contains(why));
     let standbys = report.members.iter().filter(|m| m.role == Role::Standby && m.able == Some(true));
     // There are no elections before the first primary, and a member without a quorum cannot know the reasons.
@@ -187,7 +189,7 @@ fn seconds(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::api::status::{Fault, State};
+    use crate::daemon::api::status::{HealthFault, State};
     use crate::runbook::Heading;
 
     fn member(name: &str, role: Role, state: State) -> Member {
@@ -214,8 +216,8 @@ mod tests {
         }
     }
 
-    fn report(members: Vec<Member>, faults: Vec<Fault>) -> Report {
-        Report {
+    fn report(members: Vec<Member>, faults: Vec<HealthFault>) -> StatusReport {
+        StatusReport {
             cluster: "main".to_owned(),
             member: members[0].name.clone(),
             term: 12,
@@ -228,7 +230,7 @@ mod tests {
             faults,
             hints: Vec::new(),
             failover_loss: None,
-            foreseen: Vec::new(),
+            findings: Vec::new(),
             paused: None,
             pause: None,
             switchover: None,
@@ -246,7 +248,7 @@ mod tests {
         }
     }
 
-    fn page(report: &Report, width: usize) -> String {
+    fn page(report: &StatusReport, width: usize) -> String {
         let mut out = anstream::StripStream::new(Vec::new());
         print(report, width, &mut out).unwrap();
         String::from_utf8(out.into_inner()).unwrap()
@@ -257,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_stands_before_the_table_and_fits_with_it_into_80_columns() {
+    fn a_fault_precedes_the_table_and_fits_with_it_into_80_columns() {
         let members = vec![
             member("node1", Role::Primary, State::Running),
             member("node2", Role::Standby, State::NotStreaming),
             member("witness1", Role::Witness, State::Running),
         ];
         let what = "node2 cannot follow node1: it has 8,192 bytes of WAL past the timeline fork; it needs a rewind or a new base backup";
-        let page = page(&report(members, vec![Fault::new(Heading::CannotFollow, what)]), 80);
+        let page = page(&report(members, vec![HealthFault::new(Heading::CannotFollow, what)]), 80);
         assert!(widest(&page) <= 80, "{page}");
         let (fault, table) = (page.find("! node2 cannot follow").unwrap(), page.find("member ").unwrap());
         assert!(fault < table, "{page}");
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_said_to_take_over_who_would_not() {
+    fn no_member_is_said_to_take_over_who_would_not() {
         let mut standby = member("node2", Role::Standby, State::Streaming);
         let primary = member("node1", Role::Primary, State::Running);
         let mut seen = report(vec![primary, standby.clone()], Vec::new());

@@ -25,7 +25,7 @@ pub enum Input {
     /// A client's connection closed. No deadline depends on a connection.
     ClientGone(ClientId),
     /// The result of checking the data directory: the seal (`None` if the check failed), and the postmaster, if any.
-    Looked {
+    DataDirChecked {
         sealed: Option<bool>,
         /// The postmaster that was found and verified, and is now watched.
         postmaster: Option<Postmaster>,
@@ -69,7 +69,7 @@ pub enum Action {
     /// Check the preconditions of a release, and report the result.
     CheckRelease(Asker, Term),
     /// Check the data directory soon.
-    Look,
+    CheckDataDir,
     /// Write the marker file that shows this data was guarded (L9), as soon as the disk accepts it.
     Mark,
     Log(String),

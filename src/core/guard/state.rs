@@ -139,7 +139,9 @@ impl Machine {
             Input::Instant => {}
             Input::Asked(asker, request) => self.asked(now, asker, request, out),
             Input::ClientGone(client) => self.client_gone(client),
-            Input::Looked { sealed, postmaster } => self.looked(now, sealed, postmaster, out),
+            Input::DataDirChecked { sealed, postmaster } => {
+                self.on_data_dir_checked(now, sealed, postmaster, out)
+            }
             Input::PostmasterEnded(postmaster) => self.postmaster_ended(now, postmaster, out),
             Input::FenceEnded(outcome) => self.fence_ended(now, outcome, out),
             Input::SealTried(asker, result) => self.seal_tried(asker, result, out),
@@ -211,10 +213,10 @@ impl Machine {
                 out.push(Action::Notify(Notice::Fenced { outcome }));
             }
         }
-        out.push(Action::Look);
+        out.push(Action::CheckDataDir);
     }
 
-    fn looked(
+    fn on_data_dir_checked(
         &mut self,
         now: BootNanos,
         sealed: Option<bool>,
@@ -244,7 +246,7 @@ impl Machine {
         if self.postmaster == Some(postmaster) {
             self.postmaster = None;
             out.push(Action::Notify(Notice::PostmasterGone { postmaster, at: now }));
-            out.push(Action::Look);
+            out.push(Action::CheckDataDir);
         }
     }
 
@@ -257,7 +259,7 @@ impl Machine {
             }
             Request::Watch => {
                 self.subscribe(asker.client, out);
-                out.push(Action::Look);
+                out.push(Action::CheckDataDir);
                 Reply::Status(self.status(now))
             }
             Request::Status => Reply::Status(self.status(now)),
@@ -340,7 +342,7 @@ impl Machine {
         if held.is_none() {
             out.push(Action::Log(format!("armed for term {term}")));
             out.push(Action::Mark);
-            out.push(Action::Look);
+            out.push(Action::CheckDataDir);
         }
         self.highest = term;
         self.goes_on = false;

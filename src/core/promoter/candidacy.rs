@@ -153,7 +153,7 @@ impl Promoter {
     }
 
     pub(super) fn win(&self, out: &mut Vec<Event>) {
-        let Phase::Standing { ask, kind, granted, ends_at, .. } = &self.candidate.phase else { return };
+        let Phase::AwaitingVotes { ask, kind, granted, ends_at, .. } = &self.candidate.phase else { return };
         // A late vote may conflict with another vote by a voter that has forgotten the first (M1).
         if self.orders.fencing || self.now() >= *ends_at {
             return;
@@ -193,7 +193,7 @@ impl Promoter {
     }
 
     pub(super) fn lose(&self, out: &mut Vec<Event>) {
-        let Phase::Standing { ask, refused, kind, granted, .. } = &self.candidate.phase else { return };
+        let Phase::AwaitingVotes { ask, refused, kind, granted, .. } = &self.candidate.phase else { return };
         // E7, as in `ask_for_votes`: winning with the other votes would lose the WAL that the refusing voter expects to be
         // available soon.
         let waits = *kind == CandidacyKind::Failover && !self.candidate.tries.named;
@@ -239,7 +239,7 @@ impl Promoter {
     }
 
     pub(super) fn end_candidacy(&self, out: &mut Vec<Event>) {
-        if let Phase::Standing { ask, granted, refused, ends_at, .. } = &self.candidate.phase
+        if let Phase::AwaitingVotes { ask, granted, refused, ends_at, .. } = &self.candidate.phase
             && (self.now() >= *ends_at || planted(Plant::DeadlineActsEarly))
         {
             self.give_up(ask, granted, refused, out);

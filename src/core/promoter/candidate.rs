@@ -2,11 +2,11 @@
 //!
 //! | phase | waits for | the rules that end it | what they decide, and the next phase |
 //! | --- | --- | --- | --- |
-//! | `Idle` | a primary that is down | `open` | `TestimonyRequested`: `Asking` |
+//! | `Idle` | a primary that is down | `open` | `PreVoteAsked`: `Asking` |
 //! | `Asking` | pre-vote responses (E1) | `plan` | `ElectionPlanned`: `Planned` |
 //! | `Planned` | promises to expire, and better ranked members (E5) | `stand` | `CandidacyOpened`: `Freezing` |
-//! | `Freezing` | the members' positions (E2) | `ask_for_votes` | `VoteRequested`: `Standing`; `CatchUpOrdered`: `CatchingUp` |
-//! | `Standing` | votes (E6) | `win`, `lose` | `ElectionWon`: `Promoting`; `CatchUpOrdered`: `CatchingUp` |
+//! | `Freezing` | the members' positions (E2) | `ask_for_votes` | `VoteRequested`: `AwaitingVotes`; `CatchUpOrdered`: `CatchingUp` |
+//! | `AwaitingVotes` | votes (E6) | `win`, `lose` | `ElectionWon`: `Promoting`; `CatchUpOrdered`: `CatchingUp` |
 //! | `Promoting` | its guard, then PostgreSQL (E8) | `go_on_promoting`, `announce` | `PrimaryAnnounced`: `Idle` |
 //! | `CatchingUp` | WAL of a better placed member (E7) | | `Idle`, once it ends |
 //!
@@ -18,7 +18,7 @@ use super::promotion::naming_forbidden;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::events::{
     CandidacyKind, Deadline, Decision, FollowOutcome, GuardReport, LeaseAsk, Lineage, MemberId, Message,
-    NoElection, Observation, OperatorRequest, Position, ProbeReport, Refusal, Roster, Term, Testimony,
+    NoElection, Observation, OperatorRequest, Position, PreVoteResponse, ProbeReport, Refusal, Roster, Term,
     Unelectable, Verdict,
 };
 use crate::prelude::*;
@@ -36,7 +36,7 @@ pub(super) const YIELDS_MAX: u8 = 2;
 const WITHHELD_RETRIES: u64 = 5;
 
 /// The responses to a pre-vote, with the times at which they arrived.
-pub(super) type Answers = BTreeMap<MemberId, (BootNanos, Testimony)>;
+pub(super) type Answers = BTreeMap<MemberId, (BootNanos, PreVoteResponse)>;
 
 /// A member's response to the freeze request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -64,7 +64,8 @@ pub(super) enum Phase {
         ends_at: BootNanos,
         answers: BTreeMap<MemberId, FreezeAnswer>,
     },
-    Standing {
+    #[serde(rename = "Standing")]
+    AwaitingVotes {
         ask: LeaseAsk,
         kind: CandidacyKind,
         ends_at: BootNanos,
@@ -128,64 +129,68 @@ pub(super) struct Candidate {
 impl Candidate {
     // ---- observations --------------------------------------------
 
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         if let Some((from, message)) = heard(observation) {
-            self.hear_answer(l, from, message);
+            self.hear_answer(view, from, message);
         }
         match observation {
             Observation::FreezeCompleted { term: frozen_term, .. } => {
-                let patience = l.after(self.patience(l));
+                let patience = view.after(self.patience(view));
                 if let Phase::Freezing { term, ends_at, .. } = &mut self.phase
                     && term == frozen_term
                 {
                     *ends_at = (*ends_at).min(patience);
                 }
             }
-            Observation::GuardReported(GuardReport::Armed { term: armed_term, until }) if *until > l.now => {
+            Observation::GuardReported(GuardReport::Armed { term: armed_term, until })
+                if *until > view.now =>
+            {
                 if let Phase::Promoting { term, armed, .. } = &mut self.phase
                     && term == armed_term
                 {
                     *armed = true;
                 }
             }
-            Observation::OperatorRequested(OperatorRequest::Adopt { member }) if *member == l.me() => {
-                self.name_it(l, false);
+            Observation::OperatorRequested(OperatorRequest::Adopt { member }) if *member == view.me() => {
+                self.name_it(view, false);
             }
-            Observation::OperatorRequested(OperatorRequest::AdoptVouched { member }) if *member == l.me() => {
-                self.name_it(l, true);
+            Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member })
+                if *member == view.me() =>
+            {
+                self.name_it(view, true);
             }
             Observation::DeadlinePassed(Deadline::ElectionDue) => {
-                if matches!(self.phase, Phase::CatchingUp { ends_at } if l.now >= ends_at) {
+                if matches!(self.phase, Phase::CatchingUp { ends_at } if view.now >= ends_at) {
                     self.tries.accepts_loss = true;
-                    self.idle_until(l.now);
+                    self.idle_until(view.now);
                 }
             }
             Observation::CatchUpCompleted { outcome, .. } => {
                 self.tries.accepts_loss = !matches!(outcome, FollowOutcome::Streaming { .. });
                 if matches!(self.phase, Phase::CatchingUp { .. }) {
-                    self.idle_until(l.now);
+                    self.idle_until(view.now);
                 }
             }
             _ => {}
         }
     }
 
-    fn hear_answer(&mut self, l: &MemberView, from: MemberId, message: &Message) {
-        let now = l.now;
-        let nonce = l.process.nonce;
-        let released = l.voting.released >= l.announced_term();
-        let primary = l.primary();
-        let confirmed = l.primary_status.verdict == Verdict::ConfirmedDown;
+    fn hear_answer(&mut self, view: &MemberView, from: MemberId, message: &Message) {
+        let now = view.now;
+        let nonce = view.process.nonce;
+        let released = view.voting.released >= view.announced_term();
+        let primary = view.primary();
+        let confirmed = view.primary_status.verdict == Verdict::ConfirmedDown;
         // The voter refuses for a reason that this member knows to be outdated. The voter will freeze as soon as it learns
         // that too.
         let passes = |why: &Refusal| match why {
-            Refusal::PromiseStands { holder, .. } => released && Some(*holder) == primary,
+            Refusal::PromiseValid { holder, .. } => released && Some(*holder) == primary,
             Refusal::SeesPrimary(_) => confirmed,
             _ => false,
         };
         match (message, &mut self.phase) {
             (Message::FreezeRefused { why, .. }, Phase::Freezing { .. }) if passes(why) => {}
-            (Message::Testified(t), Phase::Asking { number, answers, .. })
+            (Message::PreVoteAnswered(t), Phase::Asking { number, answers, .. })
                 if t.nonce == nonce && t.number == *number =>
             {
                 answers.insert(from, (now, (**t).clone()));
@@ -206,34 +211,36 @@ impl Candidate {
             // E7: this refusal arrived after the wait for freezes had ended, but it can still be taken into account.
             (
                 Message::FreezeRefused { term, nonce: n, why: why @ Refusal::CatchingUp },
-                Phase::Standing { ask, granted, refused, .. },
+                Phase::AwaitingVotes { ask, granted, refused, .. },
             ) if *term == ask.term && *n == nonce && !granted.contains(&from) => {
                 refused.insert(from, *why);
             }
-            (Message::VoteGranted(echo), Phase::Standing { ask, granted, .. })
+            (Message::VoteGranted(echo), Phase::AwaitingVotes { ask, granted, .. })
                 if echo == ask && !granted.contains(&from) =>
             {
                 granted.push(from);
             }
-            (Message::VoteRefused(echo, why), Phase::Standing { ask, refused, .. }) if **echo == *ask => {
+            (Message::VoteRefused(echo, why), Phase::AwaitingVotes { ask, refused, .. })
+                if **echo == *ask =>
+            {
                 refused.insert(from, *why);
             }
             (Message::CandidacyYielded { .. }, _) => {
                 self.tries.preferred = true;
                 self.retry_at = now;
             }
-            (Message::AdoptionRequested, _) => self.name_it(l, false),
-            (Message::AdoptionVouched, _) => self.name_it(l, true),
+            (Message::AdoptionRequested, _) => self.name_it(view, false),
+            (Message::AdoptionConfirmed, _) => self.name_it(view, true),
             _ => {}
         }
     }
 
     /// Records that the operator named this member. That applies only to the current election, not to one weeks later.
-    fn name_it(&mut self, l: &MemberView, vouched: bool) {
-        if naming_forbidden(l, vouched).is_some() {
+    fn name_it(&mut self, view: &MemberView, confirmed: bool) {
+        if naming_forbidden(view, confirmed).is_some() {
             return;
         }
-        self.tries.named = l.primary_status.verdict.is_down() || l.announced().is_none();
+        self.tries.named = view.primary_status.verdict.is_down() || view.announced().is_none();
     }
 
     fn idle_until(&mut self, at: BootNanos) {
@@ -242,15 +249,15 @@ impl Candidate {
     }
 
     /// Returns the time of the next attempt. The delay differs between members, so that their attempts do not collide.
-    fn next_retry(l: &MemberView) -> BootNanos {
-        let spread = u64::from(l.me().0) * l.settings.rank_delay.0;
-        l.after(Nanos(l.settings.retry_interval.0 + spread))
+    fn next_retry(view: &MemberView) -> BootNanos {
+        let spread = u64::from(view.me().0) * view.settings.rank_delay.0;
+        view.after(Nanos(view.settings.retry_interval.0 + spread))
     }
 
     // ---- decisions -----------------------------------------------
 
-    pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
-        let me = l.me();
+    pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
+        let me = view.me();
         match decision {
             Decision::CandidacyOpened { term, .. } => self.opened = self.opened.max(Some(*term)),
             Decision::VoteRequested(ask) => {
@@ -261,8 +268,8 @@ impl Candidate {
             _ => {}
         }
         match decision {
-            Decision::TestimonyRequested { number, .. } => {
-                let ends_at = l.after(self.patience(l));
+            Decision::PreVoteAsked { number, .. } => {
+                let ends_at = view.after(self.patience(view));
                 self.phase = Phase::Asking { number: *number, ends_at, answers: BTreeMap::new() };
             }
             Decision::ElectionPlanned { at, .. } => {
@@ -276,32 +283,32 @@ impl Candidate {
                 // Under heavy load, the next probe may show that the lag was only the age of the last one.
                 let lags = matches!(why, Unelectable::Lagging { .. });
                 let retries = if starts || lags { 0 } else { WITHHELD_RETRIES };
-                self.idle_until(l.after(Nanos(retries * l.settings.retry_interval.0)));
+                self.idle_until(view.after(Nanos(retries * view.settings.retry_interval.0)));
             }
             Decision::ElectionAbandoned {
                 why: why @ (NoElection::BetterStarts { .. } | NoElection::NotAllBack { .. }),
                 ..
             } => {
                 if matches!(why, NoElection::BetterStarts { .. }) {
-                    self.tries.waited_since = self.tries.waited_since.or(Some(l.now));
+                    self.tries.waited_since = self.tries.waited_since.or(Some(view.now));
                 }
                 // This wait prolongs the outage, so check again soon.
-                self.idle_until(l.after(Nanos(l.settings.retry_interval.0 / 4)));
+                self.idle_until(view.after(Nanos(view.settings.retry_interval.0 / 4)));
             }
             Decision::ElectionAbandoned { why, term } => {
                 // G4: the other members let a successor run first, but only for a while. The successor may have sent its
                 // pre-vote before they knew that it can run.
-                let soon = term.is_none() && l.successor() == Some(me);
-                let at = if soon { l.after(l.settings.rank_delay) } else { Self::next_retry(l) };
+                let soon = term.is_none() && view.successor() == Some(me);
+                let at = if soon { view.after(view.settings.rank_delay) } else { Self::next_retry(view) };
                 self.idle_until(at);
                 self.tries.preferred = false;
                 self.tries.accepts_unknown |= meets_unknown_line(why);
                 // WAL that could not be streamed earlier may be available now (E7).
-                self.tries.accepts_loss &= !meets_wal_to_stream(l, why);
-                self.tries.patience += u8::from(self.answers_came_late(l, why));
+                self.tries.accepts_loss &= !meets_wal_to_stream(view, why);
+                self.tries.patience += u8::from(self.answers_came_late(view, why));
             }
             Decision::CandidacyOpened { term, kind: CandidacyKind::Failover, .. } => {
-                let ends_at = l.after(l.settings.freeze_timeout);
+                let ends_at = view.after(view.settings.freeze_timeout);
                 self.phase = Phase::Freezing { term: *term, ends_at, answers: BTreeMap::new() };
             }
             Decision::FreezeRefused { to, why, .. } if *to == me => {
@@ -310,13 +317,13 @@ impl Candidate {
                 }
             }
             Decision::VoteRequested(ask) => {
-                let mut ends_at = l.after(l.settings.freeze_timeout);
+                let mut ends_at = view.after(view.settings.freeze_timeout);
                 // The votes are the lease under which the winner promotes, so a vote that arrives after that lease has ended
                 // is useless. An incumbent has its own lease, but during a pause nothing fences it when that lease ends (M3).
-                if !l.lease_stands() || l.pause_protects() {
+                if !view.lease_is_valid() || view.pause_protects() {
                     ends_at = ends_at.min(counts_until(&ask.ask));
                 }
-                self.phase = Phase::Standing {
+                self.phase = Phase::AwaitingVotes {
                     ask: ask.ask,
                     kind: ask.kind,
                     ends_at,
@@ -326,7 +333,7 @@ impl Candidate {
             }
             // The request identifies the process that made it.
             Decision::VoteGranted { ask: asked, .. } => {
-                if let Phase::Standing { ask, granted, .. } = &mut self.phase
+                if let Phase::AwaitingVotes { ask, granted, .. } = &mut self.phase
                     && *ask == **asked
                     && !granted.contains(&me)
                 {
@@ -334,24 +341,24 @@ impl Candidate {
                 }
             }
             Decision::VoteRefused { ask: asked, why, .. } => {
-                if let Phase::Standing { ask, refused, .. } = &mut self.phase
+                if let Phase::AwaitingVotes { ask, refused, .. } = &mut self.phase
                     && *ask == **asked
                 {
                     refused.insert(me, *why);
                 }
             }
             Decision::CandidacyYielded { .. } => {
-                let at = Self::next_retry(l);
+                let at = Self::next_retry(view);
                 self.idle_until(at);
                 self.tries.preferred = false;
                 self.tries.yields = self.tries.yields.saturating_add(1).min(YIELDS_MAX);
                 self.tries.accepts_loss = false;
             }
             Decision::CatchUpOrdered { .. } => {
-                self.phase = Phase::CatchingUp { ends_at: l.after(l.settings.follow_timeout) };
+                self.phase = Phase::CatchingUp { ends_at: view.after(view.settings.follow_timeout) };
             }
             Decision::ElectionWon { term, kind, .. } => {
-                let ends_at = l.after(l.settings.promote_timeout);
+                let ends_at = view.after(view.settings.promote_timeout);
                 self.phase =
                     Phase::Promoting { term: *term, kind: *kind, armed: false, ordered: false, ends_at };
                 self.tries.preferred = false;
@@ -363,25 +370,25 @@ impl Candidate {
             }
             // An announcement that arrives late, of a winner older than the newest, only adds to the history.
             Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
-                if a.term == l.announced_term() =>
+                if a.term == view.announced_term() =>
             {
-                if l.leadership.tenure.is_none_or(|t| t <= l.announced_term()) {
-                    self.idle_until(l.now);
+                if view.leadership.tenure.is_none_or(|t| t <= view.announced_term()) {
+                    self.idle_until(view.now);
                 }
                 self.tries = Tries::default();
             }
             Decision::LeaseReleased { .. } => {
-                let at = Self::next_retry(l);
+                let at = Self::next_retry(view);
                 self.idle_until(at);
             }
             // E2, E6: this member froze for another candidate's term, which ends its own candidacy in a lower term.
             Decision::FreezePromised { term, candidate, .. } if *candidate != me => {
-                let ends = match self.term_stood_in() {
+                let ends = match self.open_candidacy_term() {
                     Some(own) => own < *term,
                     None => !matches!(self.phase, Phase::Promoting { .. }),
                 };
                 if ends {
-                    let at = Self::next_retry(l);
+                    let at = Self::next_retry(view);
                     self.idle_until(at);
                 }
             }
@@ -399,29 +406,29 @@ impl Candidate {
 
     /// Returns the timeout for pre-vote responses, which also applies to the other members' freezes once this member has frozen
     /// (E1, E2). It grows if responses were late before, up to the freeze timeout.
-    fn patience(&self, l: &MemberView) -> Nanos {
-        let least = l.settings.testimony_timeout;
-        let most = l.settings.freeze_timeout.max(least);
+    fn patience(&self, view: &MemberView) -> Nanos {
+        let least = view.settings.testimony_timeout;
+        let most = view.settings.freeze_timeout.max(least);
         Nanos(least.0.saturating_mul(1 << self.tries.patience)).min(most)
     }
 
     /// Returns whether too few pre-vote responses arrived in time although other members are connected, and the timeout can
     /// still grow (E1).
-    fn answers_came_late(&self, l: &MemberView, why: &NoElection) -> bool {
+    fn answers_came_late(&self, view: &MemberView, why: &NoElection) -> bool {
         let NoElection::TooFewHoldItDown { silent, .. } = why else { return false };
-        let connected = |m: &MemberId| l.peer(*m).is_some_and(|p| p.connected);
+        let connected = |m: &MemberId| view.peer(*m).is_some_and(|p| p.connected);
         silent.iter().any(connected)
             && self.tries.patience < PATIENCE_MAX
-            && self.patience(l) < l.settings.freeze_timeout
+            && self.patience(view) < view.settings.freeze_timeout
     }
 
     // ---- queries -------------------------------------------------
 
     /// Returns the term of a candidacy that the other members were notified of and that is not won yet.
-    pub(super) fn term_stood_in(&self) -> Option<Term> {
+    pub(super) fn open_candidacy_term(&self) -> Option<Term> {
         match &self.phase {
             Phase::Freezing { term, .. } => Some(*term),
-            Phase::Standing { ask, .. } => Some(ask.term),
+            Phase::AwaitingVotes { ask, .. } => Some(ask.term),
             _ => None,
         }
     }
@@ -437,8 +444,8 @@ impl Candidate {
         }
     }
 
-    pub(super) fn stands_in(&self, term: Term) -> bool {
-        matches!(&self.phase, Phase::Standing { ask, .. } if ask.term == term)
+    pub(super) fn is_candidate_in(&self, term: Term) -> bool {
+        matches!(&self.phase, Phase::AwaitingVotes { ask, .. } if ask.term == term)
     }
 }
 
@@ -453,9 +460,9 @@ fn meets_unknown_line(why: &NoElection) -> bool {
 
 /// Returns whether a voter that is not electable refused because it has more WAL of this member's timeline history. This member
 /// may stream that WAL.
-fn meets_wal_to_stream(l: &MemberView, why: &NoElection) -> bool {
+fn meets_wal_to_stream(view: &MemberView, why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
-    let own = l.data.lineage;
+    let own = view.data.lineage;
     refused.iter().any(|(_, why)| match why {
         Refusal::PositionBehind { own: theirs, electable } => Some(theirs.lineage) == own && !electable,
         _ => false,

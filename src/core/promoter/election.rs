@@ -20,11 +20,11 @@ impl Promoter {
                 self.go_on_as_before(out);
                 self.adopt_first(out);
                 self.open(out);
-                self.stand_above(out);
+                self.run_in_higher_term(out);
             }
             Observation::DeadlinePassed(Deadline::ElectionDue) => self.open(out),
-            Observation::DeadlinePassed(Deadline::TestimonyEnds) => self.plan_when_answered(out),
-            Observation::DeadlinePassed(Deadline::StandDue) => self.stand(out),
+            Observation::DeadlinePassed(Deadline::PreVoteEnds) => self.plan_when_answered(out),
+            Observation::DeadlinePassed(Deadline::CandidacyDue) => self.run_for_election(out),
             Observation::DeadlinePassed(Deadline::FreezeEnds) if self.has_waited_for_freezes() => {
                 self.ask_for_votes(out);
             }
@@ -41,10 +41,10 @@ impl Promoter {
             {
                 self.adopt_by_name(CandidacyKind::OperatorAdoption, out);
             }
-            Observation::OperatorRequested(OperatorRequest::AdoptVouched { member })
+            Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member })
                 if *member == self.view.me() =>
             {
-                self.adopt_by_name(CandidacyKind::OperatorVouched, out);
+                self.adopt_by_name(CandidacyKind::OperatorConfirmed, out);
             }
             Observation::SettingsChanged { .. } => {
                 self.abandon_if_forbidden(out);
@@ -54,7 +54,7 @@ impl Promoter {
                 self.ask_for_votes(out);
             }
             Observation::MessageReceived { message, .. } => match message {
-                Message::Testified(_) => self.plan_when_answered(out),
+                Message::PreVoteAnswered(_) => self.plan_when_answered(out),
                 Message::FreezeReported { .. } => self.ask_for_votes(out),
                 Message::FreezeRefused { .. } => {
                     self.ask_for_votes(out);
@@ -63,9 +63,9 @@ impl Promoter {
                 Message::VoteGranted(_) => self.win(out),
                 Message::VoteRefused(..) => self.lose(out),
                 Message::CandidacyYielded { .. } | Message::ConfirmedDown { .. } => self.open(out),
-                Message::LeaseReleased { .. } | Message::CandidacyEnded { .. } => self.plan_anew(out),
+                Message::LeaseReleased { .. } | Message::CandidacyEnded { .. } => self.replan(out),
                 Message::AdoptionRequested => self.adopt_by_name(CandidacyKind::OperatorAdoption, out),
-                Message::AdoptionVouched => self.adopt_by_name(CandidacyKind::OperatorVouched, out),
+                Message::AdoptionConfirmed => self.adopt_by_name(CandidacyKind::OperatorConfirmed, out),
                 _ => {}
             },
             _ => {}
@@ -131,7 +131,7 @@ impl Promoter {
     /// refusing other requests, including the winner's lease.
     fn close_superseded(&self, out: &mut Vec<Event>) {
         let over = |asked: &Term| {
-            self.candidate.term_stood_in() != Some(*asked) && !planted(Plant::SupersededUntold)
+            self.candidate.open_candidacy_term() != Some(*asked) && !planted(Plant::SupersededUntold)
         };
         if let Some(term) = self.candidate.asked_in.filter(over) {
             self.close_candidacy(term, out);
@@ -141,12 +141,12 @@ impl Promoter {
     fn under_way(&self) -> Option<Option<Term>> {
         match &self.candidate.phase {
             Phase::Asking { .. } | Phase::Planned { .. } => Some(None),
-            _ => self.candidate.term_stood_in().map(Some),
+            _ => self.candidate.open_candidacy_term().map(Some),
         }
     }
 
     fn abandon_if_back(&self, verdict: Verdict, out: &mut Vec<Event>) {
-        let kind_needs_down = !matches!(&self.candidate.phase, Phase::Standing { kind, .. } if *kind != CandidacyKind::Failover);
+        let kind_needs_down = !matches!(&self.candidate.phase, Phase::AwaitingVotes { kind, .. } if *kind != CandidacyKind::Failover);
         if let (Some(term), true) = (self.under_way(), kind_needs_down) {
             self.abandon(term, NoElection::PrimaryBack(verdict), out);
         }
@@ -156,7 +156,7 @@ impl Promoter {
     pub(super) fn abandon_if_forbidden(&self, out: &mut Vec<Event>) -> bool {
         let term = match &self.candidate.phase {
             Phase::Freezing { term, .. } => *term,
-            Phase::Standing { ask, kind: CandidacyKind::Failover, .. } => ask.term,
+            Phase::AwaitingVotes { ask, kind: CandidacyKind::Failover, .. } => ask.term,
             _ => return false,
         };
         let Some(why) = self.forbidden() else { return false };
@@ -172,12 +172,12 @@ impl Promoter {
         Term(highest.0.saturating_add(1))
     }
 
-    fn stand(&self, out: &mut Vec<Event>) {
+    fn run_for_election(&self, out: &mut Vec<Event>) {
         let Phase::Planned { at, .. } = &self.candidate.phase else { return };
         if self.now() < *at && !planted(Plant::DeadlineActsEarly) {
             return;
         }
-        if let Err(why) = self.ability_to_stand() {
+        if let Err(why) = self.eligibility() {
             return self.abandon(None, NoElection::NotElectable(why), out);
         }
         let term = self.next_term();
@@ -193,10 +193,10 @@ impl Promoter {
                     out.push((Deadline::ElectionDue, self.candidate.retry_at));
                 }
             }
-            Phase::Asking { ends_at, .. } => out.push((Deadline::TestimonyEnds, *ends_at)),
-            Phase::Planned { at, .. } => out.push((Deadline::StandDue, *at)),
+            Phase::Asking { ends_at, .. } => out.push((Deadline::PreVoteEnds, *ends_at)),
+            Phase::Planned { at, .. } => out.push((Deadline::CandidacyDue, *at)),
             Phase::Freezing { ends_at, .. } => out.push((Deadline::FreezeEnds, *ends_at)),
-            Phase::Standing { ends_at, .. } => out.push((Deadline::CandidacyEnds, *ends_at)),
+            Phase::AwaitingVotes { ends_at, .. } => out.push((Deadline::CandidacyEnds, *ends_at)),
             Phase::Promoting { .. } => {}
             Phase::CatchingUp { ends_at } => out.push((Deadline::ElectionDue, *ends_at)),
         }

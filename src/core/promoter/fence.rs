@@ -24,16 +24,18 @@ pub(super) struct Orders {
 }
 
 impl Orders {
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         match observation {
             Observation::FenceCompleted(outcome) => {
                 self.fencing = false;
                 self.freezing = false;
-                self.fence_again_at = match l.is_complete(outcome) {
+                self.fence_again_at = match view.is_complete(outcome) {
                     true => BootNanos(0),
                     // I2: do not scan constantly for an instance that no fence can find.
-                    false if l.is_unshown() => l.after(Nanos(UNSEEN_RETRIES * l.settings.retry_interval.0)),
-                    false => l.after(l.settings.retry_interval),
+                    false if view.is_unidentified() => {
+                        view.after(Nanos(UNSEEN_RETRIES * view.settings.retry_interval.0))
+                    }
+                    false => view.after(view.settings.retry_interval),
                 };
             }
             Observation::FreezeCompleted { .. } | Observation::CatchUpCompleted { .. } => {
@@ -41,12 +43,12 @@ impl Orders {
             }
             // Any report may be lost. An operation whose report is overdue counts as failed.
             Observation::HeartbeatDue { .. } => {
-                self.freezing &= !freeze_overdue(l, self.ordered_at);
-                if report_overdue(l, self.ordered_at) {
+                self.freezing &= !freeze_overdue(view, self.ordered_at);
+                if report_overdue(view, self.ordered_at) {
                     self.ordered_at = None;
                     self.freezing = false;
                     if core::mem::take(&mut self.fencing) {
-                        self.fence_again_at = l.after(l.settings.retry_interval);
+                        self.fence_again_at = view.after(view.settings.retry_interval);
                     }
                 }
             }
@@ -54,15 +56,15 @@ impl Orders {
         }
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
+    pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         match decision {
             Decision::FenceOrdered { .. } => {
                 self.fencing = true;
-                self.ordered_at = Some(l.now);
+                self.ordered_at = Some(view.now);
             }
             Decision::FreezePromised { .. } => {
                 self.freezing = true;
-                self.ordered_at = Some(l.now);
+                self.ordered_at = Some(view.now);
             }
             // The actor performs one operation at a time, so starting an operation ends the previous one.
             Decision::PromotionOrdered { .. }
@@ -100,7 +102,7 @@ impl Promoter {
             !self.view.is_writable()
         } else {
             // I2: the state of an unidentified instance proves nothing about the instance that would be fenced.
-            self.view.answer().is_some_and(|a| a.in_recovery) && !self.view.is_unshown()
+            self.view.answer().is_some_and(|a| a.in_recovery) && !self.view.is_unidentified()
         };
         if standby && self.view.leadership.promotion_ordered != Some(term) && !self.lease.repeated {
             out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
@@ -122,25 +124,25 @@ impl Promoter {
     }
 
     /// L9: stops a PostgreSQL instance that is out of recovery without a valid lease from this boot.
-    pub(super) fn look_at_own(&self, out: &mut Vec<Event>) {
+    pub(super) fn check_own_postgres(&self, out: &mut Vec<Event>) {
         let others_have = || {
             self.settings().others().any(|m| self.view.heartbeat(m).is_some_and(|h| h.announced.is_some()))
         };
         // A log that was lost or rolled back may have forgotten that there is a history (S8).
-        let l = &self.view;
-        let has_history = l.announced_term().0 > 0
-            || l.leadership.tenure.is_some()
-            || l.membership.forgetful
+        let view = &self.view;
+        let has_history = view.announced_term().0 > 0
+            || view.leadership.tenure.is_some()
+            || view.membership.forgetful
             || others_have();
         if !self.view.is_writable() || !has_history || self.fence_blocked() || !self.view.leases() {
             return;
         }
         // An instance of another cluster, reached through a mistyped port, must not be fenced from here.
-        if l.is_unshown() && l.answer().map(|a| a.system_id) != l.system_id() {
+        if view.is_unidentified() && view.answer().map(|a| a.system_id) != view.system_id() {
             return;
         }
-        let stands = self.view.lease_stands() || planted(Plant::WritesWithoutLease);
-        if self.view.pause_protects() || stands || self.waits_for_guard() || self.leads_unseen() {
+        let is_valid = self.view.lease_is_valid() || planted(Plant::WritesWithoutLease);
+        if self.view.pause_protects() || is_valid || self.waits_for_guard() || self.leads_unseen() {
             return;
         }
         let term = self.view.leadership.tenure.unwrap_or_default();
@@ -149,28 +151,30 @@ impl Promoter {
 
     /// I2: the unidentified primary that ran in another directory has stopped. No other member is elected until all of its
     /// processes are known to be gone.
-    pub(super) fn look_for_stranger(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let led = l.primary() == Some(l.me())
-            && l.primary_status.verdict != Verdict::ConfirmedDown
-            && !l.pause_protects();
-        if led && l.leases() && l.stranger_is_gone() {
-            self.fence(l.announced_term(), FenceReason::FoundDown, out);
+    pub(super) fn check_unidentified_primary(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let led = view.primary() == Some(view.me())
+            && view.primary_status.verdict != Verdict::ConfirmedDown
+            && !view.pause_protects();
+        if led && view.leases() && view.unidentified_is_gone() {
+            self.fence(view.announced_term(), FenceReason::FoundDown, out);
         }
     }
 
     /// Returns whether no local PostgreSQL instance could accept writes.
     pub(super) fn is_vain(&self) -> bool {
-        let l = &self.view;
-        l.local.runs == Some(false) || l.answer().is_some_and(|a| a.in_recovery)
+        let view = &self.view;
+        view.local.runs == Some(false) || view.answer().is_some_and(|a| a.in_recovery)
     }
 
     /// M3: PostgreSQL stopped during this member's pause, and is down or was restarted as a standby (L9). The pause no longer
     /// protects anything, and no other member may end it. The report of a completed fence may have been lost.
     pub(super) fn end_vain_pause(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let Some(term) = l.leadership.tenure.filter(|_| self.is_vain() && !l.hands_off()) else { return };
-        if l.pause_protects() && self.candidate.phase == Phase::Idle {
+        let view = &self.view;
+        let Some(term) = view.leadership.tenure.filter(|_| self.is_vain() && !view.hands_off()) else {
+            return;
+        };
+        if view.pause_protects() && self.candidate.phase == Phase::Idle {
             self.release_or_fence(term, FenceReason::PostmasterGone, out);
         }
     }
@@ -178,19 +182,19 @@ impl Promoter {
     /// M3: the log that held the tenure is lost, and the other members still wait in its pause. PostgreSQL is down, or hangs
     /// and a quorum considers it down. The fence lets this member report that no process is left, which ends the pause.
     pub(super) fn end_forgotten_pause(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let (me, unsaid) = (l.me(), l.primary_status.verdict != Verdict::ConfirmedDown);
-        let led = |a: &&Announcement| a.primary == me && a.term > l.voting.released && unsaid;
-        let Some(winner) = l.announced().filter(led).filter(|_| l.leadership.tenure.is_none()) else {
+        let view = &self.view;
+        let (me, unsaid) = (view.me(), view.primary_status.verdict != Verdict::ConfirmedDown);
+        let led = |a: &&Announcement| a.primary == me && a.term > view.voting.released && unsaid;
+        let Some(winner) = view.announced().filter(led).filter(|_| view.leadership.tenure.is_none()) else {
             return;
         };
-        let waits = |m| l.heartbeat(m).and_then(|h| h.paused).is_some_and(|p| p.primary == me);
-        let why = match l.local.runs {
+        let waits = |m| view.heartbeat(m).and_then(|h| h.paused).is_some_and(|p| p.primary == me);
+        let why = match view.local.runs {
             Some(false) => FenceReason::FoundDown,
             // An instance that answers is a standby or belongs to another system. It does not hang, and the pause protects
             // nothing of it.
-            _ if matches!(l.local.report, Some(ProbeReport::Answered(_))) => return,
-            _ if l.primary_status.verdict == Verdict::Unreachable && l.quorum_holds_down() => {
+            _ if matches!(view.local.report, Some(ProbeReport::Answered(_))) => return,
+            _ if view.primary_status.verdict == Verdict::Unreachable && view.quorum_holds_down() => {
                 FenceReason::HungAndQuorumAgrees
             }
             _ => return,
@@ -223,10 +227,10 @@ impl Promoter {
     /// It requested no lease while it was unidentified, and needs a heartbeat or two to get one. No other member is elected in
     /// the meantime.
     pub(super) fn leads_unseen(&self) -> bool {
-        let l = &self.view;
+        let view = &self.view;
         let patience = SHOWN_HEARTBEATS * self.settings().heartbeat_interval.0;
-        let shown = l.instance.shown_at.0 > 0 && self.now().nanos_since(l.instance.shown_at) < patience;
-        l.leadership.tenure == Some(l.announced_term()) && (shown || !l.sees_its_postgres())
+        let shown = view.instance.shown_at.0 > 0 && self.now().nanos_since(view.instance.shown_at) < patience;
+        view.leadership.tenure == Some(view.announced_term()) && (shown || !view.sees_its_postgres())
     }
 
     /// Stops PostgreSQL immediately, instead of at the end of the lease, if it does not answer its own daemon and a quorum
@@ -237,7 +241,7 @@ impl Promoter {
         let protected = self.view.pause_protects() && away;
         // I1: an instance that starts sealed writes nothing, and is identified as soon as it answers.
         let local = &self.view.local;
-        let starts = self.view.is_unshown() && local.started_since_fence && local.sealed;
+        let starts = self.view.is_unidentified() && local.started_since_fence && local.sealed;
         let may = !self.orders.fencing && !protected && !starts;
         let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };
         let own = self.view.announced().is_some_and(|a| a.primary == self.view.me() && a.term == term);

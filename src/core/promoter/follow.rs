@@ -43,17 +43,17 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         match observation {
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(a), .. }
-                if *target == l.me() =>
+                if *target == view.me() =>
             {
-                let since = self.doubt_since.or(self.is_heard(l).then_some(l.now));
-                self.doubt_since = since.filter(|_| l.in_doubt());
-                let since = self.unattached_since.unwrap_or(l.now);
+                let since = self.doubt_since.or(self.is_heard(view).then_some(view.now));
+                self.doubt_since = since.filter(|_| view.in_doubt());
+                let since = self.unattached_since.unwrap_or(view.now);
                 self.unattached_since = (a.in_recovery && !a.receiver).then_some(since);
             }
-            Observation::ProbeCompleted { target, report, .. } if l.primary() == Some(*target) => {
+            Observation::ProbeCompleted { target, report, .. } if view.primary() == Some(*target) => {
                 // The observation holds until the next probe contradicts it or gets no answer.
                 let writes = |w: &&Announcement| match report {
                     ProbeReport::Answered(a) => {
@@ -62,7 +62,7 @@ impl Follower {
                     }
                     _ => false,
                 };
-                self.seen_writing = l.announced().filter(writes).map(|w| w.term);
+                self.seen_writing = view.announced().filter(writes).map(|w| w.term);
             }
             Observation::PostmasterSeen { .. } | Observation::PostmasterGone { .. } => {
                 self.unattached_since = None;
@@ -70,7 +70,7 @@ impl Follower {
             Observation::FollowCompleted { term, outcome, .. } => {
                 if let Some(f) = self.following.as_mut().filter(|f| f.term == *term) {
                     f.under_way = false;
-                    f.due_at = l.after(Nanos(2 * l.settings.retry_interval.0));
+                    f.due_at = view.after(Nanos(2 * view.settings.retry_interval.0));
                     f.refused = matches!(outcome, FollowOutcome::Diverged { .. });
                 }
             }
@@ -80,21 +80,21 @@ impl Follower {
 
     /// Returns whether any peer has heard from this process since it learned the fact that caused the doubt. The process
     /// requests the missing history with each heartbeat.
-    fn is_heard(&self, l: &MemberView) -> bool {
-        l.settings.others().filter_map(|m| l.heartbeat(m)).any(|h| {
-            let mark = h.heard_flushed.get(usize::from(l.me().0));
-            mark.is_some_and(|m| m.incarnation == l.process.incarnation && m.seq >= self.learned_in)
+    fn is_heard(&self, view: &MemberView) -> bool {
+        view.settings.others().filter_map(|m| view.heartbeat(m)).any(|h| {
+            let mark = h.heard_flushed.get(usize::from(view.me().0));
+            mark.is_some_and(|m| m.incarnation == view.process.incarnation && m.seq >= self.learned_in)
         })
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, seq: Seq, decision: &Decision) {
+    pub(super) fn apply(&mut self, view: &MemberView, seq: Seq, decision: &Decision) {
         match decision {
             Decision::FollowOrdered { term, .. } => {
-                let due_at = l.after(Nanos(2 * l.settings.follow_timeout.0));
+                let due_at = view.after(Nanos(2 * view.settings.follow_timeout.0));
                 self.following = Some(Following { term: *term, under_way: true, due_at, refused: false });
             }
             Decision::FollowRefused { term, .. } => {
-                let due_at = l.after(Nanos(10 * l.settings.retry_interval.0));
+                let due_at = view.after(Nanos(10 * view.settings.retry_interval.0));
                 self.following = Some(Following { term: *term, under_way: false, due_at, refused: true });
             }
             Decision::AnnouncementAdopted(a) => {
@@ -102,7 +102,7 @@ impl Follower {
                 // The doubt may be resolved now, or by the next probe.
                 self.doubt_since = None;
                 // An announcement older than the newest may show where the data diverged.
-                let newest = a.term == l.announced_term();
+                let newest = a.term == view.announced_term();
                 self.following = self.following.filter(|f| !newest && !f.refused);
             }
             _ => {}
@@ -154,11 +154,12 @@ impl Promoter {
     /// E3: PostgreSQL may have switched to a winner's timeline that is not confirmed yet. The only evidence is the member that
     /// it streamed from, and that evidence is lost when this daemon restarts or catches up from another standby.
     fn confirm_frozen_line(&self, term: Term, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let line = l.frozen_position(term).map(|p| p.lineage).filter(|line| l.data.lineage != Some(*line));
+        let view = &self.view;
+        let line =
+            view.frozen_position(term).map(|p| p.lineage).filter(|line| view.data.lineage != Some(*line));
         // A winner's timeline history must stay as it was when the promotion was ordered, even if an operation completes late
         // (E8).
-        if let Some(line) = line.filter(|_| l.leadership.tenure.is_none()) {
+        if let Some(line) = line.filter(|_| view.leadership.tenure.is_none()) {
             out.push(decided(Decision::LineageConfirmed(line)));
         }
     }
@@ -171,20 +172,20 @@ impl Promoter {
 
     /// E8: the other members follow a winner only after its announcement.
     fn follow(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let Some(winner) = l.announced().filter(|a| a.primary != l.me()) else { return };
-        let Some(answer) = l.answer().filter(|a| a.in_recovery && a.system_id == winner.system_id) else {
+        let view = &self.view;
+        let Some(winner) = view.announced().filter(|a| a.primary != view.me()) else { return };
+        let Some(answer) = view.answer().filter(|a| a.in_recovery && a.system_id == winner.system_id) else {
             return;
         };
-        if l.leadership.tenure.is_some() || self.orders.fencing {
+        if view.leadership.tenure.is_some() || self.orders.fencing {
             return;
         }
         // The standby already streams from the winner: a previous process ordered that, or the operator set it up or rebuilt
         // it.
-        let strange = l.data.lineage.is_none() && !l.diverged()
+        let strange = view.data.lineage.is_none() && !view.diverged()
             || self.cannot_have_made(winner.lineage.timeline)
-            || l.former_data_cannot_stream(winner);
-        let there = strange && l.data.foreign_history.is_none() && l.streams_line_of(winner);
+            || view.former_data_cannot_stream(winner);
+        let there = strange && view.data.foreign_history.is_none() && view.streams_line_of(winner);
         if there {
             // The timeline history of the data does not depend on whether an election is in progress.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
@@ -193,12 +194,12 @@ impl Promoter {
             return;
         }
         let thaws = planted(Plant::ThawsForOldPrimary);
-        let frozen = l.voting.freeze.as_ref().is_some_and(|f| f.term <= winner.term || thaws);
-        if l.voting.freeze.is_some() && !frozen {
+        let frozen = view.voting.freeze.as_ref().is_some_and(|f| f.term <= winner.term || thaws);
+        if view.voting.freeze.is_some() && !frozen {
             // E2: this member promised to attach only to a winner of a higher term.
             return;
         }
-        if (there || l.data.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
+        if (there || view.data.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
             return;
         }
         if there {
@@ -208,8 +209,8 @@ impl Promoter {
             return;
         }
         let right_timeline = answer.streaming && answer.timeline == Some(winner.lineage.timeline);
-        let set_up = l.data.lineage.is_none() && right_timeline && !frozen;
-        if set_up && l.before_any_fork() {
+        let set_up = view.data.lineage.is_none() && right_timeline && !frozen;
+        if set_up && view.before_any_fork() {
             // The standby already streams as the operator set it up, so nothing is changed.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
             return;
@@ -218,7 +219,7 @@ impl Promoter {
             return;
         }
         // E4: until replay has reached the end of local WAL, a restarted standby reports too low a position.
-        if !l.settled() {
+        if !view.settled() {
             return;
         }
         // E3: a freeze is in progress, and will report the position and the timeline history.
@@ -226,29 +227,29 @@ impl Promoter {
             return;
         }
         // E3: the point where the data diverged cannot be determined yet.
-        if l.past_fork_bytes().is_none() && self.waits_in_doubt() {
+        if view.past_fork_bytes().is_none() && self.waits_in_doubt() {
             return;
         }
         // E3: the WAL receiver may have received more since the last probe, possibly from a member that was promoted and never
         // announced. So the receiver is stopped and the position is checked before the standby attaches to another timeline
         // history.
-        let switches = l.data.lineage != Some(winner.lineage) && !l.diverged();
-        if switches && l.frozen_at().is_none() {
+        let switches = view.data.lineage != Some(winner.lineage) && !view.diverged();
+        if switches && view.frozen_at().is_none() {
             if !self.may_attach_yet() {
-                let nonce = l.process.nonce;
-                let promised = Decision::FreezePromised { term: winner.term, candidate: l.me(), nonce };
+                let nonce = view.process.nonce;
+                let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
                 out.push(decided(promised));
             }
             return;
         }
-        let told = self.follower.following.is_some_and(|f| f.refused);
-        let past_fork_bytes = l.past_fork_bytes();
-        let unknown = l.data.lineage.is_none() && !l.diverged();
+        let notified = self.follower.following.is_some_and(|f| f.refused);
+        let past_fork_bytes = view.past_fork_bytes();
+        let unknown = view.data.lineage.is_none() && !view.diverged();
         // E3: after a log was lost, the member does not know the timeline history of its data.
-        let unknown = unknown && l.before_any_fork();
-        if !l.diverged() && (past_fork_bytes == Some(0) || unknown) {
+        let unknown = unknown && view.before_any_fork();
+        if !view.diverged() && (past_fork_bytes == Some(0) || unknown) {
             out.push(decided(Decision::FollowOrdered { term: winner.term, primary: winner.primary }));
-        } else if !told {
+        } else if !notified {
             out.push(decided(Decision::FollowRefused { term: winner.term, past_fork_bytes }));
         }
     }
@@ -293,12 +294,12 @@ impl Promoter {
     /// A member that may have promised more than its log holds is left unchanged until it is registered again. A member also
     /// never attaches to a primary below a term that it knows it froze for.
     fn is_detached(&self) -> bool {
-        let l = &self.view;
+        let view = &self.view;
         let patience = self.settings().follow_timeout.0;
-        l.primary_status.verdict == Verdict::Reachable
-            && l.registered()
-            && l.pauses.paused.is_none()
-            && l.voting.term_frozen <= l.announced_term()
+        view.primary_status.verdict == Verdict::Reachable
+            && view.registered()
+            && view.pauses.paused.is_none()
+            && view.voting.term_frozen <= view.announced_term()
             && self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) >= patience)
     }
 

@@ -27,7 +27,7 @@ impl Promoter {
             },
             Event::Observed(Observation::ProbeCompleted { target, .. }) if *target == self.view.me() => {
                 self.fence_other_data(out);
-                self.stand_as_survivor(out);
+                self.run_as_survivor(out);
             }
             Event::Observed(observation) => {
                 if let Some((_, Message::VoteRequested(ask))) = heard(observation)
@@ -36,7 +36,7 @@ impl Promoter {
                     self.give_way_to_new_history(ask.ask.term, out);
                 }
             }
-            Event::Decided(Decision::VerdictChanged { .. }) => self.stand_as_survivor(out),
+            Event::Decided(Decision::VerdictChanged { .. }) => self.run_as_survivor(out),
             Event::Decided(Decision::PauseOver(_)) => self.fence_other_data(out),
             Event::Decided(_) => {}
         }
@@ -88,7 +88,7 @@ impl Promoter {
             commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
         }
         // New logs refuse this first request, but it keeps their members from running for election themselves.
-        self.stand_for_new_history(out);
+        self.run_for_new_history(out);
     }
 
     /// Returns the highest roster number that this member knows of, and at least that of the first roster.
@@ -101,15 +101,15 @@ impl Promoter {
 
     /// The survivor runs for election without a further request, because its daemon restarts for the new list of members and
     /// the command may have been interrupted.
-    fn stand_as_survivor(&self, out: &mut Vec<Event>) {
-        if self.view.survivor_may_stand() {
-            self.stand_for_new_history(out);
+    fn run_as_survivor(&self, out: &mut Vec<Event>) {
+        if self.view.survivor_may_run() {
+            self.run_for_new_history(out);
         }
     }
 
-    fn stand_for_new_history(&self, out: &mut Vec<Event>) {
+    fn run_for_new_history(&self, out: &mut Vec<Event>) {
         let fences = self.orders.fencing || out.iter().any(is_fence);
-        if self.candidate.phase == Phase::Idle && !fences && !self.gives_over() {
+        if self.candidate.phase == Phase::Idle && !fences && !self.is_switching_over() {
             self.open_candidacy(self.next_term(), CandidacyKind::NewHistory, out);
         }
     }
@@ -125,12 +125,12 @@ impl Promoter {
     /// O1, O3: stops a writable PostgreSQL on a former member, and changed data once the operator's pause no longer covers it.
     fn fence_other_data(&self, out: &mut Vec<Event>) {
         let view = &self.view;
-        if !view.is_writable() || !view.leases() || view.is_unshown() || out.iter().any(is_fence) {
+        if !view.is_writable() || !view.leases() || view.is_unidentified() || out.iter().any(is_fence) {
             return;
         }
         let replaced = view.winners.history.iter().any(Announcement::replaces_history);
         let former_member =
-            self.rests() && replaced && (view.has_former_data() || view.data.lineage.is_none());
+            self.is_inactive() && replaced && (view.has_former_data() || view.data.lineage.is_none());
         let leads = view.leadership.tenure == Some(view.announced_term()) && !view.adoption.sole_survivor;
         if former_member || leads && view.adoption.changed.is_some() && !view.hands_off() {
             self.fence(view.leadership.tenure.unwrap_or_default(), FenceReason::DataNotElected, out);

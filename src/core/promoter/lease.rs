@@ -34,26 +34,28 @@ impl LeaseHolder {
 
     /// L2: returns the instant until which at least `K` grants are valid, including this member's own. The instant is long past
     /// if there never were that many.
-    pub(super) fn granted_until(&self, l: &MemberView) -> BootNanos {
-        let now = self.granted_by(l, l.quorum(), |m| l.settings.votes(m));
-        match l.voters_before() {
+    pub(super) fn granted_until(&self, view: &MemberView) -> BootNanos {
+        let now = self.granted_by(view, view.quorum(), |m| view.settings.votes(m));
+        match view.voters_before() {
             [] => now,
             // M6: otherwise a quorum of one of the two lists could elect a second primary.
-            before => now.min(self.granted_by(l, Quorum { voters: before.len() }, |m| before.contains(&m))),
+            before => {
+                now.min(self.granted_by(view, Quorum { voters: before.len() }, |m| before.contains(&m)))
+            }
         }
     }
 
     /// Like [`Self::granted_until`], for one list of voters.
     fn granted_by(
         &self,
-        l: &MemberView,
+        view: &MemberView,
         quorum: Quorum,
         votes: impl Fn(MemberId) -> bool + Clone,
     ) -> BootNanos {
-        let me = l.me();
+        let me = view.me();
         let grant = |m: MemberId| self.grants.get(usize::from(m.0)).copied();
         let own = grant(me).unwrap_or_default();
-        let others = l.settings.others().filter(|m| votes(*m)).filter_map(grant);
+        let others = view.settings.others().filter(|m| votes(*m)).filter_map(grant);
         match quorum.blocking() {
             k if !votes(me) => kth_largest(others, k).unwrap_or_default(),
             0 | 1 => own,
@@ -67,7 +69,7 @@ impl LeaseHolder {
         }
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
+    pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         match decision {
             Decision::MembersAdopted(listed) => {
                 let members = listed.list.members.len().max(self.grants.len());
@@ -76,7 +78,7 @@ impl LeaseHolder {
             // L8: the promises that came with the votes no longer count as grants, and neither does this member's own.
             Decision::CandidacyClosed { .. } => self.grants.fill(BootNanos(0)),
             // A deadline taken over from the guard is not a grant to this process.
-            Decision::LeaseExtended { .. } => self.extended |= self.granted_until(l) > l.now,
+            Decision::LeaseExtended { .. } => self.extended |= self.granted_until(view) > view.now,
             Decision::LeaseReleased { .. } => {
                 self.grants.fill(BootNanos(0));
                 self.extended = false;
@@ -93,7 +95,8 @@ pub(super) fn counts_until(echo: &LeaseAsk) -> BootNanos {
 
 impl Promoter {
     pub(super) fn count_grant(&mut self, from: MemberId, echo: &LeaseAsk) {
-        let of_tenure = self.view.leadership.tenure == Some(echo.term) || self.candidate.stands_in(echo.term);
+        let of_tenure =
+            self.view.leadership.tenure == Some(echo.term) || self.candidate.is_candidate_in(echo.term);
         if !of_tenure || !self.is_own_echo(echo) || !self.view.votes(from) {
             return;
         }
@@ -119,7 +122,7 @@ impl Promoter {
                         out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));
                     } else if !self.orders.fencing {
                         let why = match self.view.local.report {
-                            _ if self.gives_over() => FenceReason::SwitchedOver,
+                            _ if self.is_switching_over() => FenceReason::SwitchedOver,
                             Some(_) => FenceReason::PostmasterGone,
                             None => FenceReason::FoundDown,
                         };
@@ -128,8 +131,8 @@ impl Promoter {
                 }
             }
             Observation::ProbeCompleted { target, .. } if *target == self.view.me() => {
-                self.look_at_own(out);
-                self.look_for_stranger(out);
+                self.check_own_postgres(out);
+                self.check_unidentified_primary(out);
                 self.end_vain_pause(out);
                 self.end_forgotten_pause(out);
             }
@@ -176,7 +179,7 @@ impl Promoter {
             }
             Observation::MessageReceived { message, .. } => match message {
                 Message::LeaseGranted(_) => self.extend(out),
-                Message::Heartbeat(_) | Message::Testified(_) => self.give_in_to_quorum(out),
+                Message::Heartbeat(_) | Message::PreVoteAnswered(_) => self.give_in_to_quorum(out),
                 _ => {}
             },
             _ => {}
@@ -213,9 +216,9 @@ impl Promoter {
     /// been lost, or `promote_command` may have failed in a later step. A fence would then leave a cluster in which no member
     /// can become the primary.
     fn is_alone_and_promoted(&self) -> bool {
-        let l = &self.view;
-        let promoted = l.is_writable() && l.lease_stands() && !self.orders.fencing;
-        promoted && !self.settings().others().any(|m| l.heartbeat(m).is_some_and(|h| h.electable.is_ok()))
+        let view = &self.view;
+        let promoted = view.is_writable() && view.lease_is_valid() && !self.orders.fencing;
+        promoted && !self.settings().others().any(|m| view.heartbeat(m).is_some_and(|h| h.electable.is_ok()))
     }
 
     pub(super) fn answer_tenure(&self, decision: &Decision, out: &mut Vec<Event>) {
@@ -246,10 +249,10 @@ impl Promoter {
     fn renew(&self, out: &mut Vec<Event>) {
         let current = self.view.leadership.tenure.filter(|t| *t >= self.view.announced_term());
         // I2: a member must not be the primary with an instance that it could not fence.
-        let may = self.view.leases() && !self.orders.fencing && !self.view.is_unshown();
+        let may = self.view.leases() && !self.orders.fencing && !self.view.is_unidentified();
         if let Some(term) = current.filter(|_| may) {
             // L5: after the announcement, only voters that know the announcement continue to grant.
-            let announced = self.view.told().is_some_and(|a| a.term == term);
+            let announced = self.view.reportable_winner().is_some_and(|a| a.term == term);
             let ask = self.ask(term);
             out.push(decided(if announced {
                 Decision::RenewalRequested(ask)
@@ -267,7 +270,7 @@ impl Promoter {
     pub(super) fn extend(&self, out: &mut Vec<Event>) {
         // L6: an extension would arm the guard, which was ordered to stand down.
         let stood_down = self.stands_down() && !self.departure.is_flushing();
-        let may = !self.orders.fencing && !stood_down && !self.view.is_unshown();
+        let may = !self.orders.fencing && !stood_down && !self.view.is_unidentified();
         let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };
         let until = self.granted_until();
         let held = self.view.leadership.lease.map_or(BootNanos(0), |l| l.until);
@@ -278,12 +281,12 @@ impl Promoter {
 
     /// A guard that outlived the previous daemon holds the deadline that was granted to that daemon (L6).
     fn take_over_guard(&self, armed: Option<(Term, BootNanos)>, out: &mut Vec<Event>) {
-        if self.stands_down() || self.view.is_unshown() {
+        if self.stands_down() || self.view.is_unidentified() {
             return;
         }
         // A deadline in the past was left by a guard that was not running in the meantime.
         let ahead = armed.filter(|(_, until)| *until > self.now());
-        let Some((term, until)) = ahead else { return self.arm_anew(out) };
+        let Some((term, until)) = ahead else { return self.rearm_guard(out) };
         let held = self.view.leadership.lease.map_or(BootNanos(0), |l| l.until);
         if self.view.leadership.tenure == Some(term) && until > held && !self.orders.fencing {
             out.push(decided(Decision::LeaseExtended { term, until }));
@@ -292,12 +295,13 @@ impl Promoter {
 
     /// L6: a replacement guard has no deadline, so it would not fence if the grants stopped. It is given the end of the current
     /// lease, and nothing later.
-    pub(super) fn arm_anew(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let held = l.leadership.lease.filter(|_| l.leases() && l.lease_stands());
+    pub(super) fn rearm_guard(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let held = view.leadership.lease.filter(|_| view.leases() && view.lease_is_valid());
         // A daemon that has just returned during a pause waits for its own grants. A lease that is about to end would fence
         // the primary that the pause protects.
-        let may = !self.orders.fencing && !self.stands_down() && (self.lease.extended || !l.pause_protects());
+        let may =
+            !self.orders.fencing && !self.stands_down() && (self.lease.extended || !view.pause_protects());
         if let Some(lease) = held.filter(|_| may) {
             out.push(decided(Decision::LeaseExtended { term: lease.term, until: lease.until }));
         }

@@ -65,7 +65,7 @@ pub struct Promoter {
 impl Promoter {
     /// A witness never becomes the primary. A member that is removed while it is the primary stays active until its lease is
     /// released, because it still has to fence.
-    fn rests(&self) -> bool {
+    fn is_inactive(&self) -> bool {
         !self.settings().has_postgres() && self.view.leadership.tenure.is_none()
     }
 
@@ -98,7 +98,7 @@ impl Promoter {
             Phase::Asking { .. } => "asking the others",
             Phase::Planned { .. } => "waiting to stand",
             Phase::Freezing { .. } => "freezing",
-            Phase::Standing { .. } => "standing",
+            Phase::AwaitingVotes { .. } => "standing",
             Phase::Promoting { .. } => "promoting",
             Phase::CatchingUp { .. } => "catching up",
         }
@@ -114,7 +114,7 @@ impl Promoter {
 
     /// Returns the part of the next request that its response echoes.
     fn ask(&self, term: Term) -> LeaseAsk {
-        if let Phase::Standing { ask, .. } = &self.candidate.phase
+        if let Phase::AwaitingVotes { ask, .. } = &self.candidate.phase
             && ask.term == term
             && planted(Plant::CandidacyOutlivesProcess)
         {
@@ -141,8 +141,8 @@ impl Promoter {
     /// Resets the state after a restart. Only the facts in the log, and the terms and numbers that the previous process used,
     /// are kept.
     fn on_restart(&mut self, seq: Seq) {
-        let anew = Self::new(self.settings().clone());
-        let before = core::mem::replace(self, anew);
+        let fresh = Self::new(self.settings().clone());
+        let before = core::mem::replace(self, fresh);
         self.view = before.view;
         self.candidate.opened = before.candidate.opened;
         self.starting = before.starting.of_next_process();
@@ -150,21 +150,21 @@ impl Promoter {
         // Requests of the previous process may be missing from the log, so their numbers are skipped.
         self.number = before.number.saturating_add(NUMBERS_SKIPPED);
         if planted(Plant::CandidacyOutlivesProcess)
-            && matches!(before.candidate.phase, Phase::Standing { .. })
+            && matches!(before.candidate.phase, Phase::AwaitingVotes { .. })
         {
             self.candidate.phase = before.candidate.phase;
         }
-        let l = &self.view;
+        let view = &self.view;
         self.follower.learned_in = seq;
-        self.candidate.retry_at = l.now;
-        self.reunion.apart_since = Some(l.now).filter(|_| l.revision >= 5);
+        self.candidate.retry_at = view.now;
+        self.reunion.apart_since = Some(view.now).filter(|_| view.revision >= 5);
         self.lease.repeated =
-            l.leadership.tenure.is_some() && l.leadership.promotion_ordered == l.leadership.tenure;
+            view.leadership.tenure.is_some() && view.leadership.promotion_ordered == view.leadership.tenure;
         // E11: an election that was won but not announced continues only with fresh grants for its own term.
-        let unannounced = l.leadership.tenure.filter(|t| *t > l.announced_term());
+        let unannounced = view.leadership.tenure.filter(|t| *t > view.announced_term());
         if let Some(term) = unannounced {
             let kind = CandidacyKind::Failover;
-            let ends_at = l.after(l.settings.promote_timeout);
+            let ends_at = view.after(view.settings.promote_timeout);
             self.candidate.phase = Phase::Promoting { term, kind, armed: false, ordered: false, ends_at };
         }
     }
@@ -173,15 +173,15 @@ impl Promoter {
         if let Some((from, Message::LeaseGranted(echo) | Message::VoteGranted(echo))) = heard(observation) {
             self.count_grant(from, echo);
         }
-        let l = &self.view;
+        let view = &self.view;
         self.lease.observe(observation);
-        self.orders.observe(l, observation);
-        self.candidate.observe(l, observation);
-        self.follower.observe(l, observation);
-        self.registrar.observe(l, observation);
-        self.departure.observe(l, observation);
-        self.starting.observe(l, observation);
-        self.reunion.observe(l, observation);
+        self.orders.observe(view, observation);
+        self.candidate.observe(view, observation);
+        self.follower.observe(view, observation);
+        self.registrar.observe(view, observation);
+        self.departure.observe(view, observation);
+        self.starting.observe(view, observation);
+        self.reunion.observe(view, observation);
     }
 
     fn apply(&mut self, seq: Seq, decision: &Decision) {
@@ -189,20 +189,20 @@ impl Promoter {
         match decision {
             Decision::LeaseRequested(ask) | Decision::RenewalRequested(ask) => self.number = ask.number,
             Decision::VoteRequested(ask) => self.number = ask.ask.number,
-            Decision::TestimonyRequested { number, .. } => self.number = *number,
+            Decision::PreVoteAsked { number, .. } => self.number = *number,
             Decision::PauseRequested(pause) => self.number = self.number.max(pause.number),
             Decision::LeaseGranted { to, ask, .. } if *to == me => self.count_grant(me, ask),
             Decision::VoteGranted { candidate, ask, .. } if *candidate == me => self.count_grant(me, ask),
             _ => {}
         }
-        let l = &self.view;
-        self.lease.apply(l, decision);
-        self.orders.apply(l, decision);
-        self.candidate.apply(l, decision);
-        self.follower.apply(l, seq, decision);
-        self.registrar.apply(l, decision);
-        self.departure.apply(l, seq, decision);
-        self.starting.apply(l, decision);
+        let view = &self.view;
+        self.lease.apply(view, decision);
+        self.orders.apply(view, decision);
+        self.candidate.apply(view, decision);
+        self.follower.apply(view, seq, decision);
+        self.registrar.apply(view, decision);
+        self.departure.apply(view, seq, decision);
+        self.starting.apply(view, decision);
         self.reunion.apply(decision);
     }
 }
@@ -231,7 +231,7 @@ impl Machine for Promoter {
     }
 
     fn decide(&self, record: &Record, out: &mut Vec<Event>) {
-        if self.rests() {
+        if self.is_inactive() {
             if matches!(record.event, Event::Observed(Observation::OperatorRequested(OperatorRequest::Stop)))
             {
                 out.push(Event::Decided(Decision::StopAllowed));
@@ -262,7 +262,7 @@ impl Machine for Promoter {
     }
 
     fn deadlines(&self, out: &mut Vec<(Deadline, BootNanos)>) {
-        if self.rests() {
+        if self.is_inactive() {
             return;
         }
         self.tenure_deadlines(out);

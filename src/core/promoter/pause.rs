@@ -5,7 +5,7 @@ use super::shutdown::begin_again;
 use super::{Promoter, decided};
 use crate::core::{Plant, planted};
 use crate::events::{
-    Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseWish, PlannedPause,
+    Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseRequest, PlannedPause,
     Verdict,
 };
 use crate::prelude::*;
@@ -25,42 +25,48 @@ impl Promoter {
         now: WallNanos,
         out: &mut Vec<Event>,
     ) {
-        let l = &self.view;
-        if l.primary() != Some(l.me()) {
+        let view = &self.view;
+        if view.primary() != Some(view.me()) {
             return;
         }
         match observation {
-            Observation::OperatorRequested(OperatorRequest::Pause(wish)) => self.plan_pause(wish, now, out),
+            Observation::OperatorRequested(OperatorRequest::Pause(request)) => {
+                self.plan_pause(request, now, out)
+            }
             // Ignore a delayed request that arrives after the end of the pause that it was for.
-            Observation::MessageReceived { message: Message::PauseWished { wish, resumed }, .. }
-                if *resumed >= l.pauses.resumed =>
-            {
-                self.plan_pause(wish, now, out);
+            Observation::MessageReceived {
+                message: Message::PauseRequestRelayed { request, resumed },
+                ..
+            } if *resumed >= view.pauses.resumed => {
+                self.plan_pause(request, now, out);
             }
             Observation::OperatorRequested(OperatorRequest::Resume { .. }) => {
-                if let Some(pause) = l.pause_known() {
+                if let Some(pause) = view.pause_known() {
                     self.resume(pause, now, out);
                 }
             }
             // A primary that receives the claim that it is gone is evidently still running.
             Observation::MessageReceived {
-                message: Message::ResumeWished(pause) | Message::PauseVouchedOver(pause),
+                message: Message::ResumeRequestRelayed(pause) | Message::PauseDeclaredOver(pause),
                 ..
             } => self.resume(*pause, now, out),
             Observation::HeartbeatDue { .. } => self.keep_planned_pause(now, out),
             // M8: the data cannot be sealed, so the tenure is never released. The guard keeps PostgreSQL down, as outside a pause.
             Observation::FenceCompleted(outcome) if outcome.nothing_left && !outcome.sealed => {
-                let is_over = l.pause_protects()
-                    && l.pauses.planned_pause.is_none()
+                let is_over = view.pause_protects()
+                    && view.pauses.planned_pause.is_none()
                     && self.departure.pausing.is_none();
-                let is_down = l.local.runs == Some(false) && l.sees_its_postgres() && l.leases();
+                let is_down = view.local.runs == Some(false) && view.sees_its_postgres() && view.leases();
                 out.extend(
-                    l.pauses.paused.filter(|_| is_over && is_down).map(|p| decided(Decision::PauseEnded(p))),
+                    view.pauses
+                        .paused
+                        .filter(|_| is_over && is_down)
+                        .map(|p| decided(Decision::PauseEnded(p))),
                 );
             }
-            Observation::PeerConnected { member, .. } if l.hands_off() => {
-                out.extend(l.pauses.planned_pause.as_ref().map(|planned| {
-                    decided(Decision::PauseTold { to: *member, planned: Arc::clone(planned) })
+            Observation::PeerConnected { member, .. } if view.hands_off() => {
+                out.extend(view.pauses.planned_pause.as_ref().map(|planned| {
+                    decided(Decision::PauseNoticeSent { to: *member, planned: Arc::clone(planned) })
                 }));
             }
             _ => {}
@@ -84,29 +90,29 @@ impl Promoter {
         }
     }
 
-    fn plan_pause(&self, wish: &PauseWish, now: WallNanos, out: &mut Vec<Event>) {
-        let lasts = i64::try_from(wish.lasts.0).unwrap_or(i64::MAX);
-        self.begin_pause(now, WallNanos(now.0.saturating_add(lasts)), &wish.by, &wish.why, out);
+    fn plan_pause(&self, request: &PauseRequest, now: WallNanos, out: &mut Vec<Event>) {
+        let lasts = i64::try_from(request.lasts.0).unwrap_or(i64::MAX);
+        self.begin_pause(now, WallNanos(now.0.saturating_add(lasts)), &request.by, &request.why, out);
     }
 
     fn begin_pause(&self, since: WallNanos, until: WallNanos, by: &str, why: &str, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let runs = l.local.runs != Some(false) || l.pause_protects();
+        let view = &self.view;
+        let runs = view.local.runs != Some(false) || view.pause_protects();
         let ends = self.orders.fencing || self.departure.pausing.is_some();
-        let leads = l.leadership.tenure == Some(l.announced_term()) && !self.gives_over();
+        let leads = view.leadership.tenure == Some(view.announced_term()) && !self.is_switching_over();
         if !leads || !runs || ends {
             return;
         }
         // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
         // the new one.
-        let held = l.pauses.paused.filter(|_| l.pause_protects());
-        let number = l.next_pause_number(self.number);
-        let pause = held.unwrap_or(PauseId { term: l.announced_term(), number, primary: l.me() });
+        let held = view.pauses.paused.filter(|_| view.pause_protects());
+        let number = view.next_pause_number(self.number);
+        let pause = held.unwrap_or(PauseId { term: view.announced_term(), number, primary: view.me() });
         let (by, why) = (by.to_owned(), why.to_owned());
         out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause { pause, since, until, by, why }))));
         if held.is_none() {
             out.push(decided(Decision::PauseRequested(pause)));
-        } else if !l.hands_off() {
+        } else if !view.hands_off() {
             // The guard may already have been armed for the lease that was to follow the pause.
             begin_again(pause, out);
         }
@@ -114,13 +120,13 @@ impl Promoter {
 
     /// The operator resumes, so the pause expires now.
     fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let planned = l.pauses.planned_pause.as_ref().filter(|p| l.hands_off() && p.pause == pause);
+        let view = &self.view;
+        let planned = view.pauses.planned_pause.as_ref().filter(|p| view.hands_off() && p.pause == pause);
         match planned {
             // O3: the end of the pause would fence the changed data.
-            Some(_) if l.adoption.changed.is_some() && l.answer().is_some() => {}
+            Some(_) if view.adoption.changed.is_some() && view.answer().is_some() => {}
             Some(_) if self.is_settled() => out.push(decided(Decision::PauseOver(pause))),
-            Some(planned) if l.planned_pause_over_for(now).is_none() => {
+            Some(planned) if view.planned_pause_over_for(now).is_none() => {
                 out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause {
                     since: now,
                     until: now,
@@ -128,10 +134,10 @@ impl Promoter {
                 }))));
             }
             // The log that held the pause is lost, and no process of the primary that it protected is left.
-            None if pause.primary == l.me()
-                && l.pauses.resumed < Some(pause)
-                && l.leadership.tenure.is_none()
-                && l.primary_status.verdict == Verdict::ConfirmedDown =>
+            None if pause.primary == view.me()
+                && view.pauses.resumed < Some(pause)
+                && view.leadership.tenure.is_none()
+                && view.primary_status.verdict == Verdict::ConfirmedDown =>
             {
                 out.push(decided(Decision::PauseEnded(pause)));
             }
@@ -140,21 +146,25 @@ impl Promoter {
     }
 
     fn keep_planned_pause(&self, now: WallNanos, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         let begins = self.departure.pausing.is_some();
-        let Some(planned) = l.pauses.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == l.me())
+        let Some(planned) =
+            view.pauses.planned_pause.as_ref().filter(|p| !begins && p.pause.primary == view.me())
         else {
             return;
         };
         // M7: PostgreSQL may still be running unguarded. The release after the fence ends the pause.
-        if l.is_copy() && l.leadership.tenure.is_some() && l.pauses.pause_confirmed == Some(planned.pause) {
+        if view.is_copy()
+            && view.leadership.tenure.is_some()
+            && view.pauses.pause_confirmed == Some(planned.pause)
+        {
             return;
         }
-        if l.hands_off() {
+        if view.hands_off() {
             let starts = self.starting.restarts() || !self.is_vain();
             let heartbeats = if starts { SETTLES_HEARTBEATS } else { STARTS_HEARTBEATS };
             let patience = heartbeats * self.settings().heartbeat_interval.0;
-            match l.planned_pause_over_for(now) {
+            match view.planned_pause_over_for(now) {
                 Some(_) if self.starting.restarts() && planted(Plant::RestartProlongsPause) => {}
                 _ if self.has_restart_failed(planned) => {
                     out.push(decided(Decision::PauseOver(planned.pause)))
@@ -163,9 +173,9 @@ impl Promoter {
                     out.push(decided(Decision::PauseOver(planned.pause)));
                 }
                 Some(_) => {}
-                None => self.tell_of_pause(planned, out),
+                None => self.notify_of_pause(planned, out),
             }
-        } else if planned.pause.term < l.announced_term() && l.planned_pause_over_for(now).is_none() {
+        } else if planned.pause.term < view.announced_term() && view.planned_pause_over_for(now).is_none() {
             // E9: the primary was re-elected in the meantime, which ends the pause agreed in the previous term.
             self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
         } else {
@@ -183,17 +193,20 @@ impl Promoter {
     }
 
     /// M1: a member whose log was registered during the pause does not know of the pause, and could elect another primary.
-    fn tell_of_pause(&self, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
-        let l = &self.view;
+    fn notify_of_pause(&self, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
+        let view = &self.view;
         let missed = |m: &MemberId| {
-            let registered = l.peer(*m).and_then(|p| p.process).is_some_and(|p| l.peer_registered(*m, &p));
-            registered && l.votes(*m) && l.heartbeat(*m).is_some_and(|h| h.paused != Some(planned.pause))
+            let registered =
+                view.peer(*m).and_then(|p| p.process).is_some_and(|p| view.peer_registered(*m, &p));
+            registered
+                && view.votes(*m)
+                && view.heartbeat(*m).is_some_and(|h| h.paused != Some(planned.pause))
         };
         out.extend(
-            l.settings
+            view.settings
                 .others()
                 .filter(missed)
-                .map(|to| decided(Decision::PauseTold { to, planned: Arc::clone(planned) })),
+                .map(|to| decided(Decision::PauseNoticeSent { to, planned: Arc::clone(planned) })),
         );
     }
 
@@ -201,16 +214,16 @@ impl Promoter {
     /// voters' promises during an operator's pause. A primary that a pause protects is never fenced. So a quorum must hold that
     /// pause; otherwise members whose logs do not know of it could elect another primary.
     pub(super) fn leads_on(&self) -> bool {
-        let l = &self.view;
-        let holds = |m| m == l.me() || l.heartbeat(m).is_some_and(|h| h.paused == l.pauses.paused);
-        let led = l.lease_stands() || l.hands_off() && self.granted_until() > self.now();
-        led && (!l.pause_protects() || l.is_quorum(holds))
+        let view = &self.view;
+        let holds = |m| m == view.me() || view.heartbeat(m).is_some_and(|h| h.paused == view.pauses.paused);
+        let led = view.lease_is_valid() || view.hands_off() && self.granted_until() > self.now();
+        led && (!view.pause_protects() || view.is_quorum(holds))
     }
 
     /// Returns whether all members have seen the current state of PostgreSQL. Otherwise a primary that was just restarted would
     /// be replaced.
     fn is_settled(&self) -> bool {
-        let l = &self.view;
-        l.is_writable() && l.holders_of_down().is_empty()
+        let view = &self.view;
+        view.is_writable() && view.holders_of_down().is_empty()
     }
 }

@@ -6,7 +6,7 @@ use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Decision, Event, MemberId, NoElection, Placement, Position, Refusal, Term, Testimony, Unelectable,
+    Decision, Event, MemberId, NoElection, Placement, Position, PreVoteResponse, Refusal, Term, Unelectable,
     Verdict,
 };
 use crate::prelude::*;
@@ -26,11 +26,11 @@ impl Promoter {
         {
             return;
         }
-        match self.ability_to_stand() {
+        match self.eligibility() {
             Ok(()) | Err(Unelectable::Manual) => {
                 let number = self.number + 1;
                 let about = self.view.announced_term();
-                out.push(decided(Decision::TestimonyRequested { number, about }));
+                out.push(decided(Decision::PreVoteAsked { number, about }));
             }
             Err(why) if self.candidate.tries.withheld != Some(why) => {
                 let holders = self.view.holders_of_down();
@@ -42,11 +42,11 @@ impl Promoter {
 
     /// L8: the lease that this member was waiting out has been released, and the other members have received the release too.
     /// Repeats the pre-vote immediately.
-    pub(super) fn plan_anew(&self, out: &mut Vec<Event>) {
+    pub(super) fn replan(&self, out: &mut Vec<Event>) {
         match &self.candidate.phase {
             Phase::Planned { at, .. } if self.now() < *at => {
                 let about = self.view.announced_term();
-                out.push(decided(Decision::TestimonyRequested { number: self.number + 1, about }));
+                out.push(decided(Decision::PreVoteAsked { number: self.number + 1, about }));
             }
             Phase::Asking { .. } => self.plan_when_answered(out),
             _ => self.open(out),
@@ -60,7 +60,7 @@ impl Promoter {
     }
 
     /// Returns whether this member may run for election (E5), with the exceptions for a member that the operator named (E10).
-    pub(super) fn ability_to_stand(&self) -> Result<(), Unelectable> {
+    pub(super) fn eligibility(&self) -> Result<(), Unelectable> {
         match self.view.electable() {
             Err(Unelectable::Manual | Unelectable::PriorityZero) if self.is_named() => Ok(()),
             Err(Unelectable::Lagging { .. }) if self.candidate.tries.named || self.is_successor() => Ok(()),
@@ -72,15 +72,15 @@ impl Promoter {
 
     /// S9: returns a condition that may arise during a candidacy and forbids continuing it.
     pub(super) fn forbidden(&self) -> Option<Unelectable> {
-        let l = &self.view;
+        let view = &self.view;
         let unnamed = !self.is_named();
         let reasons = [
-            (!l.registered(), Unelectable::NotRegistered),
-            (unnamed && l.settings.priority == 0, Unelectable::PriorityZero),
-            (l.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused), Unelectable::Paused),
-            (l.health.log_stalled, Unelectable::LogStalled),
-            (l.health.quarantined, Unelectable::Quarantined),
-            (unnamed && !l.settings.automatic, Unelectable::Manual),
+            (!view.registered(), Unelectable::NotRegistered),
+            (unnamed && view.settings.priority == 0, Unelectable::PriorityZero),
+            (view.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused), Unelectable::Paused),
+            (view.health.log_stalled, Unelectable::LogStalled),
+            (view.health.quarantined, Unelectable::Quarantined),
+            (unnamed && !view.settings.automatic, Unelectable::Manual),
         ];
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
     }
@@ -105,7 +105,7 @@ impl Promoter {
         let mut unable = Vec::new();
         let mut free_from = Vec::new();
         for member in self.settings().ids().filter(|m| self.view.votes(*m)) {
-            match self.testimony_of(member, answers) {
+            match self.pre_vote_response_of(member, answers) {
                 Some((t, verdict, free, ability))
                     if t == about && (verdict.is_down() || planted(Plant::VotesWhileSeeing)) =>
                 {
@@ -133,7 +133,7 @@ impl Promoter {
         };
         let placements = self.placements(answers);
         let rank = self.rank(&placements);
-        if let Err(why) = self.ability_to_stand() {
+        if let Err(why) = self.eligibility() {
             out.push(decided(Decision::CandidacyWithheld { why, holders, rank }));
             return;
         }
@@ -153,9 +153,10 @@ impl Promoter {
         }
         let first = self.candidate.tries.preferred || self.is_successor();
         let ranked = if first { 0 } else { u64::from(rank) * self.settings().rank_delay.0 };
-        let delay = ranked.max(self.lets_stand_first().0);
+        let delay = ranked.max(self.successor_head_start().0);
         // A candidate must freeze itself, which it may not do while its own promise is valid.
-        let own_free = self.testimony_of(self.view.me(), answers).map_or(free_at, |(_, _, free, _)| free);
+        let own_free =
+            self.pre_vote_response_of(self.view.me(), answers).map_or(free_at, |(_, _, free, _)| free);
         let free_at = free_at.max(own_free);
         let at = free_at.max(self.now()).plus_nanos(delay);
         out.push(decided(Decision::ElectionPlanned { at, rank, holders, placements, free_at }));
@@ -169,14 +170,14 @@ impl Promoter {
 
     /// Returns a voter's pre-vote response: the term that it refers to, its verdict, when it will be free to vote, and its
     /// ability to vote.
-    pub(super) fn testimony_of(
+    pub(super) fn pre_vote_response_of(
         &self,
         member: MemberId,
         answers: &Answers,
     ) -> Option<(Term, Verdict, BootNanos, Result<(), Refusal>)> {
         let me = self.view.me();
         if member == me {
-            let promised = self.view.standing_promise().filter(|p| p.holder != me).map(|p| p.until);
+            let promised = self.view.valid_promise().filter(|p| p.holder != me).map(|p| p.until);
             let free = promised.unwrap_or_default().max(self.view.voting.silent_until);
             return Some((
                 self.view.announced_term(),
@@ -207,12 +208,7 @@ impl Promoter {
                 if member == self.view.me() {
                     let position = self.view.rough_position();
                     let priority = self.settings().priority;
-                    return Some(Placement {
-                        member,
-                        position,
-                        priority,
-                        electable: self.ability_to_stand(),
-                    });
+                    return Some(Placement { member, position, priority, electable: self.eligibility() });
                 }
                 let (_, t) = answers.get(&member)?;
                 Some(Placement { member, position: t.position, priority: t.priority, electable: t.electable })
@@ -234,7 +230,7 @@ impl Promoter {
         let own = placements.iter().find(|p| p.member == self.view.me())?.position;
         // Its PostgreSQL may be up before its silence after the restart is over (L4), so it cannot run for election yet.
         let silent =
-            |(_, t): &(BootNanos, Testimony)| matches!(t.able, Err(Refusal::SilentAfterRestart { .. }));
+            |(_, t): &(BootNanos, PreVoteResponse)| matches!(t.able, Err(Refusal::SilentAfterRestart { .. }));
         let starts = |p: &&Placement| {
             let just_started = match p.electable {
                 Ok(()) => answers.get(&p.member).is_some_and(silent),

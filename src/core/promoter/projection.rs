@@ -18,9 +18,9 @@ impl Promoter {
     }
 
     /// Returns the request for which the promoter waits for votes.
-    pub fn standing_with(&self) -> Option<&LeaseAsk> {
+    pub fn open_vote_request(&self) -> Option<&LeaseAsk> {
         match &self.candidate.phase {
-            Phase::Standing { ask, .. } => Some(ask),
+            Phase::AwaitingVotes { ask, .. } => Some(ask),
             _ => None,
         }
     }
@@ -77,7 +77,7 @@ impl Promoter {
         s.maybe("reunited", self.reunion.reunited_at.map(|at| at.plus_nanos(reunion)));
         s.put("reunited", self.reunion.apart_since.is_some());
         s.put("seen_writing", self.follower.seen_writing);
-        for (member, (log, _)) in &self.registrar.strangers {
+        for (member, (log, _)) in &self.registrar.unregistered {
             s.put("strangers", (member, log));
             s.maybe("strangers", self.owes_until(*member, *log));
         }
@@ -141,7 +141,7 @@ impl Promoter {
                     }
                 }
             }
-            Phase::Standing { ask, kind, ends_at, granted, refused } => {
+            Phase::AwaitingVotes { ask, kind, ends_at, granted, refused } => {
                 ends = Some(*ends_at);
                 s.put("phase_term", (request(ask), kind));
                 s.instant("asked_at", counts_until(ask));

@@ -36,20 +36,20 @@ impl Promoter {
     /// E10: adopts the first primary if all registered members respond, none has a history, and the local PostgreSQL instance
     /// is the only one that is not in recovery.
     pub(super) fn adopt_first(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         if self.candidate.phase != Phase::Idle
             || self.now() < self.candidate.retry_at
-            || !l.winners.history.is_empty()
-            || !l.is_writable()
-            || l.is_unshown()
+            || !view.winners.history.is_empty()
+            || !view.is_writable()
+            || view.is_unidentified()
         {
             return;
         }
-        if l.membership.roster.number > 0 || l.health.log_stalled || l.membership.forgetful {
+        if view.membership.roster.number > 0 || view.health.log_stalled || view.membership.forgetful {
             return;
         }
-        let all_agree = self.settings().others().filter(|m| !l.has_left(*m)).all(|m| {
-            l.heartbeat(m).is_some_and(|h| {
+        let all_agree = self.settings().others().filter(|m| !view.has_left(*m)).all(|m| {
+            view.heartbeat(m).is_some_and(|h| {
                 let standby = h.postgres.is_some_and(|p| p.in_recovery == Some(true));
                 h.announced.is_none()
                     && h.roster_number == 0
@@ -65,7 +65,7 @@ impl Promoter {
 
     /// E10: the operator named this member.
     pub(super) fn adopt_by_name(&self, kind: CandidacyKind, out: &mut Vec<Event>) {
-        if let Some(why) = naming_forbidden(&self.view, kind == CandidacyKind::OperatorVouched) {
+        if let Some(why) = naming_forbidden(&self.view, kind == CandidacyKind::OperatorConfirmed) {
             return out.push(decided(Decision::AdoptionRefused { why }));
         }
         if self.candidate.phase != Phase::Idle || self.view.leadership.tenure.is_some() || self.orders.fencing
@@ -74,9 +74,9 @@ impl Promoter {
         }
         // The operator's choice decides when the rules can elect no member, for example because the only member with the
         // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
-        let l = &self.view;
-        if l.answer().is_some()
-            && (l.is_writable() || l.announced().is_none() || l.primary_status.verdict.is_down())
+        let view = &self.view;
+        if view.answer().is_some()
+            && (view.is_writable() || view.announced().is_none() || view.primary_status.verdict.is_down())
         {
             self.open_candidacy(self.next_term(), kind, out);
         } else {
@@ -85,29 +85,30 @@ impl Promoter {
     }
 
     /// E9: a lease holder that learns of a higher voted term runs for election in a still higher term, and keeps its lease.
-    pub(super) fn stand_above(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let Some(tenure) = l.leadership.tenure.filter(|t| *t == l.announced_term()) else { return };
-        let heard = l.term_heard();
+    pub(super) fn run_in_higher_term(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let Some(tenure) = view.leadership.tenure.filter(|t| *t == view.announced_term()) else { return };
+        let heard = view.term_heard();
         // M3: its own pause, which a quorum agreed to, protects it as a lease does. When it returns during the pause it may
         // get no lease, because members that voted in a higher term refuse.
-        let paused = l.pause_protects() && !self.departure.leaving;
+        let paused = view.pause_protects() && !self.departure.leaving;
         if self.candidate.phase != Phase::Idle || self.now() < self.candidate.retry_at || heard <= tenure {
             return;
         }
-        if !l.lease_stands() && !paused {
+        if !view.lease_is_valid() && !paused {
             return;
         }
         // O1, O3: only the election that the operator requested may announce such a primary.
-        if l.adoption.sole_survivor || l.adoption.changed.is_some() {
+        if view.adoption.sole_survivor || view.adoption.changed.is_some() {
             return;
         }
         if planted(Plant::NoIncumbent) {
             return;
         }
         // A primary that is not a voter needs only the other members' votes.
-        let able = l.ability_but(|why| *why == Refusal::NoVoter || paused && *why == Refusal::Paused).is_ok();
-        if !l.is_writable() || !able || l.primary_status.verdict.is_down() || l.is_unshown() {
+        let able =
+            view.ability_but(|why| *why == Refusal::NoVoter || paused && *why == Refusal::Paused).is_ok();
+        if !view.is_writable() || !able || view.primary_status.verdict.is_down() || view.is_unidentified() {
             return;
         }
         let term = Term(heard.max(self.candidate.opened.unwrap_or_default()).0.saturating_add(1));
@@ -135,7 +136,7 @@ impl Promoter {
     /// Only with planted bugs: continues an operation that a previous process began (E6, E11).
     pub(super) fn go_on_as_before(&self, out: &mut Vec<Event>) {
         match &self.candidate.phase {
-            Phase::Standing { ask, kind, .. }
+            Phase::AwaitingVotes { ask, kind, .. }
                 if planted(Plant::CandidacyOutlivesProcess)
                     && ask.process != self.view.process
                     && self.view.answer().is_some() =>
@@ -155,8 +156,8 @@ impl Promoter {
     pub(super) fn go_on_promoting(&self, out: &mut Vec<Event>) {
         let Phase::Promoting { term, armed, ordered, .. } = &self.candidate.phase else { return };
         let fresh = self.granted_until() > self.now();
-        let may = !self.orders.fencing && !self.view.is_unshown();
-        if *armed && !*ordered && fresh && self.view.lease_stands() && may {
+        let may = !self.orders.fencing && !self.view.is_unidentified();
+        if *armed && !*ordered && fresh && self.view.lease_is_valid() && may {
             self.act_on_win(*term, out);
         }
     }
@@ -193,11 +194,11 @@ impl Promoter {
 
     pub(super) fn announce(&self, term: Term, outcome: &PromotionOutcome, out: &mut Vec<Event>) {
         let PromotionOutcome::Promoted { timeline, switched_at, system_id } = outcome else { return };
-        if self.view.leadership.tenure != Some(term) || self.orders.fencing || !self.view.lease_stands() {
+        if self.view.leadership.tenure != Some(term) || self.orders.fencing || !self.view.lease_is_valid() {
             return;
         }
         // I2: the PostgreSQL instance became unidentified during the promotion, so this member cannot be the primary with it.
-        if self.view.is_unshown() {
+        if self.view.is_unidentified() {
             return self.fence(term, FenceReason::PromotionUnknown, out);
         }
         let me = self.view.me();
@@ -265,19 +266,21 @@ impl Promoter {
 ///
 /// E10: if no primary was ever announced, no lease bounds a PostgreSQL instance that accepts writes. Also, an unreachable
 /// member may remember an announced primary.
-pub(super) fn naming_forbidden(l: &MemberView, vouched: bool) -> Option<Refusal> {
-    if !vouched && l.pauses.paused.is_some() && !planted(Plant::NamedWhilePaused) {
+pub(super) fn naming_forbidden(view: &MemberView, confirmed: bool) -> Option<Refusal> {
+    if !confirmed && view.pauses.paused.is_some() && !planted(Plant::NamedWhilePaused) {
         return Some(Refusal::Paused);
     }
-    if l.is_unshown() {
-        return Some(Refusal::PostgresNotShown { member: l.me() });
+    if view.is_unidentified() {
+        return Some(Refusal::PostgresNotShown { member: view.me() });
     }
     // O2, O3: only `--replace-history` adopts such data.
-    if let Some(newest) = l.announced().filter(|_| l.has_former_data() || l.adoption.changed.is_some()) {
+    if let Some(newest) =
+        view.announced().filter(|_| view.has_former_data() || view.adoption.changed.is_some())
+    {
         return Some(Refusal::LineageOlder { known: newest.lineage });
     }
-    if let Err(why) = l.no_unled_writer_but(l.me()) {
+    if let Err(why) = view.no_unled_writer_but(view.me()) {
         return Some(why);
     }
-    l.before_rosters().then(|| l.nobody_remembers().err()).flatten()
+    view.before_rosters().then(|| view.no_member_remembers().err()).flatten()
 }

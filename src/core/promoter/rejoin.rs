@@ -14,10 +14,10 @@ impl Promoter {
             let verdict = self.view.discard_verdict(found, *limit);
             return out.push(decided(Decision::DiscardJudged { run: *run, verdict }));
         }
-        let Some((_, Message::RejoinWished(wish))) = heard(observation) else { return };
-        let follows = self.view.leadership.tenure.is_none() && wish.term == self.view.announced_term();
+        let Some((_, Message::RejoinRequestRelayed(request))) = heard(observation) else { return };
+        let follows = self.view.leadership.tenure.is_none() && request.term == self.view.announced_term();
         if follows || planted(Plant::RejoinsWhoLeads) {
-            out.push(decided(Decision::RejoinOrdered(*wish)));
+            out.push(decided(Decision::RejoinOrdered(*request)));
         }
     }
 }

@@ -15,7 +15,8 @@ impl Promoter {
                 self.restart(*postmaster_started, out);
             }
             Observation::MessageReceived {
-                message: Message::RestartWished { postmaster_started }, ..
+                message: Message::RestartRequestRelayed { postmaster_started },
+                ..
             } => {
                 self.restart(*postmaster_started, out);
             }
@@ -25,12 +26,12 @@ impl Promoter {
 
     /// Restarts a standby that no election needs, or a primary for which the operator has paused the cluster.
     fn restart(&self, postmaster_started: i64, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let named = |a: &&Answer| a.postmaster_started == postmaster_started && !l.is_unshown();
-        let Some(answer) = l.answer().filter(named) else { return };
+        let view = &self.view;
+        let named = |a: &&Answer| a.postmaster_started == postmaster_started && !view.is_unidentified();
+        let Some(answer) = view.answer().filter(named) else { return };
         let elects = self.candidate.phase != Phase::Idle || self.orders.freezing || self.is_successor();
-        let standby = answer.in_recovery && l.leadership.tenure.is_none() && !elects;
-        let paused = !answer.in_recovery && l.hands_off();
+        let standby = answer.in_recovery && view.leadership.tenure.is_none() && !elects;
+        let paused = !answer.in_recovery && view.hands_off();
         if standby || paused {
             out.push(decided(Decision::RestartOrdered { postmaster_started }));
         }

@@ -3,7 +3,9 @@
 use super::Promoter;
 use super::candidate::Answers;
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{Decision, MemberId, Observation, ProbeReport, Refusal, Testimony, Unelectable, Verdict};
+use crate::events::{
+    Decision, MemberId, Observation, PreVoteResponse, ProbeReport, Refusal, Unelectable, Verdict,
+};
 
 /// After waiting for members in one outage, a candidate does not wait again for this many leases.
 const REUNIONS_APART_LEASES: u64 = 8;
@@ -11,7 +13,7 @@ const REUNIONS_APART_LEASES: u64 = 8;
 /// could write anyway.
 pub(super) const REUNION_LEASES: u64 = 2;
 /// Within this time, a daemon has read where the WAL of its stopped PostgreSQL instance ends.
-const LOOKED_AFTER: Nanos = Nanos::from_millis(1_000);
+const WAL_END_READ_WITHIN: Nanos = Nanos::from_millis(1_000);
 
 /// When this member was last without a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -23,20 +25,20 @@ pub(super) struct Reunion {
 }
 
 impl Reunion {
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         if !matches!(observation, Observation::PeerConnected { .. } | Observation::PeerDisconnected { .. }) {
             return;
         }
         // Without this interval, a flapping link would make the other members wait for a lost host indefinitely.
-        let rest = REUNIONS_APART_LEASES * l.settings.lease_duration.0;
-        if !l.hears_quorum() {
-            self.apart_since = self.apart_since.or(Some(l.now));
+        let rest = REUNIONS_APART_LEASES * view.settings.lease_duration.0;
+        if !view.hears_quorum() {
+            self.apart_since = self.apart_since.or(Some(view.now));
         } else if let Some(since) = self.apart_since.take()
-            && (l.now.nanos_since(since) > l.settings.heartbeat_interval.0 || was_down(l, since))
-            && l.primary_status.verdict != Verdict::Reachable
-            && self.reunited_at.is_none_or(|at| l.now.nanos_since(at) > rest)
+            && (view.now.nanos_since(since) > view.settings.heartbeat_interval.0 || was_down(view, since))
+            && view.primary_status.verdict != Verdict::Reachable
+            && self.reunited_at.is_none_or(|at| view.now.nanos_since(at) > rest)
         {
-            self.reunited_at = Some(l.now);
+            self.reunited_at = Some(view.now);
         }
     }
 
@@ -52,8 +54,8 @@ impl Reunion {
 
 /// Returns whether this process has just started and its PostgreSQL instance is not running either. All hosts may then have
 /// been down.
-fn was_down(l: &MemberView, since: BootNanos) -> bool {
-    since == l.started_at && l.local.runs != Some(true)
+fn was_down(view: &MemberView, since: BootNanos) -> bool {
+    since == view.started_at && view.local.runs != Some(true)
 }
 
 impl Promoter {
@@ -61,21 +63,22 @@ impl Promoter {
     /// member that returns a moment later, or that has not read its WAL position yet. A member that was up and connected the
     /// whole time does not wait: a host was lost, and the others continue.
     pub(super) fn not_back(&self, answers: &Answers) -> Option<MemberId> {
-        let (l, lease) = (&self.view, self.settings().lease_duration.0);
+        let (view, lease) = (&self.view, self.settings().lease_duration.0);
         let waits =
             self.reunion.reunited_at.is_some_and(|at| self.now().nanos_since(at) < REUNION_LEASES * lease);
         if !waits || self.candidate.tries.named || planted(Plant::MissingPassedOver) {
             return None;
         }
-        let just_started = |(_, t): &(BootNanos, Testimony)| {
+        let just_started = |(_, t): &(BootNanos, PreVoteResponse)| {
             let down = matches!(t.electable, Err(Unelectable::Primary | Unelectable::PostgresDown));
             let left = if let Err(Refusal::SilentAfterRestart { left }) = t.able { left.0 } else { 0 };
-            down && left > 0 && left + LOOKED_AFTER.0 > lease
+            down && left > 0 && left + WAL_END_READ_WITHIN.0 > lease
         };
         let missing = |m: &MemberId| {
-            let here = l.peer(*m).is_some_and(|p| p.connected) && !answers.get(m).is_some_and(just_started);
-            !l.settings.is_witness(*m) && !here
+            let here =
+                view.peer(*m).is_some_and(|p| p.connected) && !answers.get(m).is_some_and(just_started);
+            !view.settings.is_witness(*m) && !here
         };
-        l.settings.others().find(missing)
+        view.settings.others().find(missing)
     }
 }

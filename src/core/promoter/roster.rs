@@ -44,20 +44,20 @@ impl Proposal {
 pub(super) struct Registrar {
     pub(super) proposal: Option<Proposal>,
     /// Members whose log is not the registered one, and since when that has been known (M1).
-    pub(super) strangers: BTreeMap<MemberId, (Incarnation, BootNanos)>,
+    pub(super) unregistered: BTreeMap<MemberId, (Incarnation, BootNanos)>,
 }
 
 impl Registrar {
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         if let Some((from, Message::Heartbeat(h))) = heard(observation)
-            && is_stranger(l, from, h.incarnation)
-            && self.strangers.get(&from).is_none_or(|(known, _)| *known != h.incarnation)
+            && is_unregistered(view, from, h.incarnation)
+            && self.unregistered.get(&from).is_none_or(|(known, _)| *known != h.incarnation)
         {
             // L6: a lease taken over from the previous process may last longer than the leases that this process requests, and
             // it is no longer known which voters granted it.
-            let owed = longest_owed(l).0;
-            let ends_at = l.leadership.lease.map_or(0, |lease| lease.until.0.saturating_sub(owed));
-            self.strangers.insert(from, (h.incarnation, l.now.max(BootNanos(ends_at))));
+            let owed = longest_owed(view).0;
+            let ends_at = view.leadership.lease.map_or(0, |lease| lease.until.0.saturating_sub(owed));
+            self.unregistered.insert(from, (h.incarnation, view.now.max(BootNanos(ends_at))));
         }
         match heard(observation) {
             Some((from, Message::RosterAgreed { roster, voted })) => {
@@ -79,28 +79,28 @@ impl Registrar {
         }
     }
 
-    fn proposed(&mut self, l: &MemberView, roster: &Roster, list: Option<&MemberList>) {
+    fn proposed(&mut self, view: &MemberView, roster: &Roster, list: Option<&MemberList>) {
         if let Some(p) = self.proposal.as_mut().filter(|p| p.is(roster, list)) {
             p.sent = p.sent.saturating_add(1);
             return;
         }
-        let member = changed_member(l, roster).or_else(|| list.is_none().then(|| l.me()));
+        let member = changed_member(view, roster).or_else(|| list.is_none().then(|| view.me()));
         let (roster, list) = (roster.clone(), list.cloned().map(Box::new));
         self.proposal = Some(Proposal { roster, member, accepted: BTreeMap::new(), sent: 1, list });
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
-        let me = l.me();
+    pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
+        let me = view.me();
         match decision {
-            Decision::RosterProposed(roster) => self.proposed(l, roster, None),
-            Decision::MembersProposed(listed) => self.proposed(l, &listed.roster, Some(&listed.list)),
+            Decision::RosterProposed(roster) => self.proposed(view, roster, None),
+            Decision::MembersProposed(listed) => self.proposed(view, &listed.roster, Some(&listed.list)),
             Decision::RosterAccepted { roster, voted, .. } => self.accepted_by(me, roster, None, *voted),
             Decision::MembersAccepted { listed, voted, .. } => {
                 self.accepted_by(me, &listed.roster, Some(&listed.list), *voted);
             }
             Decision::RosterAdopted(_) | Decision::MembersAdopted(_) => {
                 self.proposal = None;
-                self.strangers.retain(|m, (log, _)| is_stranger(l, *m, *log));
+                self.unregistered.retain(|m, (log, _)| is_unregistered(view, *m, *log));
             }
             Decision::LeaseReleased { .. } => self.proposal = None,
             _ => {}
@@ -113,7 +113,7 @@ impl Promoter {
     /// durations that may differ from its own settings. No other lease can be valid while this one is, so no forgotten promise
     /// outlasts the longest one that was requested here.
     pub(super) fn owes_until(&self, member: MemberId, log: Incarnation) -> Option<BootNanos> {
-        let (_, since) = self.registrar.strangers.get(&member).filter(|(known, _)| *known == log)?;
+        let (_, since) = self.registrar.unregistered.get(&member).filter(|(known, _)| *known == log)?;
         // A lease holder that is not a voter grants itself nothing. Only the grants record the durations that it requested and
         // relies on.
         let counted = self.lease.grants.get(usize::from(member.0)).copied().unwrap_or_default();
@@ -125,7 +125,7 @@ impl Promoter {
             Observation::HeartbeatDue { .. } => self.propose_roster(out),
             Observation::MessageReceived { message, .. } => match message {
                 Message::RosterAgreed { .. } | Message::MembersAgreed { .. } => self.commit_roster(out),
-                Message::MembersWished(list) => self.change_members(list, out),
+                Message::MembersRequestRelayed(list) => self.change_members(list, out),
                 _ => {}
             },
             Observation::OperatorRequested(OperatorRequest::ChangeMembers(list)) => {
@@ -154,12 +154,12 @@ impl Promoter {
             let settled = MemberList { edition: self.view.next_edition(), voters_before: Vec::new(), ..list };
             return propose(self.next_roster(settled.members.len()), Some(settled), out);
         }
-        let stranger = self.settings().others().find_map(|m| {
+        let unregistered = self.settings().others().find_map(|m| {
             let heard = self.view.heartbeat(m)?.incarnation;
             let owed = self.owes_until(m, heard).is_none_or(|until| self.now() < until);
             (!owed).then_some((m, heard))
         });
-        let Some((member, incarnation)) = stranger else { return };
+        let Some((member, incarnation)) = unregistered else { return };
         let mut roster = self.next_roster(self.settings().members.len());
         if let Some(slot) = roster.incarnations.get_mut(usize::from(member.0)) {
             *slot = Some(incarnation);
@@ -181,37 +181,40 @@ impl Promoter {
     /// M6: proposes the operator's change, unless another change is in progress or the lease is about to end. The operator's
     /// command repeats the request.
     fn change_members(&self, list: &MemberList, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         if list.edition == MemberList::WITHDRAWAL {
             return self.withdraw_change(list, out);
         }
-        let (edition, origin) = match &l.membership.listed {
+        let (edition, origin) = match &view.membership.listed {
             Some(listed) => (listed.list.edition, listed.list.origin),
             None => (0, list.origin),
         };
         let next = list.edition == edition.saturating_add(1) && list.origin == origin;
-        let changes = self.registrar.proposal.is_some() || !l.listed_before().is_empty();
-        let ends = self.departure.leaving || self.departure.pausing.is_some() || self.gives_over();
-        let paused = l.pauses.paused.is_some() || l.pauses.planned_pause.is_some();
-        let may =
-            self.leads_on() && l.registered() && !l.health.log_stalled && l.membership.roster.number > 0;
-        if !next || changes || ends || paused || !may || !list.may_follow(self.settings(), l.me()) {
+        let changes = self.registrar.proposal.is_some() || !view.listed_before().is_empty();
+        let ends = self.departure.leaving || self.departure.pausing.is_some() || self.is_switching_over();
+        let paused = view.pauses.paused.is_some() || view.pauses.planned_pause.is_some();
+        let may = self.leads_on()
+            && view.registered()
+            && !view.health.log_stalled
+            && view.membership.roster.number > 0;
+        if !next || changes || ends || paused || !may || !list.may_follow(self.settings(), view.me()) {
             return;
         }
         let next_voters = list.voters();
         // Otherwise the lease could no longer be renewed.
-        let heard = next_voters.iter().filter(|m| **m == l.me() || l.heartbeat(**m).is_some()).count();
+        let heard = next_voters.iter().filter(|m| **m == view.me() || view.heartbeat(**m).is_some()).count();
         // M1: the change would need the vote of a log that is not registered yet, and such a log cannot vote.
-        let joined = next_voters.iter().all(|m| l.has_joined(*m));
+        let joined = next_voters.iter().all(|m| view.has_joined(*m));
         if !joined || heard < (Quorum { voters: next_voters.len() }).blocking() {
             return;
         }
-        let voters: Vec<MemberId> = l.settings.ids().filter(|m| l.settings.votes(*m)).collect();
+        let voters: Vec<MemberId> = view.settings.ids().filter(|m| view.settings.votes(*m)).collect();
         let voters_before = if next_voters == voters { Vec::new() } else { voters };
-        let list = MemberList { edition: l.next_edition(), voters_before, ..list.clone() };
+        let list = MemberList { edition: view.next_edition(), voters_before, ..list.clone() };
         let mut roster = self.next_roster(list.members.len());
         // M1: a returning member has another log, or may have forgotten what it did apart from the other members.
-        let returns = l.settings.ids().find(|m| l.has_left(*m) && !list.members[usize::from(m.0)].removed);
+        let returns =
+            view.settings.ids().find(|m| view.has_left(*m) && !list.members[usize::from(m.0)].removed);
         if let Some(slot) = returns.and_then(|m| roster.incarnations.get_mut(usize::from(m.0))) {
             *slot = None;
         }
@@ -221,28 +224,35 @@ impl Promoter {
     /// M9: only its proposer commits a proposal, so the pending proposal is void as soon as this one replaces it. Proposing the
     /// members in force also replaces the acceptances of the voters, including those that an earlier primary left behind.
     fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let in_force = l.membership.listed.as_ref().map_or(asked, |listed| &listed.list);
+        let view = &self.view;
+        let in_force = view.membership.listed.as_ref().map_or(asked, |listed| &listed.list);
         let pending = self.registrar.proposal.as_ref();
         let is_repeated =
             pending.and_then(|p| p.list.as_ref()).is_some_and(|p| p.members == in_force.members);
-        let may =
-            self.leads_on() && l.registered() && !l.health.log_stalled && l.membership.roster.number > 0;
+        let may = self.leads_on()
+            && view.registered()
+            && !view.health.log_stalled
+            && view.membership.roster.number > 0;
         // The first step of a change of voters is in force already.
-        if !may || is_repeated || !l.listed_before().is_empty() || in_force.settings() != l.settings.members {
+        if !may
+            || is_repeated
+            || !view.listed_before().is_empty()
+            || in_force.settings() != view.settings.members
+        {
             return;
         }
         let mut roster = self.next_roster(in_force.members.len());
         roster.number = roster.number.max(pending.map_or(0, |p| p.roster.number.saturating_add(1)));
-        propose(roster, Some(MemberList { edition: l.next_edition(), ..in_force.clone() }), out);
+        propose(roster, Some(MemberList { edition: view.next_edition(), ..in_force.clone() }), out);
     }
 
     /// M6: returns whether the previous voters may be dropped. The current lease may depend on their promises alone, and the
     /// new voters could then elect a second primary.
     fn may_settle(&self) -> bool {
-        let l = &self.view;
-        let rests_on_both = l.leadership.lease.is_none_or(|lease| self.granted_until() >= lease.until);
-        l.pauses.paused.is_none() && (!l.leases() || rests_on_both) || planted(Plant::MembersSettledEarly)
+        let view = &self.view;
+        let granted_by_both = view.leadership.lease.is_none_or(|lease| self.granted_until() >= lease.until);
+        view.pauses.paused.is_none() && (!view.leases() || granted_by_both)
+            || planted(Plant::MembersSettledEarly)
     }
 
     /// M1: commits a proposal that a quorum of the other members has flushed. The new log votes only above their highest voted
@@ -285,20 +295,20 @@ fn propose(roster: Roster, list: Option<MemberList>, out: &mut Vec<Event>) {
 }
 
 /// Returns whether a member's log differs from the registered one.
-fn is_stranger(l: &MemberView, member: MemberId, log: Incarnation) -> bool {
-    let registered = l.membership.roster.incarnations.get(usize::from(member.0)).copied().flatten();
+fn is_unregistered(view: &MemberView, member: MemberId, log: Incarnation) -> bool {
+    let registered = view.membership.roster.incarnations.get(usize::from(member.0)).copied().flatten();
     registered != Some(log)
 }
 
-fn longest_owed(l: &MemberView) -> Nanos {
-    let longest = l.voting.promise_longest.max(l.membership.silence_owed);
-    let longest = longest.max(l.settings.lease_duration).max(l.settings.freeze_timeout);
+fn longest_owed(view: &MemberView) -> Nanos {
+    let longest = view.voting.promise_longest.max(view.membership.silence_owed);
+    let longest = longest.max(view.settings.lease_duration).max(view.settings.freeze_timeout);
     // The other clock may run 2 % slower.
     Nanos(longest.0 + longest.0 / 50)
 }
 
-fn changed_member(l: &MemberView, roster: &Roster) -> Option<MemberId> {
-    l.settings.ids().find(|m| {
-        roster.incarnations.get(usize::from(m.0)) != l.membership.roster.incarnations.get(usize::from(m.0))
+fn changed_member(view: &MemberView, roster: &Roster) -> Option<MemberId> {
+    view.settings.ids().find(|m| {
+        roster.incarnations.get(usize::from(m.0)) != view.membership.roster.incarnations.get(usize::from(m.0))
     })
 }

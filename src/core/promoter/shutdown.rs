@@ -42,11 +42,11 @@ pub(super) struct Pausing {
 impl Pausing {
     /// L6: the guard's response to a confirmed pause may be lost too.
     pub(super) fn is_answer_due(&self) -> bool {
-        !self.confirmed || self.was_told()
+        !self.confirmed || self.was_notified()
     }
 
     /// Returns whether the guard is known to have been notified of a confirmed pause.
-    fn was_told(&self) -> bool {
+    fn was_notified(&self) -> bool {
         self.confirmed_in.is_none()
     }
 }
@@ -64,12 +64,12 @@ impl Departure {
     /// L12: whether the order to stand down may still be waiting for the log. The guard fences at its deadline until it
     /// receives that order, so the lease is extended meanwhile.
     pub(super) fn is_flushing(&self) -> bool {
-        self.pausing.as_ref().is_some_and(|p| !p.was_told()) && !planted(Plant::StandDownAwaitsDisk)
+        self.pausing.as_ref().is_some_and(|p| !p.was_notified()) && !planted(Plant::StandDownAwaitsDisk)
     }
 
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         if let Observation::HeartbeatDue { flushed } = observation {
-            self.guard_was_told(l, *flushed);
+            self.guard_was_notified(view, *flushed);
         }
         if let (Observation::OperatorRequested(OperatorRequest::Stop), Some(p)) =
             (observation, &mut self.pausing)
@@ -94,26 +94,26 @@ impl Departure {
         }
     }
 
-    fn guard_was_told(&mut self, l: &MemberView, flushed: Seq) {
-        let ends_at = l.after(GUARD_ANSWER_MAX);
+    fn guard_was_notified(&mut self, view: &MemberView, flushed: Seq) {
+        let ends_at = view.after(GUARD_ANSWER_MAX);
         // The effects of a flushed record are performed a moment after the flush.
-        let soon = l.after(l.settings.heartbeat_interval);
+        let soon = view.after(view.settings.heartbeat_interval);
         if let Some(p) = self.pausing.as_mut().filter(|p| p.confirmed_in.is_some_and(|seq| seq <= flushed)) {
             p.confirmed_in = None;
             p.ends_at = if p.lost { soon.min(ends_at) } else { ends_at };
         }
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, seq: Seq, decision: &Decision) {
-        let me = l.me();
+    pub(super) fn apply(&mut self, view: &MemberView, seq: Seq, decision: &Decision) {
+        let me = view.me();
         match decision {
             Decision::PauseRequested(pause) => {
-                let planned = l.pauses.planned_pause.as_ref().is_some_and(|p| p.pause == *pause);
+                let planned = view.pauses.planned_pause.as_ref().is_some_and(|p| p.pause == *pause);
                 self.pausing = Some(Pausing {
                     stays: planned,
                     pause: *pause,
                     agreed: Vec::new(),
-                    ends_at: l.after(Nanos(PAUSE_HEARTBEATS * l.settings.heartbeat_interval.0)),
+                    ends_at: view.after(Nanos(PAUSE_HEARTBEATS * view.settings.heartbeat_interval.0)),
                     confirmed: false,
                     confirmed_in: None,
                     lost: false,
@@ -172,18 +172,18 @@ impl Promoter {
             }
             Observation::MessageReceived { message: Message::PauseAgreed(_), .. } => self.confirm_pause(out),
             Observation::HeartbeatDue { .. } => {
-                let due = self.rearmed_pause().filter(|p| p.was_told());
+                let due = self.rearmed_pause().filter(|p| p.was_notified());
                 out.extend(due.map(|p| decided(Decision::StandDownRepeated(p.pause))));
             }
             _ => {}
         }
         let confirmed = self.departure.pausing.as_ref().is_some_and(|p| p.confirmed);
-        let told = confirmed && self.departure.pausing.as_ref().is_some_and(|p| p.was_told());
+        let notified = confirmed && self.departure.pausing.as_ref().is_some_and(|p| p.was_notified());
         let holds = self.departure.pausing.as_ref().is_some_and(|p| self.view.pauses.paused == Some(p.pause));
         match guard_said(observation) {
             // The guard cannot be ordered to stand down, so it would stop PostgreSQL. Do not refuse before the order was due
             // to be sent: an order that still waits for the disk would then be performed after the refusal.
-            Some(GuardReport::Lost) if told => self.refuse_stop(out),
+            Some(GuardReport::Lost) if notified => self.refuse_stop(out),
             // L12: an extension may have followed that order, so only the answer to the repeated order counts.
             Some(GuardReport::StoodDown) if self.rearmed_pause().is_some() => {}
             Some(GuardReport::StoodDown) if confirmed && (holds || self.view.leadership.tenure.is_none()) => {
@@ -197,7 +197,7 @@ impl Promoter {
             }
             Some(GuardReport::StoodDown) if confirmed => self.refuse_stop(out),
             // The daemon keeps running after all, or the order came from an earlier request. The guard must not stay disarmed.
-            Some(GuardReport::StoodDown) => self.arm_anew(out),
+            Some(GuardReport::StoodDown) => self.rearm_guard(out),
             _ => {}
         }
     }
@@ -213,10 +213,10 @@ impl Promoter {
             // The daemon keeps running. The guard may have stood down although its response was lost. So it is armed again,
             // with a deadline that includes the grants received in the meantime.
             Decision::StopRefused { .. } | Decision::PauseNotAgreed { .. } => {
-                let told = out.len();
+                let notified = out.len();
                 self.extend(out);
-                if out.len() == told {
-                    self.arm_anew(out);
+                if out.len() == notified {
+                    self.rearm_guard(out);
                 }
             }
             _ => {}
@@ -233,22 +233,22 @@ impl Promoter {
             // it.
             return;
         }
-        let l = &self.view;
-        let runs = l.leases() && l.local.runs != Some(false) && !self.orders.fencing;
-        let Some(term) = l.leadership.tenure.filter(|_| runs) else {
+        let view = &self.view;
+        let runs = view.leases() && view.local.runs != Some(false) && !self.orders.fencing;
+        let Some(term) = view.leadership.tenure.filter(|_| runs) else {
             return out.push(decided(Decision::StopAllowed));
         };
         // G2: a pause in the middle of a switchover would leave no member able to take over.
-        if l.health.log_stalled || !l.registered() || self.starting.returns() {
+        if view.health.log_stalled || !view.registered() || self.starting.returns() {
             // This member could not agree to the pause itself, and its request would arrive when it no longer waits for
             // responses.
-            let needed = l.quorum().needed_u8();
+            let needed = view.quorum().needed_u8();
             return out.push(decided(Decision::StopRefused { agreed: Vec::new(), needed }));
         }
         // If a pause already protects this primary, request the same pause again. A new pause would replace it before any
         // member had agreed to the new one.
-        let held = l.pauses.paused.filter(|p| l.pause_protects() && p.term == term);
-        let another = || PauseId { term, number: l.next_pause_number(self.number), primary: l.me() };
+        let held = view.pauses.paused.filter(|p| view.pause_protects() && p.term == term);
+        let another = || PauseId { term, number: view.next_pause_number(self.number), primary: view.me() };
         out.push(decided(Decision::PauseRequested(held.unwrap_or_else(another))));
     }
 

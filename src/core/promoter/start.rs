@@ -74,32 +74,33 @@ impl Starting {
         Nanos((Nanos::from_millis(1_000).0 << self.tries.saturating_sub(1).min(10)).min(PAUSE_MAX.0))
     }
 
-    pub(super) fn observe(&mut self, l: &MemberView, observation: &Observation) {
+    pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         match observation {
-            Observation::PostgresLeft { in_order, .. } => {
-                let comes_back = !in_order || self.returns || self.restarts();
-                self.left_at = (l.local.runs == Some(false) && comes_back).then_some(l.now);
+            Observation::PostgresLeft { clean_shutdown, .. } => {
+                let comes_back = !clean_shutdown || self.returns || self.restarts();
+                self.left_at = (view.local.runs == Some(false) && comes_back).then_some(view.now);
             }
             Observation::PostmasterSeen { .. } => (self.left_at, self.replaced) = (None, None),
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
-                if *target == l.me() =>
+                if *target == view.me() =>
             {
                 (self.tries, self.again_at) = (0, None);
                 // A postmaster that still answers did not get the order. If it is stopped later, it is meant to stay down.
-                let told = |since: BootNanos| {
-                    l.now.nanos_since(since) < ENDS_HEARTBEATS * l.settings.heartbeat_interval.0
+                let reported = |since: BootNanos| {
+                    view.now.nanos_since(since) < ENDS_HEARTBEATS * view.settings.heartbeat_interval.0
                 };
-                self.replaced =
-                    self.replaced.filter(|(old, since)| *old == answer.postmaster_started && told(*since));
+                self.replaced = self
+                    .replaced
+                    .filter(|(old, since)| *old == answer.postmaster_started && reported(*since));
                 // An instance that is already a standby, or is still the primary, is not about to come back.
-                self.returns &= !answer.in_recovery && l.successor().is_some();
+                self.returns &= !answer.in_recovery && view.successor().is_some();
             }
             Observation::StartCompleted { outcome } => {
                 self.ordered_at = None;
                 match outcome {
                     StartOutcome::Runs => {}
                     StartOutcome::Touched { .. } => self.left_at = None,
-                    StartOutcome::Failed { .. } => self.again_at = Some(l.after(self.pause())),
+                    StartOutcome::Failed { .. } => self.again_at = Some(view.after(self.pause())),
                 }
             }
             Observation::OperatorRequested(OperatorRequest::Stop) => self.ends = true,
@@ -107,16 +108,16 @@ impl Starting {
         }
     }
 
-    pub(super) fn apply(&mut self, l: &MemberView, decision: &Decision) {
+    pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         match decision {
             Decision::StartOrdered { .. } => {
-                self.ordered_at = Some(l.now);
+                self.ordered_at = Some(view.now);
                 self.tries = self.tries.saturating_add(1);
                 // An instance that starts and dies before it answers is not restarted immediately either.
-                self.again_at = Some(l.after(self.pause()));
+                self.again_at = Some(view.after(self.pause()));
             }
             Decision::RestartOrdered { postmaster_started } => {
-                self.replaced = Some((*postmaster_started, l.now));
+                self.replaced = Some((*postmaster_started, view.now));
             }
             Decision::SwitchoverConfirmed(_) => self.returns = true,
             Decision::SwitchoverGivenUp { .. } => self.returns = false,
@@ -140,22 +141,25 @@ impl Promoter {
     }
 
     fn start(&self, out: &mut Vec<Event>) {
-        let (l, s) = (&self.view, &self.starting);
+        let (view, s) = (&self.view, &self.starting);
         // E14: an operator who restarts PostgreSQL gets to start it first.
-        let needed = || Some(l.stopped_though_needed()?.plus_nanos(OPERATOR_PATIENCE.0));
-        let Some(left_at) = s.left_at.or_else(needed).filter(|_| l.local.runs == Some(false)) else { return };
+        let needed = || Some(view.stopped_though_needed()?.plus_nanos(OPERATOR_PATIENCE.0));
+        let Some(left_at) = s.left_at.or_else(needed).filter(|_| view.local.runs == Some(false)) else {
+            return;
+        };
         // A fence is in progress or was incomplete, so some processes may be left.
         let restarts = s.restarts();
-        let fenced = self.orders.fencing || l.leadership.tenure.is_some() && !(restarts && l.hands_off());
-        let rests = l.pauses.paused.is_some() && !restarts || s.ends;
+        let fenced =
+            self.orders.fencing || view.leadership.tenure.is_some() && !(restarts && view.hands_off());
+        let inactive = view.pauses.paused.is_some() && !restarts || s.ends;
         let under_way = s.ordered_at.is_some_and(|at| self.now().nanos_since(at) < START_MAX.0);
         // Before the first primary is known, the operator who sets up the cluster starts PostgreSQL. Also do not start an
         // instance other than the one that answered.
         if fenced
-            || l.instance.stranger.is_some()
-            || rests
+            || view.instance.unidentified.is_some()
+            || inactive
             || under_way
-            || l.announced().is_none()
+            || view.announced().is_none()
             || planted(Plant::FencedStaysDown)
         {
             return;
@@ -164,7 +168,7 @@ impl Promoter {
         if self.now() >= due {
             out.push(decided(Decision::StartOrdered {
                 attempt: s.tries.saturating_add(1),
-                unit: l.instance.unit.clone(),
+                unit: view.instance.unit.clone(),
             }));
         }
     }
@@ -172,13 +176,13 @@ impl Promoter {
     /// Returns how long to wait, so that the unit can start PostgreSQL or an election can go first. A member that reaches no
     /// quorum holds up no election.
     fn start_patience(&self) -> Nanos {
-        let l = &self.view;
-        if l.instance.unit.is_some() {
+        let view = &self.view;
+        if view.instance.unit.is_some() {
             return UNIT_PATIENCE;
         }
-        let calm = CALM_HEARTBEATS * l.settings.heartbeat_interval.0;
+        let calm = CALM_HEARTBEATS * view.settings.heartbeat_interval.0;
         // No election follows when the operator restarts a standby, or a primary during its pause, and clients are waiting.
-        let wanted = self.starting.restarts() && (l.hands_off() || l.primary() != Some(l.me()));
-        if l.hears_quorum() && !wanted { Nanos(calm) } else { Nanos(0) }
+        let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()));
+        if view.hears_quorum() && !wanted { Nanos(calm) } else { Nanos(0) }
     }
 }

@@ -64,7 +64,8 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "is_default")]
     asked_in: Option<Term>,
     #[serde(default, skip_serializing_if = "is_default")]
-    strangers: BTreeMap<MemberId, (Incarnation, BootNanos)>,
+    #[serde(rename = "strangers")]
+    unregistered: BTreeMap<MemberId, (Incarnation, BootNanos)>,
     #[serde(default, skip_serializing_if = "is_default")]
     asked_roster: Option<Box<Roster>>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -122,7 +123,7 @@ impl From<Promoter> for Stored {
             leaving: p.departure.leaving,
             opened: p.candidate.opened,
             asked_in: p.candidate.asked_in,
-            strangers: p.registrar.strangers,
+            unregistered: p.registrar.unregistered,
             asked_roster: p.candidate.asked_roster,
             starting: p.starting,
             apart_since: p.reunion.apart_since,
@@ -172,7 +173,7 @@ impl From<Stored> for Promoter {
                 seen_writing: s.seen_writing,
                 learned_in: s.learned_in,
             },
-            registrar: Registrar { proposal: s.proposal, strangers: s.strangers },
+            registrar: Registrar { proposal: s.proposal, unregistered: s.unregistered },
             departure: Departure { pausing: s.pausing, leaving: s.leaving },
             starting: s.starting,
             reunion: Reunion { apart_since: s.apart_since, reunited_at: s.reunited_at },

@@ -49,8 +49,8 @@ impl Promoter {
             }
             Observation::SwitchoverPrepared if self.is_under_way() => self.confirm_switchover(out),
             Observation::PeerConnected { member, .. } => {
-                if let Some(switchover) = self.view.gives_over() {
-                    out.push(decided(Decision::SwitchoverTold { to: *member, switchover }));
+                if let Some(switchover) = self.view.switchover_in_progress() {
+                    out.push(decided(Decision::SwitchoverNoticeSent { to: *member, switchover }));
                 }
             }
             // An instance that was ordered to stop would not answer.
@@ -67,16 +67,16 @@ impl Promoter {
 
     /// G1: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
-        let (l, term) = (&self.view, self.view.announced_term());
-        let Some(to) = l.leadership.giving_over.as_ref().map(|g| g.to) else { return };
-        out.push(decided(match self.can_give_over().and_then(|()| l.can_take_over(to, true)) {
+        let (view, term) = (&self.view, self.view.announced_term());
+        let Some(to) = view.leadership.begun_switchover.as_ref().map(|g| g.to) else { return };
+        out.push(decided(match self.can_switch_over().and_then(|()| view.can_take_over(to, true)) {
             Ok(()) => Decision::SwitchoverConfirmed(Switchover { term, to, length_max: STOP_MAX }),
             Err(why) => Decision::SwitchoverGivenUp { term, why: WentOn::Forbidden(why) },
         }));
     }
 
     fn switch_over(&self, to: Option<MemberId>, drain: Nanos, by: Option<MemberId>, out: &mut Vec<Event>) {
-        match self.can_give_over().and_then(|()| self.view.successor_for(to)) {
+        match self.can_switch_over().and_then(|()| self.view.successor_for(to)) {
             Ok(to) => {
                 let length_max = Nanos(SWITCHOVER_MAX.0.saturating_add(drain.0));
                 let switchover = Switchover { term: self.view.announced_term(), to, length_max };
@@ -88,21 +88,22 @@ impl Promoter {
 
     /// G1: only the lease holder may switch over, and only while no other operation that stops its PostgreSQL instance is in
     /// progress.
-    fn can_give_over(&self) -> Result<(), NoSwitchover> {
-        let l = &self.view;
-        let leads = l.leadership.tenure == Some(l.announced_term());
-        if !leads || !l.is_writable() || l.is_unshown() || l.leases() && !l.lease_stands() {
+    fn can_switch_over(&self) -> Result<(), NoSwitchover> {
+        let view = &self.view;
+        let leads = view.leadership.tenure == Some(view.announced_term());
+        if !leads || !view.is_writable() || view.is_unidentified() || view.leases() && !view.lease_is_valid()
+        {
             return Err(NoSwitchover::NotPrimary);
         }
         if self.orders.fencing || self.departure.leaving || self.departure.pausing.is_some() {
             return Err(NoSwitchover::Ending);
         }
-        if l.health.log_stalled {
+        if view.health.log_stalled {
             return Err(NoSwitchover::LogStalled);
         }
-        if !l.is_quorum(|m| l.is_able(m)) {
-            let able = u8::try_from(l.able_voters()).unwrap_or(u8::MAX);
-            return Err(NoSwitchover::TooFewCanVote { able, needed: l.quorum().needed_u8() });
+        if !view.is_quorum(|m| view.is_able(m)) {
+            let able = u8::try_from(view.able_voters()).unwrap_or(u8::MAX);
+            return Err(NoSwitchover::TooFewCanVote { able, needed: view.quorum().needed_u8() });
         }
         Ok(())
     }
@@ -110,21 +111,21 @@ impl Promoter {
     /// Returns whether a switchover of the local primary was ordered and has not been cancelled. Its reports count however late
     /// they arrive.
     fn is_under_way(&self) -> bool {
-        let l = &self.view;
-        let goes_on = l.leadership.giving_over.as_ref().is_some_and(|g| g.given_up.is_none());
-        goes_on && l.primary() == Some(l.me()) && l.leadership.tenure.is_some()
+        let view = &self.view;
+        let goes_on = view.leadership.begun_switchover.as_ref().is_some_and(|g| g.given_up.is_none());
+        goes_on && view.primary() == Some(view.me()) && view.leadership.tenure.is_some()
     }
 
     /// Returns whether the previous process had ordered the shutdown.
     fn is_left_behind(&self) -> bool {
-        let stop = self.view.leadership.giving_over.as_ref().map(|g| g.stop);
+        let stop = self.view.leadership.begun_switchover.as_ref().map(|g| g.stop);
         stop == Some(Stop::OrderedBefore) && self.is_under_way()
     }
 
     /// Returns whether a switchover is in progress that ends this member's tenure.
-    pub(super) fn gives_over(&self) -> bool {
-        let l = &self.view;
-        l.successor().is_some() && l.leadership.tenure == Some(l.announced_term())
+    pub(super) fn is_switching_over(&self) -> bool {
+        let view = &self.view;
+        view.successor().is_some() && view.leadership.tenure == Some(view.announced_term())
     }
 
     /// Returns whether the operator named this member, for an adoption or as the target of a switchover.
@@ -137,7 +138,7 @@ impl Promoter {
     }
 
     /// G4: returns how long this member lets the successor run first. After that, the best placed member takes over.
-    pub(super) fn lets_stand_first(&self) -> Nanos {
+    pub(super) fn successor_head_start(&self) -> Nanos {
         match self.view.successor() {
             // The successor yielded, or asked this member to run for election.
             _ if self.candidate.tries.preferred => Nanos(0),

@@ -42,7 +42,7 @@ impl MemberView {
         match observation {
             Observation::ProcessStarted(_) => self.adoption.requested_at = None,
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
-                if *target == self.me() && self.revision >= 6 && self.instance.stranger.is_none() =>
+                if *target == self.me() && self.revision >= 6 && self.instance.unidentified.is_none() =>
             {
                 self.adoption.changed = self.compare_data(answer);
                 self.adoption.changed_lsn =
@@ -53,7 +53,7 @@ impl MemberView {
             {
                 self.adoption.requested_at = Some(self.now);
             }
-            Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
+            Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
                 // The rest of the view must still see that the data needed the rejoin.
                 self.data.strayed |= self.adoption.changed.take().is_some();
             }
@@ -200,7 +200,7 @@ impl MemberView {
             let last = self.peer(m).map_or(self.started_at, |peer| peer.heard_at.max(self.started_at));
             !self.reaches(m) && self.now.nanos_since(last) < lease
         };
-        let promised = self.standing_promise().is_some_and(|p| p.holder != self.me());
+        let promised = self.valid_promise().is_some_and(|p| p.holder != self.me());
         if promised || self.silence_left() > Nanos(0) || self.settings.others().any(just_lost) {
             return Err(NoAdoption::TooEarly);
         }
@@ -235,7 +235,7 @@ impl MemberView {
     }
 
     /// Returns whether the survivor can win its own vote now (O1).
-    pub(in crate::core) fn survivor_may_stand(&self) -> bool {
+    pub(in crate::core) fn survivor_may_run(&self) -> bool {
         let waits = self.silence_left() > Nanos(0) || self.promotion_failed_lately() || self.is_unguarded();
         self.adoption.sole_survivor && !waits && self.may_replace_history().is_ok()
     }
@@ -258,7 +258,7 @@ impl MemberView {
         if self.health.log_stalled || self.health.quarantined {
             return Err(NoAdoption::DaemonImpaired);
         }
-        if self.is_unshown() {
+        if self.is_unidentified() {
             return Err(NoAdoption::Unidentified);
         }
         let writes = |m: &MemberId| {

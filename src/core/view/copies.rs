@@ -12,7 +12,7 @@ impl MemberView {
     /// running.
     pub fn is_promised_to_other_boot(&self, member: MemberId, boot: BootId) -> bool {
         member != self.me()
-            && self.standing_promise().is_some_and(|p| p.holder == member)
+            && self.valid_promise().is_some_and(|p| p.holder == member)
             && self.voting.promised_boot.is_some_and(|promised| promised != boot)
             && !planted(Plant::AnyBootHoldsLease)
     }

@@ -87,12 +87,12 @@ impl MemberView {
                     a.receiver = false;
                 }
             }
-            Observation::Foreseen(foresight) => self.health.foreseen = Some(Arc::clone(foresight)),
+            Observation::ReadinessChecked(readiness) => self.health.readiness = Some(Arc::clone(readiness)),
             Observation::ReceiverSeen { from } => self.local.sender = *from,
             Observation::PostmasterUnit { unit } => self.instance.unit.clone_from(unit),
-            Observation::PostgresLeft { in_order, end } => {
-                self.data.left_at = end.filter(|_| !in_order);
-                self.leadership.cut_off_at = self.leadership.cut_off_at.filter(|_| !in_order);
+            Observation::PostgresLeft { clean_shutdown, end } => {
+                self.data.left_at = end.filter(|_| !clean_shutdown);
+                self.leadership.cut_off_at = self.leadership.cut_off_at.filter(|_| !clean_shutdown);
             }
             Observation::StartCompleted { outcome } => {
                 self.instance.start_trouble = match outcome {
@@ -107,7 +107,7 @@ impl MemberView {
             }
             Observation::MessageReceived { from, message, .. } => self.hear(*from, message),
             Observation::PeerConnected { member, process } => {
-                self.meet_anew(*member);
+                self.note_reconnection(*member);
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = true;
                     p.process = Some(*process);
@@ -119,7 +119,7 @@ impl MemberView {
             Observation::PeerDisconnected { member, .. } => {
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = false;
-                    p.foreseen = None;
+                    p.readiness = None;
                 }
             }
             Observation::GuardReported(report) => {
@@ -194,7 +194,7 @@ impl MemberView {
                 self.data.strayed = true
             }
             // R3: the rejoin has compared the actual histories. The member now learns its timeline history as a new log does.
-            Observation::RejoinReported(report) if report.made_whole() && self.needs_rejoin() => {
+            Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
                 self.forget_line();
             }
             Observation::HistoryChecked(check) => self.see_history(check),
@@ -234,7 +234,7 @@ impl MemberView {
         self.primary_status.evidence = None;
         self.instance.last_answer = None;
         self.instance.unserved = None;
-        self.health.foreseen = None;
+        self.health.readiness = None;
         self.leadership.cut_off_at = None;
         self.data.left_at = None;
         self.primary_status.primary_samples = None;
@@ -261,7 +261,7 @@ impl MemberView {
         if !same_boot {
             self.leadership.lease = self.leadership.lease.map(|l| Lease { until: BootNanos(0), ..l });
             self.leadership.promotion_failed_at = None;
-            self.instance.stranger = None;
+            self.instance.unidentified = None;
             self.instance.shown_at = BootNanos(0);
             self.pauses.planned_at = BootNanos(0);
         }
@@ -274,7 +274,7 @@ impl MemberView {
         }
         if let ProbeReport::Answered(answer) = report {
             // An orphaned backend's answer that arrives after its postmaster's exit is not a sign of life.
-            let own = self.instance.stranger.is_none();
+            let own = self.instance.unidentified.is_none();
             if own && self.local.runs == Some(false) && answer.postmaster_started == self.local.last_started {
                 return;
             }
@@ -332,7 +332,7 @@ impl MemberView {
                 }
                 peer.heartbeat = Some(Arc::clone(h));
             }
-            Message::Testified(t) => {
+            Message::PreVoteAnswered(t) => {
                 peer.heard_at = self.now;
                 peer.verdict = Some((t.about, t.verdict));
             }
@@ -340,7 +340,7 @@ impl MemberView {
             Message::LeaseGranted(echo) | Message::VoteGranted(echo) if echo.process == self.process => {
                 self.health.duplicate = false;
             }
-            Message::Foreseen(foresight) => peer.foreseen = Some(Arc::clone(foresight)),
+            Message::ReadinessChecked(readiness) => peer.readiness = Some(Arc::clone(readiness)),
             Message::LeaseReleased { term, last_number } => self.hear_release(from, *term, *last_number),
             Message::CandidacyEnded { term, nonce } => self.close_candidacy(from, *term, *nonce),
             _ => {}

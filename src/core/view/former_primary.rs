@@ -77,9 +77,9 @@ impl MemberView {
         match observation {
             Observation::ProcessStarted(_) => *outage = begun,
             Observation::WalEndRead { end } => outage.wal = end.map_or(Wal::Gone, Wal::EndsAt),
-            Observation::PostgresLeft { in_order, end } => {
+            Observation::PostgresLeft { clean_shutdown, end } => {
                 outage.wal = end.map_or(outage.wal, Wal::EndsAt);
-                outage.stopped_at = in_order.then_some(self.now);
+                outage.stopped_at = clean_shutdown.then_some(self.now);
             }
             Observation::PostmasterSeen { .. } => (outage.stopped_at, outage.restarted) = (None, true),
             Observation::StartCompleted { outcome: StartOutcome::Touched { .. } } => outage.stopped_at = None,
@@ -94,7 +94,7 @@ impl MemberView {
         let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
         // Cleanly stopped data is intact until a start fails. systemd does not start a unit that the operator stopped.
         let stopped = outage.stopped_at.is_some() && (self.instance.unit.is_some() || !outage.start_ordered);
-        let intact = self.data.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unshown();
+        let intact = self.data.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unidentified();
         let expected = waited < RESTART_WAIT.0 || recovers || stopped;
         if !expected || !intact || !self.registered() || self.is_writable() {
             return None;

@@ -1,7 +1,7 @@
 //! The part of the view that holds the condition of this process and of its event log, roles and guard.
 
 use crate::core::BootNanos;
-use crate::events::Foresight;
+use crate::events::Readiness;
 use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub struct Health {
     /// Since when this process has run without stalling. Observations from before and right after a stall may be of any age.
     pub awake_since: BootNanos,
     /// The findings of this process's readiness checks.
-    pub foreseen: Option<Arc<Foresight>>,
+    pub readiness: Option<Arc<Readiness>>,
 }
 
 /// How often the roles of one process failed and were rebuilt.

@@ -1,6 +1,6 @@
 //! The part of the view that holds this member's own time as the primary: promotion, lease and switchover.
 
-use super::{GivingOver, NotGivenOver};
+use super::{BegunSwitchover, RefusedSwitchover};
 use crate::core::BootNanos;
 use crate::events::Term;
 use serde::{Deserialize, Serialize};
@@ -20,9 +20,9 @@ pub struct Leadership {
     /// the newest (E12).
     pub cut_off_at: Option<BootNanos>,
     /// The last switchover that the newest primary began.
-    pub giving_over: Option<GivingOver>,
+    pub begun_switchover: Option<BegunSwitchover>,
     /// The last switchover that was refused.
-    pub not_given_over: Option<NotGivenOver>,
+    pub refused_switchover: Option<RefusedSwitchover>,
 }
 
 /// The lease this member holds.

@@ -28,7 +28,7 @@ impl MemberView {
 
     /// Returns the approximate position, which is used only to rank candidates (E1).
     pub fn rough_position(&self) -> Option<Position> {
-        if self.diverged() || self.is_unshown() {
+        if self.diverged() || self.is_unidentified() {
             return None;
         }
         let answer = self.answer()?;
@@ -37,14 +37,14 @@ impl MemberView {
 
     /// Returns the local standby's position when it last answered this process, even if it is no longer running.
     pub fn last_position(&self) -> Option<Position> {
-        let answer = self.instance.last_answer.filter(|_| !self.diverged() && !self.is_unshown())?;
+        let answer = self.instance.last_answer.filter(|_| !self.diverged() && !self.is_unidentified())?;
         Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: answer.lsn()? })
     }
 
     /// Returns the position for a pre-vote response. This is the approximate position, or the earlier position of a restarted
     /// standby that has not settled, because that WAL is on its disk (E4, E5). The other members wait for such a standby. They
     /// do not wait for one that was stopped long ago, or whose promotion has just failed.
-    pub fn position_told(&self) -> Option<Position> {
+    pub fn reported_position(&self) -> Option<Position> {
         let rough = self.rough_position().max(self.written_position());
         let lately = self.now.nanos_since(self.instance.answered_at) <= self.settings.lease_duration.0;
         let starts = self.local.runs == Some(true) || lately;
@@ -79,7 +79,7 @@ impl MemberView {
         }
         match freeze.outcome.as_ref()?.frozen()? {
             Frozen { lsn: Some(lsn), settled: true, timeline, .. }
-                if !self.diverged() && !self.is_unshown() =>
+                if !self.diverged() && !self.is_unidentified() =>
             {
                 Some(Position { lineage: self.lineage_on(timeline)?, lsn })
             }

@@ -17,7 +17,7 @@ pub struct LocalInstance {
     pub unserved: Option<Unserved>,
     /// The identity of the locally answering PostgreSQL instance, if it was not verified to be the instance that would be
     /// fenced (I1).
-    pub stranger: Option<PostgresIdentity>,
+    pub unidentified: Option<PostgresIdentity>,
     /// When a previously unidentified PostgreSQL instance was identified.
     pub shown_at: BootNanos,
     /// The unit of a service manager that the local PostgreSQL runs in, or last ran in.

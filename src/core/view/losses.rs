@@ -94,7 +94,7 @@ impl MemberView {
             self.answer().is_some_and(|answer| answer.streaming)
                 && self.data.lineage == self.announced().map(|winner| winner.lineage)
         };
-        if self.lease_stands() || self.hands_off() {
+        if self.lease_is_valid() || self.hands_off() {
             self.data.elected_until = Some(later(now, self.settings.lease_duration));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);

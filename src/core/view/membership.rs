@@ -78,7 +78,7 @@ impl MemberView {
 
     /// Returns the list to request from the primary so that `members` become the members. `configured` is the digest of the
     /// members that the configuration names.
-    pub fn wish_for(&self, members: Vec<ListedMember>, configured: [u8; 32]) -> MemberList {
+    pub fn list_request(&self, members: Vec<ListedMember>, configured: [u8; 32]) -> MemberList {
         let now = self.membership.listed.as_ref().map(|listed| &listed.list);
         MemberList {
             edition: now.map_or(1, |list| list.edition.saturating_add(1)),

@@ -32,9 +32,9 @@ impl Hash for MemberView {
             .hash(state);
         self.peers.hash(state);
         (
-            &self.instance.stranger,
-            &self.leadership.giving_over,
-            &self.leadership.not_given_over,
+            &self.instance.unidentified,
+            &self.leadership.begun_switchover,
+            &self.leadership.refused_switchover,
             &self.pauses.planned_pause,
         )
             .hash(state);
@@ -101,7 +101,7 @@ impl MemberView {
         s.put("planned_pause", self.pauses.planned_pause.as_ref().map(|p| (p.pause, p.until > p.since)));
         s.put(
             "giving_over",
-            self.leadership.giving_over.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)),
+            self.leadership.begun_switchover.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)),
         );
         s.put(
             "lineage",
@@ -127,7 +127,7 @@ impl MemberView {
         s.maybe("last_answer", self.data.streamed_until_frozen.map(|at| at.plus_nanos(evidence)));
         s.put("unserved", self.own_unserved().map(|u| (u.service, u.allowed)));
         s.maybe("unserved", self.own_unserved().map(|u| u.ends()));
-        s.put("stranger", &self.instance.stranger);
+        s.put("stranger", &self.instance.unidentified);
         let waited = self.settings.lease_duration.0 + 1;
         s.maybe("cut_off", self.leadership.cut_off_at.map(|at| at.plus_nanos(waited)));
         s.put("left", (&self.instance.unit, self.data.left_at));

@@ -89,10 +89,10 @@ impl MemberView {
     /// runs for election automatically, and a quorum that can vote. PostgreSQL is left alone in manual mode, during a pause,
     /// and if either is missing.
     pub fn can_be_replaced(&self) -> bool {
-        let stands = |m| self.heard_in_term(m).is_some_and(|h| h.electable.is_ok());
+        let is_valid = |m| self.heard_in_term(m).is_some_and(|h| h.electable.is_ok());
         // The other members' last heartbeats may be from before the pause.
         self.pauses.paused.is_none()
-            && self.settings.others().any(stands)
+            && self.settings.others().any(is_valid)
             && self.is_quorum(|m| self.is_able(m))
     }
 

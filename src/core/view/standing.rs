@@ -61,12 +61,12 @@ impl MemberView {
     /// member, because the operator would have to know the contents of that member's log.
     ///
     /// This is called only [before](Self::before_rosters) there are rosters.
-    pub fn nobody_remembers(&self) -> Result<(), Refusal> {
+    pub fn no_member_remembers(&self) -> Result<(), Refusal> {
         if self.membership.forgetful {
             return Err(Refusal::NotRegistered);
         }
         for member in self.settings.others().filter(|m| !self.has_left(*m)) {
-            let Some(h) = self.heartbeat(member) else { return Err(Refusal::MemberUnheard { member }) };
+            let Some(h) = self.heartbeat(member) else { return Err(Refusal::MemberUnreachable { member }) };
             if h.announced.is_some() || h.roster_number > 0 {
                 return Err(Refusal::HistoryExists);
             }
@@ -84,7 +84,7 @@ impl MemberView {
 
     /// L9: returns whether all members report that there has not been a primary in any term. An empty log may have replaced a
     /// lost one, so it is not trusted by itself.
-    pub fn nobody_knows_a_primary(&self) -> bool {
+    pub fn no_member_knows_a_primary(&self) -> bool {
         let neither = |m| self.heartbeat(m).is_some_and(|h| h.announced.is_none());
         self.knows_no_primary() && self.settings.others().filter(|m| !self.has_left(*m)).all(neither)
     }
@@ -114,7 +114,7 @@ impl MemberView {
         Nanos(self.voting.silent_until.nanos_since(self.now))
     }
 
-    pub fn standing_promise(&self) -> Option<&Promise> {
+    pub fn valid_promise(&self) -> Option<&Promise> {
         self.voting.promise.as_ref().filter(|p| self.now < p.until)
     }
 
@@ -126,14 +126,14 @@ impl MemberView {
     /// Like [`MemberView::ability`], but with some reasons waived. A waived reason does not hide the reasons after it.
     pub fn ability_but(&self, waived: impl Fn(&Refusal) -> bool) -> Ability {
         let silent = self.silence_left() > Nanos(0);
-        let unshown = self.unshown_primary();
+        let unidentified = self.unidentified_primary();
         let reasons = [
             (!self.votes(self.me()), Refusal::NoVoter),
             (!self.registered(), Refusal::NotRegistered),
             (self.health.log_stalled, Refusal::LogStalled),
             (self.health.quarantined, Refusal::Quarantined),
             (self.pauses.paused.is_some() && !planted(Plant::VotesWhilePaused), Refusal::Paused),
-            (unshown.is_some(), Refusal::PostgresNotShown { member: unshown.unwrap_or_default() }),
+            (unidentified.is_some(), Refusal::PostgresNotShown { member: unidentified.unwrap_or_default() }),
             (silent, Refusal::SilentAfterRestart { left: self.silence_left() }),
         ];
         let first = reasons.into_iter().find(|(holds, why)| *holds && !waived(why));
@@ -145,7 +145,7 @@ impl MemberView {
         if !self.settings.has_postgres() {
             return Err(Unelectable::Witness);
         }
-        if self.is_unshown() {
+        if self.is_unidentified() {
             return Err(Unelectable::PostgresNotShown);
         }
         if let Some(why) = self.adoption_obstacle() {

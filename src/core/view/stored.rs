@@ -4,15 +4,15 @@
 use super::earlier_position::PrimarySamples;
 use super::former_primary::Outage;
 use super::{
-    Adoption, Freeze, GivingOver, Health, Leadership, Lease, Local, LocalData, LocalInstance, MemberView,
-    Membership, NotGivenOver, Pauses, Peer, PrimaryStatus, Promise, RoleFailures, Unserved, Vote, Voting,
-    Winners,
+    Adoption, BegunSwitchover, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance,
+    MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
+    Vote, Voting, Winners,
 };
 use crate::core::{BootNanos, Nanos};
 use crate::events::loss::LostCommits;
 use crate::events::{
-    Announcement, Answer, BootId, Foresight, Lineage, ListedRoster, Lsn, PauseId, PlannedPause,
-    PostgresIdentity, ProbeReport, ProcessIdentity, Roster, Settings, Term, Verdict,
+    Announcement, Answer, BootId, Lineage, ListedRoster, Lsn, PauseId, PlannedPause, PostgresIdentity,
+    ProbeReport, ProcessIdentity, Readiness, Roster, Settings, Term, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -90,9 +90,11 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unserved: Option<Unserved>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    foreseen: Option<Arc<Foresight>>,
+    #[serde(rename = "foreseen")]
+    readiness: Option<Arc<Readiness>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    stranger: Option<PostgresIdentity>,
+    #[serde(rename = "stranger")]
+    unidentified: Option<PostgresIdentity>,
     #[serde(default, skip_serializing_if = "super::never")]
     shown_at: BootNanos,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,9 +110,11 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     primary_samples: Option<PrimarySamples>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    giving_over: Option<GivingOver>,
+    #[serde(rename = "giving_over")]
+    begun_switchover: Option<BegunSwitchover>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    not_given_over: Option<NotGivenOver>,
+    #[serde(rename = "not_given_over")]
+    refused_switchover: Option<RefusedSwitchover>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     planned_pause: Option<Arc<PlannedPause>>,
     #[serde(default, skip_serializing_if = "super::never")]
@@ -153,7 +157,7 @@ impl From<MemberView> for Stored {
             unguarded_since,
             duplicate,
             awake_since,
-            foreseen,
+            readiness,
         } = health;
         let Membership {
             forgetful,
@@ -183,15 +187,15 @@ impl From<MemberView> for Stored {
             tenure,
             lease,
             cut_off_at,
-            giving_over,
-            not_given_over,
+            begun_switchover,
+            refused_switchover,
         } = leadership;
         let Pauses { paused, pause_confirmed, resumed, planned_pause, planned_at } = pauses;
         let LocalInstance {
             answered_at,
             last_answer,
             unserved,
-            stranger,
+            unidentified,
             shown_at,
             unit,
             start_trouble,
@@ -260,8 +264,8 @@ impl From<MemberView> for Stored {
             primary_lsn,
             last_answer,
             unserved,
-            foreseen,
-            stranger,
+            readiness,
+            unidentified,
             shown_at,
             unit,
             start_trouble,
@@ -269,8 +273,8 @@ impl From<MemberView> for Stored {
             left_at,
             outage,
             primary_samples,
-            giving_over,
-            not_given_over,
+            begun_switchover,
+            refused_switchover,
             planned_pause,
             planned_at,
             elected_until,
@@ -299,7 +303,7 @@ impl From<Stored> for MemberView {
                 unguarded_since: s.unguarded_since,
                 duplicate: s.duplicate,
                 awake_since: s.awake_since,
-                foreseen: s.foreseen,
+                readiness: s.readiness,
             },
             membership: Membership {
                 forgetful: s.forgetful,
@@ -339,8 +343,8 @@ impl From<Stored> for MemberView {
                 tenure: s.tenure,
                 lease: s.lease,
                 cut_off_at: s.cut_off_at,
-                giving_over: s.giving_over,
-                not_given_over: s.not_given_over,
+                begun_switchover: s.begun_switchover,
+                refused_switchover: s.refused_switchover,
             },
             pauses: Pauses {
                 paused: s.paused,
@@ -353,7 +357,7 @@ impl From<Stored> for MemberView {
                 answered_at: s.answered_at,
                 last_answer: s.last_answer,
                 unserved: s.unserved,
-                stranger: s.stranger,
+                unidentified: s.unidentified,
                 shown_at: s.shown_at,
                 unit: s.unit,
                 start_trouble: s.start_trouble,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A switchover that a primary began.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct GivingOver {
+pub struct BegunSwitchover {
     pub term: Term,
     pub to: MemberId,
     pub begun: BootNanos,
@@ -36,21 +36,21 @@ pub enum Stop {
 
 /// A switchover that an operator requested at this member, and that did not begin.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct NotGivenOver {
+pub struct RefusedSwitchover {
     pub at: BootNanos,
     pub why: NoSwitchover,
 }
 
 impl MemberView {
-    fn give_over(&mut self, switchover: &Switchover) {
+    fn begin_switchover(&mut self, switchover: &Switchover) {
         let Switchover { term, to, length_max } = *switchover;
         let until = self.after(length_max);
-        self.leadership.giving_over =
-            Some(GivingOver { term, to, begun: self.now, until, given_up: None, stop: Stop::NotYet });
+        self.leadership.begun_switchover =
+            Some(BegunSwitchover { term, to, begun: self.now, until, given_up: None, stop: Stop::NotYet });
     }
 
     fn go_on(&mut self, over: Term, why: &WentOn) {
-        if let Some(g) = self.leadership.giving_over.as_mut().filter(|g| g.term == over) {
+        if let Some(g) = self.leadership.begun_switchover.as_mut().filter(|g| g.term == over) {
             g.given_up = Some(why.clone());
         }
     }
@@ -59,25 +59,28 @@ impl MemberView {
     /// was already ordered to stop.
     pub(super) fn restart_switchover(&mut self, same_boot: bool) {
         let leads = self.primary() == Some(self.me());
-        self.leadership.giving_over =
-            self.leadership.giving_over.take().filter(|g| same_boot && (!leads || g.stop != Stop::NotYet));
-        if let Some(g) = &mut self.leadership.giving_over {
+        self.leadership.begun_switchover = self
+            .leadership
+            .begun_switchover
+            .take()
+            .filter(|g| same_boot && (!leads || g.stop != Stop::NotYet));
+        if let Some(g) = &mut self.leadership.begun_switchover {
             g.stop = Stop::OrderedBefore;
         }
-        self.leadership.not_given_over = None;
+        self.leadership.refused_switchover = None;
     }
 
     /// The primary's last message may have been lost with the connection or the process. If the switchover continues, the
     /// primary announces it again.
-    pub(super) fn meet_anew(&mut self, member: MemberId) {
-        self.leadership.giving_over =
-            self.leadership.giving_over.take().filter(|_| self.primary() != Some(member));
+    pub(super) fn note_reconnection(&mut self, member: MemberId) {
+        self.leadership.begun_switchover =
+            self.leadership.begun_switchover.take().filter(|_| self.primary() != Some(member));
     }
 
     /// Returns the switchover that this member began as the primary, if it is still in progress.
-    pub(in crate::core) fn gives_over(&self) -> Option<Switchover> {
+    pub(in crate::core) fn switchover_in_progress(&self) -> Option<Switchover> {
         let leads = self.primary() == Some(self.me()) && self.successor().is_some();
-        let g = self.leadership.giving_over.as_ref().filter(|_| leads)?;
+        let g = self.leadership.begun_switchover.as_ref().filter(|_| leads)?;
         Some(Switchover { term: g.term, to: g.to, length_max: Nanos(g.until.nanos_since(self.now)) })
     }
 
@@ -85,8 +88,8 @@ impl MemberView {
     /// continues.
     pub(super) fn keep_successor(&mut self, before: Option<Announcement>, winner: &Announcement) {
         let same = before.is_some_and(|b| b.primary == winner.primary && b.lineage == winner.lineage);
-        self.leadership.giving_over = self.leadership.giving_over.take().filter(|_| same);
-        if let Some(g) = &mut self.leadership.giving_over {
+        self.leadership.begun_switchover = self.leadership.begun_switchover.take().filter(|_| same);
+        if let Some(g) = &mut self.leadership.begun_switchover {
             g.term = winner.term;
         }
     }
@@ -101,7 +104,7 @@ impl MemberView {
             Message::SwitchoverBegun(s)
                 if self.primary() == Some(*from) && s.term == self.announced_term() =>
             {
-                self.give_over(s);
+                self.begin_switchover(s);
             }
             Message::SwitchoverGivenUp { term, why } if self.primary() == Some(*from) => {
                 self.go_on(*term, why)
@@ -112,15 +115,15 @@ impl MemberView {
     }
 
     fn refuse_switchover(&mut self, why: &NoSwitchover) {
-        self.leadership.not_given_over = Some(NotGivenOver { at: self.now, why: *why });
+        self.leadership.refused_switchover = Some(RefusedSwitchover { at: self.now, why: *why });
     }
 
     pub(super) fn conclude_switchover(&mut self, decision: &Decision) {
         match decision {
-            Decision::SwitchoverOrdered { switchover, .. } => self.give_over(switchover),
+            Decision::SwitchoverOrdered { switchover, .. } => self.begin_switchover(switchover),
             Decision::SwitchoverConfirmed(switchover) => {
-                self.give_over(switchover);
-                if let Some(g) = &mut self.leadership.giving_over {
+                self.begin_switchover(switchover);
+                if let Some(g) = &mut self.leadership.begun_switchover {
                     g.stop = Stop::Ordered;
                 }
             }
@@ -132,7 +135,7 @@ impl MemberView {
 
     /// G4: returns the successor that the newest primary named, until another member is the primary.
     pub fn successor(&self) -> Option<MemberId> {
-        let g = self.leadership.giving_over.as_ref()?;
+        let g = self.leadership.begun_switchover.as_ref()?;
         (g.given_up.is_none() && g.term == self.announced_term() && self.now < g.until).then_some(g.to)
     }
 
@@ -156,7 +159,7 @@ impl MemberView {
             .ids()
             .filter(|m| self.can_take_over(*m, false).is_ok())
             .max_by_key(|m| (self.priority_of(*m), Reverse(*m)));
-        best.ok_or(NoSwitchover::NobodyElse)
+        best.ok_or(NoSwitchover::NoOtherStandby)
     }
 
     fn priority_of(&self, member: MemberId) -> u32 {
@@ -178,7 +181,7 @@ impl MemberView {
         let (electable, streams) = if member == self.me() {
             (self.electable(), self.answer().is_some_and(|a| a.streaming))
         } else {
-            let heard = self.heartbeat(member).ok_or(NoSwitchover::NotHeard { member })?;
+            let heard = self.heartbeat(member).ok_or(NoSwitchover::NoHeartbeat { member })?;
             (heard.electable, heard.postgres.is_some_and(|p| p.streaming))
         };
         match electable {

@@ -48,23 +48,23 @@ impl Voter {
 
     /// E6: decides on a vote request.
     fn ballot(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
-        let l = &self.view;
-        if l.voting.voted.is_some_and(|v| v.candidate == from && v.ask == ask.ask) {
+        let view = &self.view;
+        if view.voting.voted.is_some_and(|v| v.candidate == from && v.ask == ask.ask) {
             return self.ballot_again(from, ask);
         }
         let adoption = ask.kind == CandidacyKind::FirstAdoption || ask.kind.is_by_name();
         // An adoption brings the first roster with it.
-        let unsafe_adoption = adoption && l.before_rosters() && l.nobody_remembers().is_err();
-        if unsafe_adoption || !l.peer_registered(from, &ask.ask.process) {
+        let unsafe_adoption = adoption && view.before_rosters() && view.no_member_remembers().is_err();
+        if unsafe_adoption || !view.peer_registered(from, &ask.ask.process) {
             return Ballot::Refuse(Refusal::NotRegistered);
         }
-        if l.system_id().is_some_and(|id| id != ask.system_id) && ask.kind != CandidacyKind::NewHistory {
+        if view.system_id().is_some_and(|id| id != ask.system_id) && ask.kind != CandidacyKind::NewHistory {
             return Ballot::Refuse(Refusal::OtherSystem);
         }
         let waived = |why: &Refusal| match why {
             Refusal::Paused => self.ends_pause(from, ask.kind),
             // I2: the operator has verified what the primary's daemon cannot.
-            Refusal::PostgresNotShown { .. } => ask.kind == CandidacyKind::OperatorVouched,
+            Refusal::PostgresNotShown { .. } => ask.kind == CandidacyKind::OperatorConfirmed,
             _ => false,
         };
         if let Some(why) = self.refuses_term(from, ask.ask.term, ask.ask.roster_number, waived) {
@@ -73,9 +73,9 @@ impl Voter {
         match ask.kind {
             // This request has no roster. A voter that has a roster or knows a winner has already refused it above.
             CandidacyKind::FirstAdoption => Ballot::Grant { own: None, loss_bytes: 0 },
-            CandidacyKind::OperatorAdoption | CandidacyKind::OperatorVouched | CandidacyKind::NewHistory => {
-                self.ballot_for_named(from, ask)
-            }
+            CandidacyKind::OperatorAdoption
+            | CandidacyKind::OperatorConfirmed
+            | CandidacyKind::NewHistory => self.ballot_for_named(from, ask),
             CandidacyKind::Incumbent => self.ballot_for_incumbent(from, ask),
             CandidacyKind::Failover => self.ballot_for_failover(from, ask),
         }
@@ -88,28 +88,28 @@ impl Voter {
         let alone = planted(Plant::NamedWhilePaused);
         let itself = matches!(kind, CandidacyKind::Incumbent | CandidacyKind::NewHistory)
             && self.view.pauses.paused.is_some_and(|p| p.primary == candidate);
-        kind == CandidacyKind::OperatorVouched || alone && kind.is_by_name() || itself
+        kind == CandidacyKind::OperatorConfirmed || alone && kind.is_by_name() || itself
     }
 
     /// The reply was lost, so the same vote is repeated, with the loss that it recorded (E7). It is not repeated if the promise
     /// has since gone to a later holder, if the promise ended with its candidacy or tenure (L8), or if this member now makes no
     /// promises at all.
     fn ballot_again(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
-        let l = &self.view;
+        let view = &self.view;
         let stops = |why: &Refusal| {
             let pauses = *why == Refusal::Paused && !self.ends_pause(from, ask.kind);
             pauses || matches!(why, Refusal::LogStalled | Refusal::Quarantined)
         };
-        if let Err(why) = l.ability_but(|why| !stops(why)) {
+        if let Err(why) = view.ability_but(|why| !stops(why)) {
             return Ballot::Refuse(why);
         }
-        if l.voting.promise.is_some_and(|p| p.holder == from && p.term == ask.ask.term)
+        if view.voting.promise.is_some_and(|p| p.holder == from && p.term == ask.ask.term)
             || planted(Plant::RepeatedVoteTakesPromise)
         {
-            let told_again = !planted(Plant::RepeatedVoteForgetsLoss);
-            return match self.cast_on.filter(|_| told_again) {
+            let repeats_loss = !planted(Plant::RepeatedVoteForgetsLoss);
+            return match self.cast_on.filter(|_| repeats_loss) {
                 Some(CastOn { own, loss_bytes }) => Ballot::Grant { own, loss_bytes },
-                None => Ballot::Grant { own: l.frozen_position(ask.ask.term), loss_bytes: 0 },
+                None => Ballot::Grant { own: view.frozen_position(ask.ask.term), loss_bytes: 0 },
             };
         }
         Ballot::Refuse(Refusal::VotedInTerm { term: ask.ask.term, candidate: from })
@@ -117,44 +117,44 @@ impl Voter {
 
     /// E10: the operator's choice replaces the comparison of positions, but not the veto of a voter that sees the primary.
     fn ballot_for_named(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
-        let l = &self.view;
-        let other = l.primary().is_some_and(|p| p != from);
-        if other && !l.primary_status.verdict.is_down() {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
+        let view = &self.view;
+        let other = view.primary().is_some_and(|p| p != from);
+        if other && !view.primary_status.verdict.is_down() {
+            return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
-        if let Err(why) = l.no_unled_writer_but(from) {
+        if let Err(why) = view.no_unled_writer_but(from) {
             return Ballot::Refuse(why);
         }
-        let loss_bytes = match (l.rough_position(), ask.position) {
+        let loss_bytes = match (view.rough_position(), ask.position) {
             (Some(own), Some(candidate)) => own.lsn.bytes_since(candidate.lsn),
             _ => 0,
         };
-        Ballot::Grant { own: l.rough_position(), loss_bytes }
+        Ballot::Grant { own: view.rough_position(), loss_bytes }
     }
 
     /// E9: for the holder of the promise, "verdict down" and "frozen" are waived.
     fn ballot_for_incumbent(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
-        let l = &self.view;
-        let holder = l.voting.promise.is_some_and(|p| p.holder == from) || from == l.me();
-        if l.primary() != Some(from) || !(holder || l.primary_status.verdict == Verdict::Reachable) {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
+        let view = &self.view;
+        let holder = view.voting.promise.is_some_and(|p| p.holder == from) || from == view.me();
+        if view.primary() != Some(from) || !(holder || view.primary_status.verdict == Verdict::Reachable) {
+            return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         match self.newest_lineage() {
             Some(known) if ask.position.is_none_or(|p| p.lineage < known) => {
                 Ballot::Refuse(Refusal::LineageOlder { known })
             }
-            _ => Ballot::Grant { own: l.rough_position(), loss_bytes: 0 },
+            _ => Ballot::Grant { own: view.rough_position(), loss_bytes: 0 },
         }
     }
 
     fn ballot_for_failover(&self, from: MemberId, ask: &VoteAsk) -> Ballot {
-        let l = &self.view;
+        let view = &self.view;
         // M9: the removal may be committed already, and would then take effect on the new primary.
-        if l.is_being_removed(from) {
+        if view.is_being_removed(from) {
             return Ballot::Refuse(Refusal::CandidateBeingRemoved);
         }
-        if !l.primary_status.verdict.is_down() && !planted(Plant::VotesWhileSeeing) {
-            return Ballot::Refuse(Refusal::SeesPrimary(l.primary_status.verdict));
+        if !view.primary_status.verdict.is_down() && !planted(Plant::VotesWhileSeeing) {
+            return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
         if let Some(known) = self.newest_lineage().filter(|known| position.lineage < *known)
@@ -163,34 +163,35 @@ impl Voter {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
         // E12, E14: the candidate may not reach that member.
-        let far_ahead = l.restarting_far_ahead(position.lsn).or_else(|| l.standby_far_ahead(position.lsn));
+        let far_ahead =
+            view.restarting_far_ahead(position.lsn).or_else(|| view.standby_far_ahead(position.lsn));
         let far_ahead = far_ahead.filter(|(member, _)| *member != from);
-        if let Some((member, lsn)) = far_ahead.or_else(|| l.returned_ahead(from, position)) {
+        if let Some((member, lsn)) = far_ahead.or_else(|| view.returned_ahead(from, position)) {
             return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
         }
         if planted(Plant::FreezeLeftOut) {
-            return self.compare(position, ask.accepts_loss, l.rough_position());
+            return self.compare(position, ask.accepts_loss, view.rough_position());
         }
         // I2: a member with an unidentified PostgreSQL instance knows no position.
-        if !l.settings.has_postgres() || l.is_unshown() {
+        if !view.settings.has_postgres() || view.is_unidentified() {
             return Ballot::Grant { own: None, loss_bytes: 0 };
         }
         if let Some(why) = self.goes_on_streaming(from) {
             return Ballot::Refuse(why);
         }
-        match l.voting.freeze.as_ref().filter(|f| f.term == ask.ask.term) {
+        match view.voting.freeze.as_ref().filter(|f| f.term == ask.ask.term) {
             None => Ballot::Freeze,
             // This process has not ordered the freeze since the daemon restarted, or since it began to stream missing WAL
             // (E7). The next freeze ends that streaming.
             Some(f) if f.outcome.is_none() && !self.freezing => Ballot::Freeze,
             Some(f) => match &f.outcome {
                 None | Some(FreezeOutcome::NotObserved { .. }) if planted(Plant::FreezeNotObserved) => {
-                    self.compare(position, ask.accepts_loss, l.rough_position())
+                    self.compare(position, ask.accepts_loss, view.rough_position())
                 }
                 None => Ballot::Wait,
                 // E7: no member can stream from an instance that is not running, and the instance may not come back.
                 Some(FreezeOutcome::NothingRuns) => {
-                    let had = l.last_position().filter(|own| *own > position);
+                    let had = view.last_position().filter(|own| *own > position);
                     let loss_bytes = had.map_or(0, |own| own.lsn.bytes_since(position.lsn));
                     Ballot::Grant { own: None, loss_bytes }
                 }
@@ -198,14 +199,14 @@ impl Voter {
                     let Some(frozen) = outcome.frozen() else {
                         return Ballot::Refuse(Refusal::FreezeNotObserved);
                     };
-                    let foreign = l.system_id().is_some_and(|id| id != frozen.system_id);
+                    let foreign = view.system_id().is_some_and(|id| id != frozen.system_id);
                     match frozen.lsn.filter(|_| frozen.settled) {
                         None => Ballot::Refuse(Refusal::Unsettled),
                         // An instance with another system identifier holds no data of this cluster.
                         _ if foreign => Ballot::Grant { own: None, loss_bytes: 0 },
                         // E3: the data has diverged from the announced history. No member may stream it, so it does not count.
-                        Some(_) if l.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
-                        Some(lsn) => match l.frozen_position(ask.ask.term) {
+                        Some(_) if view.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
+                        Some(lsn) => match view.frozen_position(ask.ask.term) {
                             Some(own) => self.compare(position, ask.accepts_loss, Some(own)),
                             None => self.compare_bytes(position, ask.accepts_loss, lsn, f),
                         },

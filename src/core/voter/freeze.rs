@@ -22,19 +22,19 @@ impl Voter {
             let forgot = matches!(why, Refusal::NotRegistered | Refusal::SilentAfterRestart { .. });
             without_vote && (forgot || *why == Refusal::NoVoter)
         };
-        let l = &self.view;
+        let view = &self.view;
         // M6: its PostgreSQL instance no longer belongs to the cluster.
-        if l.has_left(l.me()) {
+        if view.has_left(view.me()) {
             return Some(Refusal::NoVoter);
         }
-        if l.is_being_removed(candidate) {
+        if view.is_being_removed(candidate) {
             return Some(Refusal::CandidateBeingRemoved);
         }
         // A non-voter has made no promise, not even to itself, although it may have won. A freeze would end its promotion, and
         // no other member would learn of that promotion (E8).
-        let leads = without_vote && l.lease_stands();
-        if let Some(lease) = l.leadership.lease.filter(|_| leads) {
-            return Some(Refusal::PromiseStands { holder: l.me(), left: left(lease.until, l.now) });
+        let leads = without_vote && view.lease_is_valid();
+        if let Some(lease) = view.leadership.lease.filter(|_| leads) {
+            return Some(Refusal::PromiseValid { holder: view.me(), left: left(lease.until, view.now) });
         }
         // A voter that sees the primary has a veto (E1).
         self.refuses_term(candidate, term, roster_number, of_votes).or_else(|| {
@@ -48,15 +48,15 @@ impl Voter {
     /// interrupt the stream, which would then neither complete nor fail, and no member would ever be elected. The refusal lasts
     /// only as long as the stream may, and only while the source is alive.
     pub(super) fn goes_on_streaming(&self, candidate: MemberId) -> Option<Refusal> {
-        let l = &self.view;
+        let view = &self.view;
         let lives =
-            |source: &MemberId| l.heartbeat(*source).and_then(|h| h.postgres).is_some_and(|p| p.alive);
+            |source: &MemberId| view.heartbeat(*source).and_then(|h| h.postgres).is_some_and(|p| p.alive);
         self.caught_up_from.filter(|source| self.catching_up && lives(source))?;
-        let (me, own) = (l.me(), l.rough_position()?);
-        let heard = l.peer(candidate)?.heartbeat.as_ref()?;
+        let (me, own) = (view.me(), view.rough_position()?);
+        let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;
         let theirs = postgres.received.max(postgres.replayed).map(|lsn| Position { lsn, ..own });
-        let first = precedes(me, Some(own), l.settings.priority, candidate, theirs, heard.priority);
+        let first = precedes(me, Some(own), view.settings.priority, candidate, theirs, heard.priority);
         first.then_some(Refusal::CatchingUp)
     }
 
@@ -93,17 +93,17 @@ impl Voter {
     /// E2: the promise remains, but the observed freeze no longer holds: PostgreSQL has been started since, a WAL receiver is
     /// running, or the freeze was never seen to complete. The freeze is ordered and observed again.
     pub(super) fn freeze_again(&self, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let rests = self.freezing || self.catching_up || l.has_left(l.me());
-        let Some(freeze) = l.voting.freeze.as_ref().filter(|_| !rests) else { return };
-        let Some(answer) = l.answer().filter(|a| a.in_recovery && l.leadership.tenure.is_none()) else {
+        let view = &self.view;
+        let inactive = self.freezing || self.catching_up || view.has_left(view.me());
+        let Some(freeze) = view.voting.freeze.as_ref().filter(|_| !inactive) else { return };
+        let Some(answer) = view.answer().filter(|a| a.in_recovery && view.leadership.tenure.is_none()) else {
             return;
         };
         // The standby may attach to a winner of that term or a later one, and it is attached to one because the operator set
         // it up again.
-        let follows = |a: &&crate::events::Announcement| a.term >= freeze.term && a.primary != l.me();
-        let winner = l.announced().filter(|a| !l.primary_status.verdict.is_down() && follows(a));
-        if winner.is_some_and(|w| !answer.receiver || l.sender() == Some(w.primary)) {
+        let follows = |a: &&crate::events::Announcement| a.term >= freeze.term && a.primary != view.me();
+        let winner = view.announced().filter(|a| !view.primary_status.verdict.is_down() && follows(a));
+        if winner.is_some_and(|w| !answer.receiver || view.sender() == Some(w.primary)) {
             return;
         }
         let still = freeze.outcome.as_ref().is_some_and(|o| o.frozen().is_some())
@@ -111,8 +111,8 @@ impl Voter {
             && !answer.receiver;
         if !still {
             // The member freezes on its own behalf, because the candidate already has its response.
-            let nonce = l.process.nonce;
-            let promised = Decision::FreezePromised { term: freeze.term, candidate: l.me(), nonce };
+            let nonce = view.process.nonce;
+            let promised = Decision::FreezePromised { term: freeze.term, candidate: view.me(), nonce };
             out.push(Event::Decided(promised));
         }
     }

@@ -39,7 +39,7 @@ impl Voter {
         if planted(Plant::PromiseShortened) {
             return asked;
         }
-        self.view.standing_promise().map_or(asked, |p| p.until.max(asked))
+        self.view.valid_promise().map_or(asked, |p| p.until.max(asked))
     }
 
     /// L4, L5: returns whether a grant must be flushed. That applies to the first grant of a term, the first grant to another
@@ -58,24 +58,24 @@ impl Voter {
 
     /// L3: the reasons against a grant, in the order in which they are reported.
     pub(super) fn refuses_lease(&self, from: MemberId, ask: &LeaseAsk, announced: bool) -> Option<Refusal> {
-        let l = &self.view;
-        if !l.votes(l.me()) {
+        let view = &self.view;
+        if !view.votes(view.me()) {
             return Some(Refusal::NoVoter);
         }
-        if !l.registered() || !l.peer_registered(from, &ask.process) {
+        if !view.registered() || !view.peer_registered(from, &ask.process) {
             return Some(Refusal::NotRegistered);
         }
-        if !l.heard_from(from) {
-            return Some(Refusal::NotHeardYet);
+        if !view.heard_from(from) {
+            return Some(Refusal::NoHeartbeatYet);
         }
-        if ask.roster_number != l.membership.roster.number {
-            return Some(Refusal::OtherConfiguration { own: l.membership.roster.number });
+        if ask.roster_number != view.membership.roster.number {
+            return Some(Refusal::OtherConfiguration { own: view.membership.roster.number });
         }
-        if ask.term <= l.voting.released && !planted(Plant::TenureOutlivesRelease) {
-            return Some(Refusal::Released(l.voting.released));
+        if ask.term <= view.voting.released && !planted(Plant::TenureOutlivesRelease) {
+            return Some(Refusal::Released(view.voting.released));
         }
         // Only a vote counts, not a term that was merely seen, because a failed candidacy must not end a healthy lease.
-        if let Some(v) = l.voting.voted.filter(|v| v.ask.term > ask.term && v.candidate != from)
+        if let Some(v) = view.voting.voted.filter(|v| v.ask.term > ask.term && v.candidate != from)
             && !planted(Plant::GrantsAfterVote)
         {
             return Some(Refusal::VotedInTerm { term: v.ask.term, candidate: v.candidate });
@@ -83,7 +83,7 @@ impl Voter {
         if let Some(term) = self.overtaken(from, ask) {
             return Some(Refusal::Overtaken { term });
         }
-        if let Some(a) = l.winners.history.iter().find(|a| a.term >= ask.term && a.primary != from)
+        if let Some(a) = view.winners.history.iter().find(|a| a.term >= ask.term && a.primary != from)
             && !planted(Plant::GrantsAgainstWinner)
         {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
@@ -91,29 +91,29 @@ impl Voter {
         // L5: a voter that keeps a primary writing must know which history that primary writes, even after a crash, because it
         // must not vote for a candidate that lacks that history. A request in a term that another member won was refused
         // above.
-        if announced && !l.winners.history.iter().any(|a| a.term == ask.term) {
+        if announced && !view.winners.history.iter().any(|a| a.term == ask.term) {
             return Some(Refusal::WinnerUnknown);
         }
-        let other_boot = l.is_promised_to_other_boot(from, ask.process.boot_id);
-        if let Some(p) = l.standing_promise().filter(|p| p.holder != from || other_boot)
+        let other_boot = view.is_promised_to_other_boot(from, ask.process.boot_id);
+        if let Some(p) = view.valid_promise().filter(|p| p.holder != from || other_boot)
             && !planted(Plant::GrantsAgainstPromise)
         {
-            return Some(Refusal::PromiseStands { holder: p.holder, left: left(p.until, l.now) });
+            return Some(Refusal::PromiseValid { holder: p.holder, left: left(p.until, view.now) });
         }
-        let promised_to_it = l.voting.promise.is_some_and(|p| p.holder == from);
-        if l.silence_left().0 > 0 && !promised_to_it {
-            return Some(Refusal::SilentAfterRestart { left: l.silence_left() });
+        let promised_to_it = view.voting.promise.is_some_and(|p| p.holder == from);
+        if view.silence_left().0 > 0 && !promised_to_it {
+            return Some(Refusal::SilentAfterRestart { left: view.silence_left() });
         }
-        if l.health.log_stalled && self.is_first(from, ask) {
+        if view.health.log_stalled && self.is_first(from, ask) {
             return Some(Refusal::LogStalled);
         }
-        let about_it = l.announced().is_some_and(|a| a.primary == from && a.term == ask.term);
+        let about_it = view.announced().is_some_and(|a| a.primary == from && a.term == ask.term);
         if about_it
-            && l.pauses.paused.is_none()
-            && l.primary_status.verdict.is_down()
-            && l.quorum_holds_down()
+            && view.pauses.paused.is_none()
+            && view.primary_status.verdict.is_down()
+            && view.quorum_holds_down()
         {
-            let holders = u8::try_from(l.holders_of_down().len()).unwrap_or(u8::MAX);
+            let holders = u8::try_from(view.holders_of_down().len()).unwrap_or(u8::MAX);
             return Some(Refusal::QuorumHoldsDown { holders });
         }
         None
@@ -123,12 +123,12 @@ impl Voter {
     /// would replace that promise, and the release of the old term would then end it. A holder may keep its lease while it runs
     /// for election in a higher term (E9); its lease requests are then newer than its vote request.
     fn overtaken(&self, from: MemberId, ask: &LeaseAsk) -> Option<Term> {
-        let l = &self.view;
+        let view = &self.view;
         // A new log restarts the numbering of its requests.
         let of_its_log =
             |v: &Vote| v.candidate == from && v.ask.process.incarnation == ask.process.incarnation;
-        let voted = l.voting.voted.filter(of_its_log).map(|v| (v.ask.term, v.ask.number));
-        let promised = l.standing_promise().filter(|p| p.holder == from).map(|p| (p.term, p.number));
+        let voted = view.voting.voted.filter(of_its_log).map(|v| (v.ask.term, v.ask.number));
+        let promised = view.valid_promise().filter(|p| p.holder == from).map(|p| (p.term, p.number));
         let later = |(term, number): &(Term, u64)| *term > ask.term && *number > ask.number;
         let heeds = !planted(Plant::LateRequestGranted);
         voted.into_iter().chain(promised).filter(|_| heeds).find(later).map(|(term, _)| term)
@@ -142,44 +142,45 @@ impl Voter {
         roster_number: u32,
         waived: impl Fn(&Refusal) -> bool,
     ) -> Option<Refusal> {
-        let l = &self.view;
-        let promised_to_it = l.standing_promise().is_some_and(|p| p.holder == candidate);
+        let view = &self.view;
+        let promised_to_it = view.valid_promise().is_some_and(|p| p.holder == candidate);
         let silent = |why: &Refusal| matches!(why, Refusal::SilentAfterRestart { .. });
-        if let Err(why) = l.ability_but(|why| promised_to_it && silent(why) || waived(why)) {
+        if let Err(why) = view.ability_but(|why| promised_to_it && silent(why) || waived(why)) {
             return Some(why);
         }
-        if !l.heard_from(candidate) {
-            return Some(Refusal::NotHeardYet);
+        if !view.heard_from(candidate) {
+            return Some(Refusal::NoHeartbeatYet);
         }
-        if roster_number != l.membership.roster.number {
-            return Some(Refusal::OtherConfiguration { own: l.membership.roster.number });
+        if roster_number != view.membership.roster.number {
+            return Some(Refusal::OtherConfiguration { own: view.membership.roster.number });
         }
         let any_term = planted(Plant::VotesInOldTerm);
         let twice = planted(Plant::VotesTwice);
         if let Some(v) =
-            l.voting.voted.filter(|v| v.ask.term >= term && !any_term && !(twice && v.ask.term == term))
+            view.voting.voted.filter(|v| v.ask.term >= term && !any_term && !(twice && v.ask.term == term))
         {
             return Some(Refusal::VotedInTerm { term: v.ask.term, candidate: v.candidate });
         }
-        if l.voting.term_frozen > term && !any_term {
-            return Some(Refusal::FrozenForTerm(l.voting.term_frozen));
+        if view.voting.term_frozen > term && !any_term {
+            return Some(Refusal::FrozenForTerm(view.voting.term_frozen));
         }
-        if term <= l.voting.released {
-            return Some(Refusal::Released(l.voting.released));
+        if term <= view.voting.released {
+            return Some(Refusal::Released(view.voting.released));
         }
-        if let Some(a) = l.winners.history.iter().find(|a| a.term >= term) {
+        if let Some(a) = view.winners.history.iter().find(|a| a.term >= term) {
             return Some(Refusal::OtherWinner { primary: a.primary, term: a.term });
         }
         // L3: the candidate has since run in a higher term, and this member is bound to it in that term.
-        if let Some(p) = l.standing_promise().filter(|p| p.holder == candidate && p.term > term)
+        if let Some(p) = view.valid_promise().filter(|p| p.holder == candidate && p.term > term)
             && !planted(Plant::LateRequestGranted)
         {
             return Some(Refusal::Overtaken { term: p.term });
         }
-        if let Some(p) = l.standing_promise().filter(|p| p.holder != candidate || l.may_be_clone(candidate))
+        if let Some(p) =
+            view.valid_promise().filter(|p| p.holder != candidate || view.may_be_clone(candidate))
             && !planted(Plant::VotesAgainstPromise)
         {
-            return Some(Refusal::PromiseStands { holder: p.holder, left: left(p.until, l.now) });
+            return Some(Refusal::PromiseValid { holder: p.holder, left: left(p.until, view.now) });
         }
         None
     }

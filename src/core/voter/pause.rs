@@ -10,21 +10,23 @@ impl Voter {
     /// M3: agrees only if a lease for that term could be granted as well. A member that voted for another candidate must not
     /// let the guard stand down.
     pub(super) fn agree_to_pause(&self, from: MemberId, pause: PauseId, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         let from_primary =
-            pause.primary == from && l.primary() == Some(from) && l.announced_term() == pause.term;
+            pause.primary == from && view.primary() == Some(from) && view.announced_term() == pause.term;
         // A primary that is not a voter does not count toward the quorum, but its own pause must outlive its daemon.
-        let mine = from == l.me();
-        let able = (mine || l.votes(l.me())) && l.registered() && !l.health.log_stalled;
-        let voted_on = l.voting.voted.is_some_and(|v| v.ask.term > pause.term && v.candidate != from);
-        let promised_on = l.standing_promise().is_some_and(|p| p.holder != from);
+        let mine = from == view.me();
+        let able = (mine || view.votes(view.me())) && view.registered() && !view.health.log_stalled;
+        let voted_on = view.voting.voted.is_some_and(|v| v.ask.term > pause.term && v.candidate != from);
+        let promised_on = view.valid_promise().is_some_and(|p| p.holder != from);
         // A delayed request may arrive after the event that would have ended the pause.
-        let down = l.primary_status.verdict == Verdict::ConfirmedDown && l.pauses.paused != Some(pause);
+        let down = view.primary_status.verdict == Verdict::ConfirmedDown && view.pauses.paused != Some(pause);
         // A request for an older pause than the one that this member holds is late too. The event that ends the older pause
         // would then also end the newer one.
-        let older = l.pauses.paused.is_some_and(|p| p > pause) && !planted(Plant::OlderPauseAgreed);
-        let over =
-            down || older || pause.term <= l.voting.released || l.pauses.resumed.is_some_and(|r| r >= pause);
+        let older = view.pauses.paused.is_some_and(|p| p > pause) && !planted(Plant::OlderPauseAgreed);
+        let over = down
+            || older
+            || pause.term <= view.voting.released
+            || view.pauses.resumed.is_some_and(|r| r >= pause);
         if from_primary && able && !voted_on && !promised_on && !over {
             out.push(Event::Decided(Decision::PauseAgreed(pause)));
         }
@@ -41,24 +43,24 @@ impl Voter {
 
     /// M5: the primary sends the plan before it requests the pause itself, and again when the pause is extended.
     pub(super) fn note_planned(&self, from: MemberId, planned: &Arc<PlannedPause>, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         let pause = planned.pause;
-        let stands =
-            pause.primary == from && pause.term >= l.announced_term() && l.pauses.resumed < Some(pause);
-        if stands && l.pauses.planned_pause.as_ref() != Some(planned) {
+        let is_valid =
+            pause.primary == from && pause.term >= view.announced_term() && view.pauses.resumed < Some(pause);
+        if is_valid && view.pauses.planned_pause.as_ref() != Some(planned) {
             out.push(Event::Decided(Decision::PausePlanned(Arc::clone(planned))));
         }
     }
 
     /// M3: the operator's confirmation ends the pause, and the other members are notified.
-    pub(super) fn vouch_pause_over(&self, out: &mut Vec<Event>) {
+    pub(super) fn declare_pause_over(&self, out: &mut Vec<Event>) {
         if let Some(pause) = self.view.pause_known().filter(|p| p.primary != self.view.me()) {
-            out.push(Event::Decided(Decision::PauseVouchedOver(pause)));
+            out.push(Event::Decided(Decision::PauseDeclaredOver(pause)));
         }
     }
 
     /// M3: if the pause's primary receives this message, it is alive, and ends the pause itself.
-    pub(super) fn hear_pause_vouched_over(&self, pause: PauseId, out: &mut Vec<Event>) {
+    pub(super) fn hear_pause_declared_over(&self, pause: PauseId, out: &mut Vec<Event>) {
         if pause.primary != self.view.me() {
             self.hear_resumed(pause, out);
         }
@@ -108,13 +110,14 @@ impl Voter {
     /// forgot the pause, or the request arrived late. The primary ends the pause, with a flush, once nothing of that tenure
     /// runs unguarded.
     pub(super) fn answer_pause(&self, heard: Option<PauseId>, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let unknown =
-            |p: &PauseId| p.primary == l.me() && l.pauses.paused != Some(*p) && l.pauses.resumed < Some(*p);
+        let view = &self.view;
+        let unknown = |p: &PauseId| {
+            p.primary == view.me() && view.pauses.paused != Some(*p) && view.pauses.resumed < Some(*p)
+        };
         let Some(pause) = heard.filter(|p| unknown(p) && !self.stopping) else { return };
-        let over = match l.leadership.tenure {
+        let over = match view.leadership.tenure {
             Some(term) if term == pause.term => self.guard_armed,
-            _ => pause.term <= l.voting.released || l.answer().is_some_and(|a| a.in_recovery),
+            _ => pause.term <= view.voting.released || view.answer().is_some_and(|a| a.in_recovery),
         };
         if over {
             out.push(Event::Decided(Decision::PauseEnded(pause)));

@@ -10,11 +10,11 @@ use alloc::sync::Arc;
 impl Voter {
     /// M1: only registered members register others, and only at the lease holder's request.
     pub(super) fn accept_roster(&self, from: MemberId, roster: &Roster, out: &mut Vec<Event>) {
-        let l = &self.view;
+        let view = &self.view;
         // M6: a proposer that has not learned of a changed membership proposes no list. The other members that have not
         // learned of it either are sufficient.
-        if self.may_accept(from, roster, None) && l.membership.listed.is_none() {
-            let voted = l.term_seen();
+        if self.may_accept(from, roster, None) && view.membership.listed.is_none() {
+            let voted = view.term_seen();
             out.push(Event::Decided(Decision::RosterAccepted { to: from, roster: roster.clone(), voted }));
         }
     }
@@ -23,42 +23,44 @@ impl Voter {
     /// member's new log. Only members with the same list in force agree. Any other member may not know whose votes counted
     /// before, and would count the votes of members that are to be removed.
     pub(super) fn accept_members(&self, from: MemberId, listed: &Arc<ListedRoster>, out: &mut Vec<Event>) {
-        let l = &self.view;
-        let stays = l.membership.listed.as_ref().is_some_and(|own| own.list == listed.list);
-        let follows = stays || listed.list.edition == l.next_edition() || planted(Plant::SettlesWhatItMissed);
+        let view = &self.view;
+        let stays = view.membership.listed.as_ref().is_some_and(|own| own.list == listed.list);
+        let follows =
+            stays || listed.list.edition == view.next_edition() || planted(Plant::SettlesWhatItMissed);
         if follows && self.may_accept(from, &listed.roster, Some(listed)) {
-            let (listed, voted) = (Arc::clone(listed), l.term_seen());
+            let (listed, voted) = (Arc::clone(listed), view.term_seen());
             out.push(Event::Decided(Decision::MembersAccepted { to: from, listed, voted }));
         }
     }
 
     fn may_accept(&self, from: MemberId, roster: &Roster, listed: Option<&Arc<ListedRoster>>) -> bool {
-        let l = &self.view;
+        let view = &self.view;
         // M2: at most one member's log differs from the roster in force, it is not this member's log, and no vote floor is
         // lowered.
-        let changed: Vec<MemberId> = l
+        let changed: Vec<MemberId> = view
             .settings
             .ids()
             .filter(|m| {
                 let at = usize::from(m.0);
-                roster.incarnations.get(at) != l.membership.roster.incarnations.get(at)
+                roster.incarnations.get(at) != view.membership.roster.incarnations.get(at)
             })
             .collect();
         let floor = |r: &Roster, m: MemberId| r.vote_floor.get(usize::from(m.0)).copied().unwrap_or_default();
-        let floors_hold = l.settings.ids().all(|m| floor(roster, m) >= floor(&l.membership.roster, m));
+        let floors_hold = view.settings.ids().all(|m| floor(roster, m) >= floor(&view.membership.roster, m));
         // M1: each number has only one content. A later proposer takes a higher number.
-        let same = |r: &Roster| r == roster && l.membership.listed_agreed.as_ref() == listed;
-        let new = l.membership.roster_agreed.as_ref().is_none_or(|r| r.number < roster.number || same(r));
+        let same = |r: &Roster| r == roster && view.membership.listed_agreed.as_ref() == listed;
+        let new = view.membership.roster_agreed.as_ref().is_none_or(|r| r.number < roster.number || same(r));
         // L3: a candidate in a later term may still win with this member's vote, under the previous membership.
-        let bound = l.voting.voted.is_some_and(|v| v.candidate != from && v.ask.term > l.announced_term());
-        l.primary() == Some(from)
+        let bound =
+            view.voting.voted.is_some_and(|v| v.candidate != from && v.ask.term > view.announced_term());
+        view.primary() == Some(from)
             && (!bound || planted(Plant::SettlesThoughVoted))
-            && l.votes(l.me())
-            && l.registered()
-            && !l.health.log_stalled
-            && roster.number > l.membership.roster.number
+            && view.votes(view.me())
+            && view.registered()
+            && !view.health.log_stalled
+            && roster.number > view.membership.roster.number
             && changed.len() <= 1
-            && !changed.contains(&l.me())
+            && !changed.contains(&view.me())
             && floors_hold
             && new
     }

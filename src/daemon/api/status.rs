@@ -51,7 +51,7 @@ words! {
     /// The state of a member's PostgreSQL.
     State {
         /// The member's daemon sends no heartbeat.
-        NotHeard = "not heard",
+        NoHeartbeat = "not heard",
         /// The daemon cannot verify that the instance is the one that it would fence (I2).
         Unidentified = "unidentified",
         StoppedSealed = "stopped, sealed",
@@ -89,7 +89,7 @@ impl From<Verdict> for SeesPrimary {
 
 /// The cluster, as one member sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct StatusReport {
     pub cluster: String,
     pub member: String,
     pub term: u64,
@@ -102,12 +102,13 @@ pub struct Report {
     pub out_of_touch: bool,
     /// The faults, each as one sentence.
     pub complaints: Vec<String>,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<HealthFault>,
     pub hints: Vec<String>,
     /// What a failover would lose now, unless the lag is only momentary.
     #[serde(default)]
     pub failover_loss: Option<FailoverLoss>,
-    pub foreseen: Vec<ForeseenBy>,
+    #[serde(rename = "foreseen")]
+    pub findings: Vec<MemberFinding>,
     pub paused: Option<String>,
     /// The pause that an operator asked for.
     #[serde(default)]
@@ -204,7 +205,7 @@ pub struct PauseSeen {
 
 /// One problem in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fault {
+pub struct HealthFault {
     /// A stable identifier for scripts.
     pub kind: String,
     /// The problem and its immediate remedy.
@@ -213,13 +214,13 @@ pub struct Fault {
     pub runbook: String,
 }
 
-impl Fault {
+impl HealthFault {
     pub fn new(heading: Heading, what: impl Into<String>) -> Self {
         Self { kind: heading.kind().to_owned(), what: what.into(), runbook: heading.text().to_owned() }
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for HealthFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}; see \"{}\" in {}", self.what, self.runbook, crate::runbook::PAGE)
     }
@@ -227,7 +228,7 @@ impl fmt::Display for Fault {
 
 /// A readiness finding, and the member that reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ForeseenBy {
+pub struct MemberFinding {
     pub member: String,
     pub check: String,
     pub hint: bool,

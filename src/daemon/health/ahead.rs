@@ -6,7 +6,7 @@
 
 use crate::actors::postgres_of;
 use crate::core::MemberView;
-use crate::daemon::api::status::Fault;
+use crate::daemon::api::status::HealthFault;
 use crate::events::{Lsn, MemberId, PostgresState};
 use crate::postgres::{Connector, ProbeOutcome, Prober};
 use crate::runbook::Heading;
@@ -53,7 +53,7 @@ fn beyond(view: &MemberView, primary: &PostgresState) -> BTreeMap<MemberId, u64>
 }
 
 /// Returns the fault for a standby that is `bytes` ahead.
-pub(crate) fn fault(view: &MemberView, standby: MemberId, bytes: u64) -> Fault {
+pub(crate) fn fault(view: &MemberView, standby: MemberId, bytes: u64) -> HealthFault {
     let name = view.settings.name(standby);
     let primary = view.primary().map_or("the primary", |p| view.settings.name(p));
     let what = format!(
@@ -61,5 +61,5 @@ pub(crate) fn fault(view: &MemberView, standby: MemberId, bytes: u64) -> Fault {
          of {name}, stop PostgreSQL on {primary} now",
         grouped(bytes)
     );
-    Fault::new(Heading::StandbyAhead, what)
+    HealthFault::new(Heading::StandbyAhead, what)
 }

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_or_not_executable_is_told() {
+    fn what_is_not_there_or_not_executable_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let hook = dir.path().join("hook");
         let said = || trouble(hook.to_str().unwrap()).unwrap_or_default();

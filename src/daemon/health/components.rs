@@ -2,12 +2,12 @@
 //! roles that fail repeatedly. The findings are sent to all members together with the other readiness findings.
 
 use super::{command_checks, duplicates};
-use crate::actors::{GetLedger, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
+use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::daemon::certificate;
 use crate::daemon::unit::{Units, monitor};
-use crate::events::{Actor, Foreseen, GuardReport, Observation};
+use crate::events::{Actor, GuardReport, Observation, ReadinessFinding};
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, GuardError};
 use crate::set_up::systemd;
@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The interval between checks.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between checks while there is a finding. The operator who fixes it is waiting for the result.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before a check after the guard's state changed, because a lost guard may return immediately.
 const GUARD_BACK: Duration = Duration::from_millis(1100);
 /// A guard that does not answer within this time counts as hung, because it has the highest scheduling priority.
@@ -40,7 +40,7 @@ pub(crate) struct OwnParts {
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
     /// The findings about the systemd units that start PostgreSQL (L11).
-    pub(crate) units: watch::Receiver<Vec<Foreseen>>,
+    pub(crate) units: watch::Receiver<Vec<ReadinessFinding>>,
     pub(crate) peers: certificate::Peers,
     pub(crate) sequencer: Addr<Sequencer>,
     /// Reports a hung guard to the roles. Only a primary sends requests to its guard and would notice that by itself.
@@ -49,13 +49,13 @@ pub(crate) struct OwnParts {
 
 impl OwnParts {
     /// Runs the checks for as long as the daemon runs.
-    pub(crate) async fn watch(mut self, told: watch::Sender<Vec<Foreseen>>) {
+    pub(crate) async fn watch(mut self, reported: watch::Sender<Vec<ReadinessFinding>>) {
         // A witness has no guard.
         let mut has_guard = true;
         loop {
-            let found = self.look().await;
-            let pause = if found.is_empty() { LOOK_INTERVAL } else { LOOK_AGAIN };
-            told.send_if_modified(|before| {
+            let found = self.check().await;
+            let pause = if found.is_empty() { POLL_INTERVAL } else { RECHECK_INTERVAL };
+            reported.send_if_modified(|before| {
                 let other = *before != found;
                 *before = found;
                 other
@@ -73,21 +73,21 @@ impl OwnParts {
         }
     }
 
-    async fn look(&mut self) -> Vec<Foreseen> {
+    async fn check(&mut self) -> Vec<ReadinessFinding> {
         let config = self.config.borrow_and_update().clone();
         let seen = self.guard.borrow_and_update().clone();
         if let GuardSeen::Connected(guard) = &seen {
             self.ask(guard).await;
         }
-        let mut found: Vec<Foreseen> = unguarded(&seen, &config).into_iter().collect();
+        let mut found: Vec<ReadinessFinding> = unguarded(&seen, &config).into_iter().collect();
         found.extend(
             certificate::problem_in_use(&self.peers)
-                .map(|problem| foreseen(certificate::CHECK, problem, certificate::REMEDY.to_owned())),
+                .map(|problem| new_finding(certificate::CHECK, problem, certificate::REMEDY.to_owned())),
         );
         let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
         found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
             let what = format!("a file system used by PostgreSQL in {} hangs", data.display());
-            foreseen(
+            new_finding(
                 "storage",
                 what,
                 "check its storage and the kernel log, or thaw it with `fsfreeze -u`".to_owned(),
@@ -100,7 +100,7 @@ impl OwnParts {
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");
-            foreseen(
+            new_finding(
                 "upkeep",
                 what,
                 format!("check {}, then restart the daemon there", config.log.directory.display()),
@@ -109,18 +109,18 @@ impl OwnParts {
         let poolers = self.poolers.borrow_and_update().clone();
         found.extend(poolers.into_iter().filter_map(|(pooler, trouble)| {
             let trouble = trouble?;
-            Some(foreseen(POOLER, format!("PgBouncer {pooler}: {trouble}"), trouble.remedy().to_owned()))
+            Some(new_finding(POOLER, format!("PgBouncer {pooler}: {trouble}"), trouble.remedy().to_owned()))
         }));
-        if let Ok(view) = self.sequencer.send(GetLedger).await {
+        if let Ok(view) = self.sequencer.send(GetView).await {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
             found.extend(view.health.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
         }
         // If the check times out, nothing is reported.
-        let looking = tokio::task::spawn_blocking(move || command_checks::missing(&config));
+        let check_task = tokio::task::spawn_blocking(move || command_checks::missing(&config));
         let missing =
-            tokio::time::timeout(HOOKS_MAX, looking).await.ok().and_then(Result::ok).unwrap_or_default();
+            tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok).unwrap_or_default();
         found.extend(missing.into_iter().map(|(key, why)| {
-            foreseen(
+            new_finding(
                 COMMAND,
                 format!("{key} cannot be run: {why}"),
                 "install the program at that path, or correct the setting".to_owned(),
@@ -136,7 +136,7 @@ impl OwnParts {
             // Retry once: a very busy host can delay the guard, and a member without a guard cannot be elected.
             answer = guard.request(Request::Status, GUARD_ANSWER_MAX).await;
         }
-        let Ok(view) = self.sequencer.send(GetLedger).await else { return };
+        let Ok(view) = self.sequencer.send(GetView).await else { return };
         let report = match answer {
             Ok(Reply::Status(status)) if view.health.unguarded_since.is_some() => {
                 let armed = match status.state {
@@ -150,21 +150,24 @@ impl OwnParts {
         };
         // A primary arms its guard with every heartbeat, and learns the guard's state from that.
         if view.leadership.tenure.is_none() {
-            self.observer.tell(Observation::GuardReported(report)).await;
+            self.observer.report(Observation::GuardReported(report)).await;
         }
     }
 }
 
 /// Starts the check of the systemd units that start PostgreSQL. A witness, a shadow and a host without systemd have no findings.
-pub(crate) fn check_units(config: &Config, path: &Path) -> anyhow::Result<watch::Receiver<Vec<Foreseen>>> {
+pub(crate) fn check_units(
+    config: &Config,
+    path: &Path,
+) -> anyhow::Result<watch::Receiver<Vec<ReadinessFinding>>> {
     match config.postgres.as_ref().filter(|_| !config.shadow && systemd::is_there()) {
         Some(postgres) => monitor::spawn(Units::of(postgres, path)),
         None => Ok(watch::channel(Vec::new()).1),
     }
 }
 
-fn foreseen(check: &str, what: String, remedy: String) -> Foreseen {
-    Foreseen { hint: false, check: check.to_owned(), what, remedy }
+fn new_finding(check: &str, what: String, remedy: String) -> ReadinessFinding {
+    ReadinessFinding { hint: false, check: check.to_owned(), what, remedy }
 }
 
 /// The check that a guard is there.
@@ -175,7 +178,7 @@ pub(crate) const POOLER: &str = "pooler";
 pub(crate) const COMMAND: &str = "command";
 
 /// Returns a finding if no guard would stop the local PostgreSQL should the daemon fail.
-pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Foreseen> {
+pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<ReadinessFinding> {
     if config.shadow {
         return None;
     }
@@ -192,11 +195,11 @@ pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Foreseen> {
         // The guard runs inside the daemon.
         (FencingMode::Daemon | FencingMode::Off, _) => "restart the daemon there".to_owned(),
     };
-    Some(foreseen(GUARD, what, remedy))
+    Some(new_finding(GUARD, what, remedy))
 }
 
 /// Reports that a role has failed, even though it was rebuilt each time.
-fn failing(failures: &RoleFailures) -> Option<Foreseen> {
+fn failing(failures: &RoleFailures) -> Option<ReadinessFinding> {
     let role = Actor::from_number(failures.role)?.name();
     let hint = failures.count <= FAILURES_MAX;
     let times = if failures.count == 1 { "once".to_owned() } else { format!("{} times", failures.count) };
@@ -207,7 +210,7 @@ fn failing(failures: &RoleFailures) -> Option<Foreseen> {
     let remedy =
         "please report this as a bug and include the daemon's log; restarting the daemon resets the count"
             .to_owned();
-    Some(Foreseen { hint, ..foreseen("role", what, remedy) })
+    Some(ReadinessFinding { hint, ..new_finding("role", what, remedy) })
 }
 
 #[cfg(test)]

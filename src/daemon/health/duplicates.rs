@@ -2,15 +2,15 @@
 //! shows them.
 
 use crate::daemon::certificate::Peers;
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use crate::peer::Duplicate;
 
 /// The name of the check in `pgfo status --json`.
 pub(crate) const CHECK: &str = "duplicate-member";
 
 /// Returns a finding for each process that this member refuses.
-pub(crate) fn findings(peers: &Peers) -> Vec<Foreseen> {
-    let unstored = peers.origins_error().map(|error| Foreseen {
+pub(crate) fn findings(peers: &Peers) -> Vec<ReadinessFinding> {
+    let unstored = peers.origins_error().map(|error| ReadinessFinding {
         hint: true,
         check: "peer-origins".to_owned(),
         what: format!("after a restart, this daemon may not recognize a clone of another member: {error}"),
@@ -19,7 +19,7 @@ pub(crate) fn findings(peers: &Peers) -> Vec<Foreseen> {
     peers.duplicates().into_iter().map(finding).chain(unstored).collect()
 }
 
-fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> Foreseen {
+fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> ReadinessFinding {
     let (what, remedy) = if original_runs {
         (
             format!(
@@ -37,5 +37,5 @@ fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> F
             ),
         )
     };
-    Foreseen { hint: false, check: CHECK.to_owned(), what, remedy }
+    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
 }

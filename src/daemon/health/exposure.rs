@@ -3,7 +3,7 @@
 
 use crate::actors::postgres_of;
 use crate::core::{MemberView, TAKEOVER_GAP_MAX};
-use crate::daemon::api::status::{FailoverLoss, Fault, Member, Role, State, bytes};
+use crate::daemon::api::status::{FailoverLoss, HealthFault, Member, Role, State, bytes};
 use crate::events::{Lsn, MemberId, Unelectable};
 use crate::runbook::Heading;
 
@@ -60,8 +60,8 @@ impl FailoverLoss {
         )
     }
 
-    pub(crate) fn fault(&self) -> Option<Fault> {
-        self.is_fault().then(|| Fault::new(Heading::StandbysBehind, self.sentence()))
+    pub(crate) fn fault(&self) -> Option<HealthFault> {
+        self.is_fault().then(|| HealthFault::new(Heading::StandbysBehind, self.sentence()))
     }
 }
 

@@ -3,16 +3,16 @@
 
 use super::ahead;
 use super::exposure::old_primary_awaited;
-use super::instances::{has_diverged, is_unshown, past_fork_of};
+use super::instances::{has_diverged, is_unidentified, past_fork_of};
 use super::local_status::Beside;
 use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::readiness;
 use super::renumbered::removed_primary;
 use super::serving::unserved;
 use crate::core::MemberView;
-use crate::daemon::api::status::{Fault, Member, Role, State};
+use crate::daemon::api::status::{HealthFault, Member, Role, State};
 use crate::events::{MemberId, Unelectable};
-use crate::rejoin::Standing;
+use crate::rejoin::RejoinState;
 use crate::runbook::Heading;
 use crate::story::{self, grouped, identity, unelectable};
 
@@ -22,12 +22,13 @@ pub(crate) fn faults(
     primary: Option<MemberId>,
     members: &[Member],
     beside: &Beside,
-) -> Vec<Fault> {
-    let unshown = view.settings.ids().filter_map(|id| unshown(view, id));
-    let mut found: Vec<Fault> = unshown.map(|why| Fault::new(Heading::Unidentified, why)).collect();
+) -> Vec<HealthFault> {
+    let unidentified = view.settings.ids().filter_map(|id| describe_unidentified(view, id));
+    let mut found: Vec<HealthFault> =
+        unidentified.map(|why| HealthFault::new(Heading::Unidentified, why)).collect();
     let all_shown = found.is_empty();
     found.extend(beside.stale_lock.as_ref().map(|why| {
-        Fault::new(
+        HealthFault::new(
             Heading::StaleLock,
             format!("{why}; remove that file once no PostgreSQL instance runs there"),
         )
@@ -35,11 +36,11 @@ pub(crate) fn faults(
     let is_apart = is_apart(view);
     let may_elect =
         primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
-    let stuck = may_elect.then(|| nobody_takes_over(view, members, beside)).flatten();
+    let stuck = may_elect.then(|| failover_obstacle(view, members, beside)).flatten();
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
         (None, _) if !all_shown => {}
-        (None, _) => found.push(Fault::new(Heading::NeverAdopted, never_adopted(view))),
+        (None, _) => found.push(HealthFault::new(Heading::NeverAdopted, never_adopted(view))),
         (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
         (Some(a), None) => {
             let is_down = || {
@@ -53,23 +54,25 @@ pub(crate) fn faults(
             };
             found.push(
                 removed_primary(view, &view.settings)
-                    .unwrap_or_else(|| Fault::new(Heading::PrimaryDown, is_down())),
+                    .unwrap_or_else(|| HealthFault::new(Heading::PrimaryDown, is_down())),
             );
         }
         _ => {}
     }
     if is_apart {
-        found.insert(0, Fault::new(Heading::OutOfTouch, last_known(view)));
+        found.insert(0, HealthFault::new(Heading::OutOfTouch, last_known(view)));
     }
-    found.extend(alone_with_its_verdict(view).map(|why| Fault::new(Heading::PrimaryOutOfReach, why)));
-    found.extend(stuck.map(|why| Fault::new(Heading::NobodyTakesOver, why)));
-    found.extend(unserved(view).map(|why| Fault::new(Heading::PrimaryNotServing, why)));
+    found.extend(alone_with_its_verdict(view).map(|why| HealthFault::new(Heading::PrimaryOutOfReach, why)));
+    found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));
+    found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
     found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
-    found.extend(paused(view, primary).map(|why| Fault::new(Heading::Paused, why)));
+    found.extend(paused(view, primary).map(|why| HealthFault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());
-    found.extend(beside.unguarded.as_ref().map(|one| Fault::new(Heading::Unguarded, format!("{me}: {one}"))));
+    found.extend(
+        beside.unguarded.as_ref().map(|one| HealthFault::new(Heading::Unguarded, format!("{me}: {one}"))),
+    );
     if view.quorum().voters == 2 {
-        found.push(Fault::new(
+        found.push(HealthFault::new(
             Heading::TwoVoters,
             "there are only two voters: if one host fails, no standby can take over; add a witness",
         ));
@@ -79,10 +82,11 @@ pub(crate) fn faults(
             "{me} was removed from the cluster and is inactive; to add it again, run `pgfo member add` on another member"
         );
         let heading = if view.has_former_data() { Heading::MajorityLost } else { Heading::MembersChanged };
-        found.insert(0, Fault::new(heading, what));
+        found.insert(0, HealthFault::new(heading, what));
     }
-    found
-        .extend(beside.pending_change.as_ref().map(|what| Fault::new(Heading::ChangePending, what.as_str())));
+    found.extend(
+        beside.pending_change.as_ref().map(|what| HealthFault::new(Heading::ChangePending, what.as_str())),
+    );
     let of_member = |(id, m)| of_member(view, id, m, beside, primary.is_some());
     // A member that has not joined yet is not a fault, as long as it has no vote.
     let is_expected = |(id, m): &(MemberId, &Member)| {
@@ -91,8 +95,8 @@ pub(crate) fn faults(
     found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
     found.extend(super::losses::faults(view));
     found.extend(readiness::faults(view));
-    found.extend(beside.certificate.clone().map(|why| Fault::new(Heading::CertificateExpires, why)));
-    found.extend(beside.notes.iter().map(|note| Fault::new(Heading::CommandFails, note.as_str())));
+    found.extend(beside.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
+    found.extend(beside.notes.iter().map(|note| HealthFault::new(Heading::CommandFails, note.as_str())));
     found
 }
 
@@ -108,12 +112,12 @@ fn never_adopted(view: &MemberView) -> &'static str {
 
 /// I2: describes why a member cannot verify the identity of its PostgreSQL, and what to change. Such a member neither becomes
 /// the primary nor confirms the state of that instance.
-fn unshown(view: &MemberView, member: MemberId) -> Option<String> {
+fn describe_unidentified(view: &MemberView, member: MemberId) -> Option<String> {
     let name = view.settings.name(member);
-    if let Some(stranger) = view.stranger().filter(|_| member == view.me()) {
-        return Some(identity(name, stranger));
+    if let Some(unidentified) = view.unidentified().filter(|_| member == view.me()) {
+        return Some(identity(name, unidentified));
     }
-    is_unshown(view, member).then(|| {
+    is_unidentified(view, member).then(|| {
         format!(
             "{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`, so it cannot be the \
              primary or report on that instance: run `pgfo status` on {name} for the cause and the remedy"
@@ -122,7 +126,7 @@ fn unshown(view: &MemberView, member: MemberId) -> Option<String> {
 }
 
 /// Describes what prevents the automatic election of a new primary, if anything does.
-fn nobody_takes_over(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
+fn failover_obstacle(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
     let quorum = view.quorum();
     let able = members.iter().filter(|m| m.votes && m.able == Some(true)).count();
     if able < quorum.needed() {
@@ -179,21 +183,27 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
     ))
 }
 
-fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_primary: bool) -> Vec<Fault> {
+fn of_member(
+    view: &MemberView,
+    id: MemberId,
+    m: &Member,
+    beside: &Beside,
+    has_primary: bool,
+) -> Vec<HealthFault> {
     let name = &m.name;
     let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
-    let down = |more: &str| Some(Fault::new(Heading::PostgresDown, format!("{so}{more}")));
+    let down = |more: &str| Some(HealthFault::new(Heading::PostgresDown, format!("{so}{more}")));
     let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
     let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
     let rejoin = rejoin(view, id, m, beside);
     let other_data = crate::daemon::health::other_data::fault(view, id);
     let of_its_state = match (m.state, start_trouble) {
-        _ if rejoin.is_some() => rejoin.map(|why| Fault::new(Heading::CannotFollow, why)),
+        _ if rejoin.is_some() => rejoin.map(|why| HealthFault::new(Heading::CannotFollow, why)),
         _ if other_data.is_some() => other_data,
-        (State::NotHeard, _) => {
+        (State::NoHeartbeat, _) => {
             let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
             let since = silent_for(view, id).map_or_else(String::new, |length| format!(" for {length}"));
-            Some(Fault::new(Heading::NotHeard, format!("{so}{since}{why}")))
+            Some(HealthFault::new(Heading::NoHeartbeat, format!("{so}{since}{why}")))
         }
         (State::StoppedSealed | State::NotAnswering, Some(why)) => {
             down(&format!("; pgfo could not start it: {why}"))
@@ -206,12 +216,12 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
         // R3: a WAL receiver proves nothing about the data that it is applied to.
         (State::Streaming | State::NotStreaming, _) if other_history(view, id, m.state).is_some() => {
             other_history(view, id, m.state)
-                .map(|why| Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside)))
+                .map(|why| HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside)))
         }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
-            Some(why) => Some(Fault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
+            Some(why) => Some(HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
             // Without a primary there is nothing to stream from, and the missing primary is already reported.
-            None => has_primary.then(|| Fault::new(Heading::NotStreaming, so)),
+            None => has_primary.then(|| HealthFault::new(Heading::NotStreaming, so)),
         },
         // A readiness finding already reports PostgreSQL's own error message.
         (State::NoAnswerYet, _) if readiness::refuses_pgfo(view, id) => None,
@@ -222,25 +232,25 @@ fn of_member(view: &MemberView, id: MemberId, m: &Member, beside: &Beside, has_p
                 // This is the normal state during setup.
                 None => (Heading::NeverAdopted, "runs as a primary, but has not been adopted yet"),
             };
-            Some(Fault::new(heading, format!("{name} {what}")))
+            Some(HealthFault::new(heading, format!("{name} {what}")))
         }
         (State::Running | State::Streaming | State::Unidentified, _) => None,
     };
-    let mut found: Vec<Fault> = of_its_state.into_iter().collect();
+    let mut found: Vec<HealthFault> = of_its_state.into_iter().collect();
     if let Some(obstacle) = beside.obstacles.get(&id) {
         let what = format!("{name} {}: {obstacle}", obstacle.prevents());
         let heading = match obstacle.prevents_promotion() {
             true => Heading::CannotBePromoted,
             false => Heading::FailoverWouldFail,
         };
-        found.push(Fault::new(heading, what));
+        found.push(HealthFault::new(heading, what));
     }
     // A pause is reported once, not for each member.
     if m.able == Some(false) && m.votes && view.pauses.paused.is_none() {
         let why = m.unable_because.as_deref().unwrap_or("unknown");
-        found.push(Fault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
+        found.push(HealthFault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }
-    found.extend(not_promoted(view, id).map(|why| Fault::new(Heading::CannotVote, why)));
+    found.extend(not_promoted(view, id).map(|why| HealthFault::new(Heading::CannotVote, why)));
     found
 }
 
@@ -260,7 +270,7 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
     let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
     match (own, beside.rejoins.under_way.get(&id)) {
         _ if !is_down && m.state != State::NotStreaming => None,
-        (Some(Standing::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
+        (Some(RejoinState::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
             format!(
                 "PostgreSQL on {name} stays stopped: a rejoin was interrupted while {doing}; run `pgfo rejoin \
                  {name}` to continue"
@@ -273,7 +283,7 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
             let far = rejoin.progress.as_ref().map_or_else(step, story::rejoin_progress);
             Some(format!("{name}: a rejoin is in progress: {far}"))
         }
-        (Some(Standing::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
+        (Some(RejoinState::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
         _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
             let step = story::rejoin_step(*step);
             let fault =

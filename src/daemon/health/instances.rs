@@ -27,9 +27,9 @@ pub(crate) fn seers(view: &MemberView) -> Vec<MemberId> {
 }
 
 /// Returns whether a member cannot verify that the PostgreSQL it connects to is the instance that it would fence (I1).
-pub(crate) fn is_unshown(view: &MemberView, member: MemberId) -> bool {
+pub(crate) fn is_unidentified(view: &MemberView, member: MemberId) -> bool {
     if member == view.me() {
-        return view.is_unshown();
+        return view.is_unidentified();
     }
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
 }

@@ -3,9 +3,9 @@
 use super::rejoin::RejoinsSeen;
 use crate::actors::PoolersSeen;
 use crate::daemon::listen::Listening;
-use crate::events::{Foreseen, MemberId};
+use crate::events::{MemberId, ReadinessFinding};
 use crate::postgres::Obstacle;
-use crate::rejoin::Standing;
+use crate::rejoin::RejoinState;
 use std::collections::BTreeMap;
 
 /// The information that was collected for a status request.
@@ -14,7 +14,7 @@ pub(crate) struct Beside {
     /// The problem with this member's certificate, if any.
     pub(crate) certificate: Option<String>,
     /// The finding about a missing guard, if any.
-    pub(crate) unguarded: Option<Foreseen>,
+    pub(crate) unguarded: Option<ReadinessFinding>,
     /// Why a member is not connected.
     pub(crate) unconnected: BTreeMap<MemberId, String>,
     /// Obstacles to the promotion of each standby that the roles do not know about.
@@ -26,7 +26,7 @@ pub(crate) struct Beside {
     /// The address on which this daemon listens for the other members.
     pub(crate) listening: Option<Listening>,
     /// A rejoin of this member that keeps PostgreSQL stopped.
-    pub(crate) rejoin: Option<Standing>,
+    pub(crate) rejoin: Option<RejoinState>,
     /// The progress of the rejoins of all members.
     pub(crate) rejoins: RejoinsSeen,
     /// Why the PostgreSQL of a member last failed to start.

@@ -5,7 +5,7 @@ use super::rejoin::Rejoins;
 use crate::actors::Observer;
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::status::{Fault, LossSeen};
+use crate::daemon::api::status::{HealthFault, LossSeen};
 use crate::events::loss::{Count, Divergence, Limit, LostCommits};
 use crate::events::rejoin::RunId;
 use crate::events::{Observation, OperatorRequest};
@@ -27,7 +27,7 @@ pub(crate) async fn judge(
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let (run, mut verdicts) = (RunId(rand::random()), rejoins.verdicts());
-    daemon.tell(Observation::DivergenceMeasured { run, found: Arc::new(found), limit }).await;
+    daemon.report(Observation::DivergenceMeasured { run, found: Arc::new(found), limit }).await;
     if limit.is_none() {
         return Ok(Value::Null);
     }
@@ -51,7 +51,7 @@ pub(crate) async fn acknowledge(dry_run: bool, view: &MemberView, daemon: &Obser
         view.open_losses().map(|loss| LostCommits { acknowledged: true, ..*loss }).collect();
     if !dry_run && !losses.is_empty() {
         let request = OperatorRequest::AcknowledgeLosses(Arc::new(losses));
-        daemon.tell(Observation::OperatorRequested(request)).await;
+        daemon.report(Observation::OperatorRequested(request)).await;
     }
     json!(seen(view))
 }
@@ -73,8 +73,8 @@ pub(crate) fn seen(view: &MemberView) -> Vec<LossSeen> {
     view.open_losses().map(seen).collect()
 }
 
-pub(crate) fn faults(view: &MemberView) -> impl Iterator<Item = Fault> {
+pub(crate) fn faults(view: &MemberView) -> impl Iterator<Item = HealthFault> {
     seen(view).into_iter().map(|loss| {
-        Fault::new(Heading::CommitsLost, format!("{}; `pgfo acknowledge` clears this line", loss.what))
+        HealthFault::new(Heading::CommitsLost, format!("{}; `pgfo acknowledge` clears this line", loss.what))
     })
 }

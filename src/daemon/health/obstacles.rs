@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout of one round of queries. A responsive standby answers within milliseconds.
-const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a result is cached. An obstacle remains until PostgreSQL is restarted.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most recent results from the standbys.
 #[derive(Debug)]
@@ -55,19 +55,19 @@ impl Obstacles {
     }
 
     /// Returns the obstacle of each standby that has one. A standby that does not answer has no entry.
-    pub(crate) async fn look(&self, view: &MemberView) -> BTreeMap<MemberId, Obstacle> {
-        if self.seen.borrow().at.is_some_and(|at| at.elapsed() < LOOK_INTERVAL) {
+    pub(crate) async fn check(&self, view: &MemberView) -> BTreeMap<MemberId, Obstacle> {
+        if self.seen.borrow().at.is_some_and(|at| at.elapsed() < POLL_INTERVAL) {
             return self.seen.borrow().found.clone();
         }
-        let deadline = Instant::now() + LOOK_TIMEOUT;
+        let deadline = Instant::now() + QUERY_TIMEOUT;
         let is_standby =
             |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive && p.in_recovery == Some(true));
         let standbys = self.connectors.iter().filter(|(m, _)| is_standby(m));
         // The queries run concurrently, so that a hung standby does not use up the time of the others.
         let asked = standbys.map(|(member, connector)| {
             let (connector, (data_dir, bin_dir)) = (connector.clone(), self.local.clone());
-            let look = async move { obstacle_of(connector, &data_dir, &bin_dir, deadline).await };
-            (*member, actix::spawn(look))
+            let check = async move { obstacle_of(connector, &data_dir, &bin_dir, deadline).await };
+            (*member, actix::spawn(check))
         });
         let asked: Vec<_> = asked.collect();
         let mut found = BTreeMap::new();

@@ -2,12 +2,12 @@
 
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::status::Fault;
+use crate::daemon::api::status::HealthFault;
 use crate::events::{MemberId, Unelectable};
 use crate::runbook::Heading;
 
 /// Returns the fault of a member whose data is not on the cluster's history.
-pub(crate) fn fault(view: &MemberView, member: MemberId) -> Option<Fault> {
+pub(crate) fn fault(view: &MemberView, member: MemberId) -> Option<HealthFault> {
     let name = view.settings.name(member);
     let what = match unelectable(view, member)? {
         Unelectable::DataChanged => format!(
@@ -21,7 +21,7 @@ pub(crate) fn fault(view: &MemberView, member: MemberId) -> Option<Fault> {
         ),
         _ => return None,
     };
-    Some(Fault::new(Heading::OtherHistory, what))
+    Some(HealthFault::new(Heading::OtherHistory, what))
 }
 
 /// Returns whether a member's data has another system identifier or history than the cluster.

@@ -16,15 +16,15 @@ pub(crate) fn unpromotable(view: &MemberView, member: MemberId, beside: &Beside)
     // first, because it is the cause of that failure.
     let obstacle =
         || beside.obstacles.get(&member).filter(|o| o.prevents_promotion()).map(Obstacle::in_short);
-    let told = || electable.err().map(|why| unelectable(&why));
+    let reported = || electable.err().map(|why| unelectable(&why));
     // E1, I2: no member is elected while the primary's PostgreSQL is one that a fence would not find.
-    let unshown = || {
-        let primary = view.unshown_primary().filter(|p| *p != member)?;
+    let unidentified = || {
+        let primary = view.unidentified_primary().filter(|p| *p != member)?;
         Some(format!("no member can be elected while {} is unidentified", view.settings.name(primary)))
     };
     // E3: voters that know the newer timeline history reject this member.
     let is_past_fork = past_fork_of(view, member).is_some_and(|bytes| bytes > 0);
     let past_fork = || is_past_fork.then(|| "it has WAL past the timeline fork".to_owned());
     let barred = || bars_promotion(view, member).map(str::to_owned);
-    obstacle().or_else(told).or_else(unshown).or_else(past_fork).or_else(barred)
+    obstacle().or_else(reported).or_else(unidentified).or_else(past_fork).or_else(barred)
 }

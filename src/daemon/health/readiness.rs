@@ -4,41 +4,42 @@
 use super::components::{COMMAND, GUARD, POOLER};
 use super::duplicates;
 use crate::core::MemberView;
-use crate::daemon::api::status::{Fault, ForeseenBy};
+use crate::daemon::api::status::{HealthFault, MemberFinding};
 use crate::daemon::certificate;
 use crate::daemon::unit::monitor;
-use crate::events::{Foreseen, MemberId};
+use crate::events::{MemberId, ReadinessFinding};
 use crate::runbook::Heading;
 
 /// Returns every finding with the member that reported it.
-fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &Foreseen)> {
+fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &ReadinessFinding)> {
     let of = |m: MemberId| {
-        view.foreseen_by(m).into_iter().flat_map(move |f| f.found.iter().map(move |one| (m, one)))
+        view.readiness_of(m).into_iter().flat_map(move |f| f.found.iter().map(move |one| (m, one)))
     };
     view.settings.ids().flat_map(of)
 }
 
 /// Returns whether the local daemon has newer information than the finding that it last sent to the others.
-fn is_known_better(view: &MemberView, member: MemberId, one: &Foreseen) -> bool {
+fn is_known_better(view: &MemberView, member: MemberId, one: &ReadinessFinding) -> bool {
     member == view.me() && [GUARD, certificate::CHECK].contains(&one.check.as_str())
 }
 
-pub(crate) fn faults(view: &MemberView) -> Vec<Fault> {
-    let told = told(view, false).into_iter();
-    told.map(|(one, text)| Fault::new(heading(&one.check), text)).collect()
+pub(crate) fn faults(view: &MemberView) -> Vec<HealthFault> {
+    let reported = described_findings(view, false).into_iter();
+    reported.map(|(one, text)| HealthFault::new(heading(&one.check), text)).collect()
 }
 
 /// Returns the findings that are only informational.
 pub(crate) fn hints(view: &MemberView) -> Vec<String> {
-    told(view, true).into_iter().map(|(_, text)| text).collect()
+    described_findings(view, true).into_iter().map(|(_, text)| text).collect()
 }
 
 /// Returns the findings, each with a sentence that names the affected members. A finding that several members share, such as a
 /// missing privilege, appears once.
-fn told(view: &MemberView, hints: bool) -> Vec<(&Foreseen, String)> {
-    let mut said: Vec<(Vec<&str>, &Foreseen)> = Vec::new();
-    let tells = |(m, one): &(MemberId, &Foreseen)| one.hint == hints && !is_known_better(view, *m, one);
-    for (member, one) in all(view).filter(tells) {
+fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding, String)> {
+    let mut said: Vec<(Vec<&str>, &ReadinessFinding)> = Vec::new();
+    let reports =
+        |(m, one): &(MemberId, &ReadinessFinding)| one.hint == hints && !is_known_better(view, *m, one);
+    for (member, one) in all(view).filter(reports) {
         let name = view.settings.name(member);
         match said.iter_mut().find(|(_, other)| *other == one) {
             Some((names, _)) => names.push(name),
@@ -66,8 +67,8 @@ fn heading(check: &str) -> Heading {
 }
 
 /// Returns the findings for the JSON output.
-pub(crate) fn details(view: &MemberView) -> Vec<ForeseenBy> {
-    let one = |(member, one): (MemberId, &Foreseen)| ForeseenBy {
+pub(crate) fn details(view: &MemberView) -> Vec<MemberFinding> {
+    let one = |(member, one): (MemberId, &ReadinessFinding)| MemberFinding {
         member: view.settings.name(member).to_owned(),
         check: one.check.clone(),
         hint: one.hint,
@@ -85,8 +86,8 @@ pub(crate) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
 
 /// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
 pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
-    let needed = |one: &Foreseen, any: &[&str]| any.iter().any(|part| one.what.contains(part));
-    let why = |one: &Foreseen| match one.check.as_str() {
+    let needed = |one: &ReadinessFinding, any: &[&str]| any.iter().any(|part| one.what.contains(part));
+    let why = |one: &ReadinessFinding| match one.check.as_str() {
         GUARD => Some("its guard is missing"),
         COMMAND if needed(one, &["promote_command", "validation_command"]) => {
             Some("a configured command is missing")

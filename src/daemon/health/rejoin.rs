@@ -9,7 +9,7 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::rejoin::SILENCE_MAX;
 use crate::daemon::member_list::unknown;
 use crate::events::loss::DiscardVerdict;
-use crate::events::rejoin::{News, Outcome, Progress, Report, RunId, Step, Wish};
+use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RejoinRequest, RunId, Step};
 use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -73,7 +73,7 @@ impl Heard {
 #[derive(Clone)]
 pub(crate) struct Rejoins {
     last: Rc<RefCell<BTreeMap<MemberId, Heard>>>,
-    reports: broadcast::Sender<Arc<Report>>,
+    reports: broadcast::Sender<Arc<RejoinReport>>,
     verdicts: broadcast::Sender<(RunId, DiscardVerdict)>,
     stopped: Rc<RefCell<BTreeMap<MemberId, String>>>,
 }
@@ -111,7 +111,7 @@ impl Rejoins {
             _ => return,
         };
         // Usually there is no subscriber.
-        let _unheard = self.reports.send(Arc::clone(report));
+        let _ignored = self.reports.send(Arc::clone(report));
         self.note(member, report, Instant::now());
     }
 
@@ -127,7 +127,7 @@ impl Rejoins {
         }
     }
 
-    fn note(&self, member: MemberId, report: &Report, now: Instant) {
+    fn note(&self, member: MemberId, report: &RejoinReport, now: Instant) {
         match &report.news {
             News::Result(Outcome { why: Some(why), .. }) => {
                 self.stopped.borrow_mut().insert(member, why.clone())
@@ -177,12 +177,12 @@ impl Rejoins {
     /// R2: returns whether another rejoin has to wait. A stopped PostgreSQL has no WAL position, and each copy loads the
     /// primary's disk and network.
     pub(crate) fn is_busy(&self, now: Instant) -> bool {
-        let gets_on = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
-        self.last.borrow().values().any(|heard| gets_on(heard) && !heard.only_starts())
+        let makes_progress = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
+        self.last.borrow().values().any(|heard| makes_progress(heard) && !heard.only_starts())
     }
 
     /// Subscribes to all future reports.
-    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Report>> {
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<RejoinReport>> {
         self.reports.subscribe()
     }
 }
@@ -206,14 +206,15 @@ pub(crate) async fn rejoin_there(
 ) -> Result<Value, ControlError> {
     let Asked { name, dry_run, rebuild, timeout } = asked;
     let member = may_rejoin(&name, view, config)?;
-    let wish = Wish { run: RunId(rand::random()), term: view.announced_term(), dry_run, rebuild, timeout };
+    let request =
+        RejoinRequest { run: RunId(rand::random()), term: view.announced_term(), dry_run, rebuild, timeout };
     let mut reports = rejoins.listen();
-    daemon.tell(Observation::OperatorRequested(OperatorRequest::Rejoin { member, wish })).await;
+    daemon.report(Observation::OperatorRequested(OperatorRequest::Rejoin { member, request })).await;
     let mut heard_at = None;
     let asked_at = Instant::now();
     loop {
         let report = match timeout_at(heard_at.unwrap_or(asked_at) + SILENCE_MAX, reports.recv()).await {
-            Ok(Ok(report)) if report.run == wish.run => report,
+            Ok(Ok(report)) if report.run == request.run => report,
             Ok(Ok(_) | Err(RecvError::Lagged(_))) => continue,
             Ok(Err(RecvError::Closed)) | Err(_) => {
                 let what = match heard_at {
@@ -268,13 +269,13 @@ mod tests {
         let mut now = begun;
         for (after_s, run, news) in reports {
             now = begun + Duration::from_secs(*after_s);
-            rejoins.note(MemberId(1), &Report::new(RunId(*run), news.clone()), now);
+            rejoins.note(MemberId(1), &RejoinReport::new(RunId(*run), news.clone()), now);
         }
         rejoins.is_busy(now)
     }
 
     #[test]
-    fn a_run_is_waited_for_from_its_first_look_until_it_starts_ends_or_hangs() {
+    fn a_run_is_waited_for_from_its_first_check_until_it_starts_ends_or_hangs() {
         let (rewind, ended) = ((0, 1, News::Step(Step::Rewind)), News::Result(Outcome::default()));
         let copied = |done_bytes| {
             News::Progress(Progress {
@@ -294,9 +295,9 @@ mod tests {
     }
 
     #[test]
-    fn status_tells_which_run_hangs() {
+    fn status_reports_which_run_hangs() {
         let (rejoins, begun) = (Rejoins::new(), Instant::now());
-        let busy = Report::new(RunId(1), News::Busy(Some(Step::Rewind)));
+        let busy = RejoinReport::new(RunId(1), News::Busy(Some(Step::Rewind)));
         let stuck = [Duration::ZERO, STUCK_AFTER / 2, STUCK_AFTER].map(|after| {
             rejoins.note(MemberId(1), &busy, begun + after);
             rejoins.seen(begun + after).stuck.contains(&MemberId(1))
@@ -308,7 +309,7 @@ mod tests {
     fn a_run_that_falls_silent_has_broken_off_unless_it_only_starts() {
         for (step, broken_off) in [(Step::Rewind, Some(&Step::Rewind)), (Step::Start, None)] {
             let (rejoins, now) = (Rejoins::new(), Instant::now());
-            rejoins.note(MemberId(1), &Report::new(RunId(1), News::Step(step)), now);
+            rejoins.note(MemberId(1), &RejoinReport::new(RunId(1), News::Step(step)), now);
             assert_eq!(rejoins.seen(now).under_way[&MemberId(1)].step, step);
             let later = rejoins.seen(now + SILENCE_MAX);
             assert_eq!((later.under_way.len(), later.broken_off.get(&MemberId(1))), (0, broken_off));

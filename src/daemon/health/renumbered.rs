@@ -3,7 +3,7 @@
 
 use crate::control::{Client, Request};
 use crate::core::{MemberView, States};
-use crate::daemon::api::status::Fault;
+use crate::daemon::api::status::HealthFault;
 use crate::events::{Event, Observation, Settings};
 use crate::log::{LogReader, is_open};
 use crate::retention::open_state;
@@ -23,7 +23,7 @@ pub(crate) fn renumbered(recovered: &States, new: &Settings) -> Option<String> {
 
 /// Like [`renumbered`], but reads the log in `dir`. If a daemon has that log open, queries the daemon at `control` instead.
 pub fn renumbered_since(dir: &Path, control: &Path, new: &Settings) -> Option<String> {
-    let old = if is_open(dir) { names_told(control)? } else { names_of(&last_settings(dir)?) };
+    let old = if is_open(dir) { reported_names(control)? } else { names_of(&last_settings(dir)?) };
     differing(&old, new)
 }
 
@@ -31,12 +31,12 @@ fn names_of(settings: &Settings) -> Vec<String> {
     settings.members.iter().map(|member| member.name.to_string()).collect()
 }
 
-fn names_told(control: &Path) -> Option<Vec<String>> {
-    let told = |request| Client::connect(control).ok()?.call(request).ok();
+fn reported_names(control: &Path) -> Option<Vec<String>> {
+    let reported = |request| Client::connect(control).ok()?.call(request).ok();
     // Removed members keep their numbers. A daemon of the previous release has no removed members, so its status is
     // sufficient.
-    let told = told(&Request::Members).or_else(|| told(&Request::Status))?;
-    told["members"].as_array()?.iter().map(|member| Some(member["name"].as_str()?.to_owned())).collect()
+    let reported = reported(&Request::Members).or_else(|| reported(&Request::Status))?;
+    reported["members"].as_array()?.iter().map(|member| Some(member["name"].as_str()?.to_owned())).collect()
 }
 
 /// Returns the settings of the last daemon that wrote the log. If the log is unreadable, the daemon reports that when it
@@ -68,14 +68,14 @@ fn differing(old: &[String], new: &Settings) -> Option<String> {
 
 /// Returns a fault if the most recent known primary was removed from the cluster. This does not prevent a start: a member that
 /// was down during a failover does not know the new primary yet, and learns of it from the others.
-pub(crate) fn removed_primary(view: &MemberView, new: &Settings) -> Option<Fault> {
+pub(crate) fn removed_primary(view: &MemberView, new: &Settings) -> Option<HealthFault> {
     let newest = view.announced().filter(|a| usize::from(a.primary.0) >= new.members.len())?;
     let what = format!(
         "the primary of term {} is no longer a member; if no other member took over before it was removed, revert \
          that change on every member",
         newest.term
     );
-    Some(Fault::new(Heading::MembersChanged, what))
+    Some(HealthFault::new(Heading::MembersChanged, what))
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
 
     /// The member may have been down during a failover, after which the former primary was removed as documented.
     #[test]
-    fn a_primary_that_was_removed_keeps_nobody_from_starting() {
+    fn a_primary_that_was_removed_keeps_no_member_from_starting() {
         let old = Scenario::default().settings(MemberId(0));
         let mut recovered = States::new(&old);
         recovered.start = Some(Box::new(ProcessStart {

@@ -19,7 +19,7 @@ use serde_json::json;
 /// dry run, `daemon` is `None`.
 pub(crate) async fn adopt(
     name: &str,
-    vouched: bool,
+    confirmed: bool,
     view: &MemberView,
     config: &Config,
     peers: &Peers,
@@ -45,7 +45,7 @@ pub(crate) async fn adopt(
             ));
         }
     }
-    if let Some(pause) = view.pauses.paused.filter(|_| !vouched) {
+    if let Some(pause) = view.pauses.paused.filter(|_| !confirmed) {
         let paused = view.settings.name(pause.primary);
         if view.holds_planned_pause() {
             return Err(ControlError::new(
@@ -74,17 +74,20 @@ pub(crate) async fn adopt(
             format!("wait until `pgfo status` shows the state of {unseen}, or stop PostgreSQL there"),
         ));
     }
-    if member == view.me() && view.is_unshown() || heard_unshown(member, view) {
+    if member == view.me() && view.is_unidentified() || reports_unidentified(member, view) {
         return Err(ControlError::new(
             "postgres-not-shown",
             format!("{name} cannot verify that the PostgreSQL it connects to runs in `data_directory`"),
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
-    let asked =
-        if vouched { OperatorRequest::AdoptVouched { member } } else { OperatorRequest::Adopt { member } };
+    let asked = if confirmed {
+        OperatorRequest::AdoptConfirmed { member }
+    } else {
+        OperatorRequest::Adopt { member }
+    };
     if let Some(daemon) = daemon {
-        daemon.tell(Observation::OperatorRequested(asked)).await;
+        daemon.report(Observation::OperatorRequested(asked)).await;
     }
     let (missing_bytes, warning) = missing_wal(view, member).unzip();
     let plan = Plan { missing_bytes, warnings: warning.into_iter().collect(), ..Plan::default() };
@@ -119,7 +122,7 @@ pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
 }
 
 /// I2: returns whether a member reports in its heartbeat that its PostgreSQL is unidentified.
-fn heard_unshown(member: MemberId, view: &MemberView) -> bool {
+fn reports_unidentified(member: MemberId, view: &MemberView) -> bool {
     view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::PostgresNotShown))
 }
 
@@ -149,8 +152,8 @@ fn unremembered(named: MemberId, view: &MemberView) -> Option<ControlError> {
     if !view.before_rosters() {
         return None;
     }
-    match view.nobody_remembers().err()? {
-        Refusal::MemberUnheard { member } => {
+    match view.no_member_remembers().err()? {
+        Refusal::MemberUnreachable { member } => {
             let silent = view.settings.name(member);
             Some(ControlError::new(
                 "not-all-heard",

@@ -6,8 +6,8 @@ use super::membership::{change, members, withdraw};
 use super::pause;
 use super::restart::{check_start, restart};
 use super::status::status;
-use super::switchover::{Wish, switch_over};
-use crate::actors::{GetLedger, GetLog, GuardSeen, Observer, PoolersSeen, Sequencer, Teller};
+use super::switchover::{SwitchoverRequest, switch_over};
+use crate::actors::{GetLog, GetView, GuardSeen, Observer, PoolersSeen, RecordLogger, Sequencer};
 use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
@@ -19,11 +19,11 @@ use crate::daemon::health::rejoin::{Asked, Rejoins, rejoin_there};
 use crate::daemon::health::{ahead, losses};
 use crate::daemon::listen::Listening;
 use crate::daemon::tasks::start_checks::StartChecks;
-use crate::events::rejoin::Report;
-use crate::events::{Observation, PauseWish};
+use crate::events::rejoin::RejoinReport;
+use crate::events::{Observation, PauseRequest};
 use crate::guard::identity::stale_lock;
-use crate::rejoin::{Standing, standing};
-use crate::story::{Level, StoryMemory, tell};
+use crate::rejoin::{RejoinState, rejoin_state};
+use crate::story::{Level, StoryMemory, describe_record};
 use actix::Addr;
 use serde_json::json;
 use slog::Logger;
@@ -34,18 +34,18 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 
 /// Timeout for reading from the data directory or the log directory.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often a start that waits for the peers checks whether their heartbeats have arrived.
 const PEERS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the
 /// records to commands that wait for a rejoin or a configuration check.
-pub(crate) fn teller(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> Teller {
+pub(crate) fn new_record_logger(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> RecordLogger {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
         rejoins.see(record, settings.me);
         start_checks.see(record, settings.me);
-        let Some(line) = tell(record, settings, &mut memory) else { return };
+        let Some(line) = describe_record(record, settings, &mut memory) else { return };
         let term = line.term.map(|t| t.0);
         let values = slog::o!(
             "kind" => line.subject, "record" => record.seq.0, "cause" => record.cause.map(|c| c.0), "term" => term
@@ -85,7 +85,7 @@ pub(crate) async fn answer(
     sequencer: Addr<Sequencer>,
     daemon: Observer,
     around: Around,
-    look_now: Arc<Notify>,
+    check_now: Arc<Notify>,
 ) {
     let around = Rc::new(around);
     while let Some(Incoming { request, reply, .. }) = asked.recv().await {
@@ -114,11 +114,11 @@ pub(crate) async fn answer(
             Request::Version => end(reply, Ok(json!({ "version": env!("CARGO_PKG_VERSION") }))),
             Request::Status => {
                 // Rerun the readiness checks for the next status request: an operator who fixes something asks again.
-                look_now.notify_one();
+                check_now.notify_one();
                 let around = around.clone();
                 // The status queries the standbys, and one of them may hang. Other requests must not wait for that.
                 actix::spawn(async move {
-                    end(reply, told(&sequencer, &around).await);
+                    end(reply, status_json(&sequencer, &around).await);
                 });
             }
             Request::MayStart if around.config().shadow => {
@@ -128,13 +128,13 @@ pub(crate) async fn answer(
             Request::MayStart => {
                 // The answer may wait for the peers. Other requests must not wait for that.
                 actix::spawn(async move {
-                    end(reply, view_for_start(&sequencer).await.map(|l| may_start(&l)));
+                    end(reply, view_for_start(&sequencer).await.map(|view| may_start(&view)));
                 });
             }
-            Request::Adopt { name, vouched } => {
+            Request::Adopt { name, confirmed } => {
                 let answer = match view(&sequencer).await {
                     Ok(view) => {
-                        adopt(&name, vouched, &view, &around.config(), &around.peers, Some(&daemon)).await
+                        adopt(&name, confirmed, &view, &around.config(), &around.peers, Some(&daemon)).await
                     }
                     Err(why) => Err(why),
                 };
@@ -151,7 +151,7 @@ pub(crate) async fn answer(
                         }
                         Ok(view) => {
                             let daemon = Some(&daemon).filter(|_| !asked.dry_run);
-                            adopt(&asked.name, asked.vouched, &view, config, peers, daemon).await
+                            adopt(&asked.name, asked.confirmed, &view, config, peers, daemon).await
                         }
                         Err(why) => Err(why),
                     };
@@ -160,26 +160,26 @@ pub(crate) async fn answer(
             }
             Request::Switchover { to, drain_ms, dry_run } => {
                 let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
-                let wish = Wish { to, drain: Nanos::from_millis(drain_ms), dry_run };
+                let requested = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
                 // The checks query the primary, which may hang.
                 actix::spawn(async move {
                     let known = async || view(&sequencer).await;
-                    end(reply, switch_over(wish, known, &around.config(), &daemon).await);
+                    end(reply, switch_over(requested, known, &around.config(), &daemon).await);
                 });
             }
             Request::Pause { lasts_ms, by, reason } => {
-                let wish = PauseWish { lasts: Nanos::from_millis(lasts_ms), by, why: reason };
+                let requested = PauseRequest { lasts: Nanos::from_millis(lasts_ms), by, why: reason };
                 let answer = match view(&sequencer).await {
-                    Ok(view) => pause::pause(wish, &view, &daemon).await,
+                    Ok(view) => pause::pause(requested, &view, &daemon).await,
                     Err(why) => Err(why),
                 };
                 end(reply, answer);
             }
-            Request::Resume { vouched } => {
+            Request::Resume { confirmed } => {
                 let daemon = daemon.clone();
                 // The request may wait for the first answer of a PostgreSQL instance that has just started.
                 actix::spawn(async move {
-                    end(reply, pause::resume(vouched, async || view(&sequencer).await, &daemon).await);
+                    end(reply, pause::resume(confirmed, async || view(&sequencer).await, &daemon).await);
                 });
             }
             Request::Restart { name, dry_run } => {
@@ -234,7 +234,7 @@ pub(crate) async fn answer(
             }
             Request::RejoinReport { report } => {
                 daemon
-                    .tell(Observation::RejoinReported(Arc::new(Report::new(report.run, report.news))))
+                    .report(Observation::RejoinReported(Arc::new(RejoinReport::new(report.run, report.news))))
                     .await;
                 end(reply, Ok(serde_json::Value::Null));
             }
@@ -291,29 +291,32 @@ pub(crate) async fn answer(
     }
 }
 
-async fn told(sequencer: &Addr<Sequencer>, around: &Around) -> Result<serde_json::Value, ControlError> {
+async fn status_json(
+    sequencer: &Addr<Sequencer>,
+    around: &Around,
+) -> Result<serde_json::Value, ControlError> {
     let config = &around.config();
     let Around { peers, obstacles, listening, guard, rejoins, poolers, .. } = around;
     let before = view(sequencer).await?;
     let (seen, ahead) =
-        tokio::join!(obstacles.look(&before), ahead::standbys(&before, obstacles.connectors()));
+        tokio::join!(obstacles.check(&before), ahead::standbys(&before, obstacles.connectors()));
     // Read the view again, because the queries above may have taken some time.
     let view = view(sequencer).await?;
     let stale_lock = match (&config.postgres, view.local.runs) {
         (Some(postgres), Some(false)) => {
             let data = postgres.data_directory.clone();
             // The disk may hang. If the check times out, nothing is reported.
-            let looking = tokio::task::spawn_blocking(move || stale_lock(&data));
-            tokio::time::timeout(LOOK_MAX, looking).await.ok().and_then(Result::ok).flatten()
+            let check_task = tokio::task::spawn_blocking(move || stale_lock(&data));
+            tokio::time::timeout(READ_TIMEOUT, check_task).await.ok().and_then(Result::ok).flatten()
         }
         _ => None,
     };
     let rejoin = {
         let state_dir = config.log.directory.clone();
         // If the check fails, nothing is reported here. The next start of PostgreSQL reports the problem.
-        let looking = tokio::task::spawn_blocking(move || standing(&state_dir));
-        let found = tokio::time::timeout(LOOK_MAX, looking).await.ok().and_then(Result::ok);
-        found.and_then(Result::ok).filter(|standing| *standing != Standing::Free)
+        let check_task = tokio::task::spawn_blocking(move || rejoin_state(&state_dir));
+        let found = tokio::time::timeout(READ_TIMEOUT, check_task).await.ok().and_then(Result::ok);
+        found.and_then(Result::ok).filter(|state| *state != RejoinState::Free)
     };
     let unconnected = |m| Some((m, peers.status(m)?.last_error?));
     let beside = Beside {
@@ -358,7 +361,7 @@ fn end(reply: Replier, answer: Result<serde_json::Value, ControlError>) {
 }
 
 async fn view(sequencer: &Addr<Sequencer>) -> Result<MemberView, ControlError> {
-    sequencer.send(GetLedger).await.map_err(|e| {
+    sequencer.send(GetView).await.map_err(|e| {
         ControlError::new("internal", format!("the sequencer has stopped: {e}"), "see the daemon's log")
     })
 }
@@ -379,7 +382,7 @@ async fn view_for_start(sequencer: &Addr<Sequencer>) -> Result<MemberView, Contr
 fn may_start(view: &MemberView) -> serde_json::Value {
     let allowed = |by: &str, why: &str| json!({ "unsealed": true, "by": by, "why": why });
     let refused = |why: String| json!({ "unsealed": false, "why": why });
-    if view.nobody_knows_a_primary() {
+    if view.no_member_knows_a_primary() {
         allowed("nobody", "all members agree that the cluster has never had a primary")
     } else if view.knows_no_primary() {
         refused("this member knows of no primary, but some other members are unreachable".to_owned())
@@ -397,7 +400,7 @@ fn may_start(view: &MemberView) -> serde_json::Value {
             "the cluster is paused, but too few members are reachable to rule out a restored snapshot"
                 .to_owned(),
         )
-    } else if view.lease_stands() {
+    } else if view.lease_is_valid() {
         allowed("lease", "this member holds a valid lease")
     } else {
         let term = view.announced_term();

@@ -39,7 +39,7 @@ pub(crate) async fn force(
     }
     let alone = view.settings.others().all(|m| view.has_left(m));
     let leads =
-        view.leadership.tenure == Some(view.announced_term()) && view.lease_stands() && view.is_writable();
+        view.leadership.tenure == Some(view.announced_term()) && view.lease_is_valid() && view.is_writable();
     let pending =
         view.adoption.sole_survivor || view.adoption.changed.is_some() || view.pauses.paused.is_some();
     let members_apply = config.membership.is_by(view.membership.listed.as_ref().map(|listed| &listed.list));
@@ -58,7 +58,7 @@ pub(crate) async fn force(
     };
     allowed.map_err(|why| refusal(view, why))?;
     let silent_pause = view.pause_known().filter(|pause| !removes && !view.reaches(pause.primary));
-    if let Some(pause) = silent_pause.filter(|_| !asked.vouched) {
+    if let Some(pause) = silent_pause.filter(|_| !asked.confirmed) {
         let paused = view.settings.name(pause.primary);
         return Err(ControlError::new(
             "paused",
@@ -79,15 +79,15 @@ pub(crate) async fn force(
     if !asked.dry_run {
         let request = match removes {
             true => OperatorRequest::OthersAreGone {
-                list: Arc::new(view.wish_for(in_force(view, config), config.membership_digest())),
+                list: Arc::new(view.list_request(in_force(view, config), config.membership_digest())),
                 replace_history: asked.replace_history,
             },
             false => OperatorRequest::ReplaceHistory,
         };
-        daemon.tell(Observation::OperatorRequested(request)).await;
+        daemon.report(Observation::OperatorRequested(request)).await;
         // Resume only after the request above, which keeps the other members from running for election when the pause ends.
         if silent_pause.is_some() {
-            daemon.tell(Observation::OperatorRequested(OperatorRequest::Resume { vouched: true })).await;
+            daemon.report(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })).await;
         }
     }
     Ok(json!({ "asked": name, "primary": false, "plan": plan }))

@@ -76,9 +76,9 @@ pub(crate) async fn withdraw(
             remedy,
         ));
     }
-    let in_force = view.wish_for(in_force(view, config), config.membership_digest());
+    let in_force = view.list_request(in_force(view, config), config.membership_digest());
     let request = Arc::new(MemberList { edition: MemberList::WITHDRAWAL, ..in_force });
-    daemon.tell(Observation::OperatorRequested(OperatorRequest::ChangeMembers(request))).await;
+    daemon.report(Observation::OperatorRequested(OperatorRequest::ChangeMembers(request))).await;
     Ok(json!({ "withdrawn": pending }))
 }
 
@@ -115,9 +115,9 @@ pub(crate) async fn change(
         None => members.push(wanted.clone()),
     }
     possible(&wanted, &members, view, peers)?;
-    let list = view.wish_for(members, config.membership_digest());
+    let list = view.list_request(members, config.membership_digest());
     let edition = list.edition;
-    daemon.tell(Observation::OperatorRequested(OperatorRequest::ChangeMembers(Arc::new(list)))).await;
+    daemon.report(Observation::OperatorRequested(OperatorRequest::ChangeMembers(Arc::new(list)))).await;
     Ok(json!({ "edition": edition }))
 }
 

@@ -7,7 +7,7 @@ use crate::core::MemberView;
 use crate::daemon::api::status::PauseSeen;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
-use crate::events::{MemberId, Observation, OperatorRequest, PauseWish};
+use crate::events::{MemberId, Observation, OperatorRequest, PauseRequest};
 use crate::story::moment;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const START_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn pause(
-    wish: PauseWish,
+    request: PauseRequest,
     view: &MemberView,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
@@ -46,12 +46,12 @@ pub(crate) async fn pause(
         let why = format!("a switchover from {name} to {} is in progress", view.settings.name(to));
         return refused("switchover", why, "try again after the switchover");
     }
-    daemon.tell(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish)))).await;
+    daemon.report(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(request)))).await;
     Ok(json!({ "primary": name, "last": last.map(|p| p.until.0) }))
 }
 
 pub(crate) async fn resume(
-    vouched: bool,
+    confirmed: bool,
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
@@ -60,7 +60,7 @@ pub(crate) async fn resume(
         return Ok(json!({ "paused": false }));
     };
     let heard = view.reaches(pause.primary);
-    if !heard && !vouched {
+    if !heard && !confirmed {
         let name = view.settings.name(pause.primary);
         return Err(ControlError::new(
             "primary-not-heard",
@@ -74,8 +74,8 @@ pub(crate) async fn resume(
     if has_other_data(view, pause.primary) {
         return Err(other_data_refusal(view, pause.primary));
     }
-    let asked = OperatorRequest::Resume { vouched: !heard };
-    daemon.tell(Observation::OperatorRequested(asked)).await;
+    let asked = OperatorRequest::Resume { confirmed: !heard };
+    daemon.report(Observation::OperatorRequested(asked)).await;
     Ok(json!({ "paused": true }))
 }
 

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn restart(
     name: &str,
@@ -31,7 +31,7 @@ pub(crate) async fn restart(
     let Some(connector) = connectors.ok().and_then(|all| all.get(&member).cloned()) else {
         return refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member");
     };
-    let run = match current_run(connector, Instant::now() + LOOK_TIMEOUT).await {
+    let run = match current_run(connector, Instant::now() + QUERY_TIMEOUT).await {
         Ok(run) => run,
         Err(why) => {
             if let Some(failure) = start_checks.failures().get(&member) {
@@ -57,7 +57,7 @@ pub(crate) async fn restart(
             return refused(format!("{name} accepts writes, so a restart would cause a failover"), remedy);
         }
         daemon
-            .tell(Observation::OperatorRequested(OperatorRequest::Restart {
+            .report(Observation::OperatorRequested(OperatorRequest::Restart {
                 member,
                 postmaster_started: run.started,
             }))

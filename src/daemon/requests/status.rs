@@ -6,11 +6,13 @@ use crate::actors::postgres_of;
 use crate::config::{Config, MemberRole};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::status::{
-    FailoverLoss, Health, Member, Pooler, RejoinSeen, Report, Role, SeesPrimary, State,
+    FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;
-use crate::daemon::health::instances::{has_diverged, is_primary, is_unshown, past_fork_of, takes_writes};
+use crate::daemon::health::instances::{
+    has_diverged, is_primary, is_unidentified, past_fork_of, takes_writes,
+};
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
@@ -20,7 +22,7 @@ use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
 use crate::pooler::Trouble;
 use crate::story::refusal;
 
-pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Report {
+pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> StatusReport {
     let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, beside)).collect();
     let primary = view.primary().filter(|p| is_primary(view, *p));
     let failover_loss = primary.filter(|_| !is_apart(view)).and_then(|_| failover_loss(view, &members));
@@ -40,7 +42,7 @@ pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let sites = sites(config, &members, view.quorum().needed());
-    Report {
+    StatusReport {
         cluster: view.settings.cluster.to_string(),
         member: name(view.me()),
         term: view.announced_term().0,
@@ -54,7 +56,7 @@ pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Rep
         failover_loss,
         hints: small_loss.into_iter().chain(hints).chain(words(&sites)).collect(),
         sites,
-        foreseen: readiness::details(view),
+        findings: readiness::details(view),
         paused: view.pauses.paused.map(|p| name(p.primary)),
         pause: pause::seen(view),
         switchover: switchover::last_seen(view),
@@ -134,10 +136,10 @@ fn role(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -
 
 fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -> State {
     if member != view.me() && view.heartbeat(member).is_none() {
-        return State::NotHeard;
+        return State::NoHeartbeat;
     }
     // I2: the instance that answers could be any PostgreSQL, so its state is not reported.
-    if is_unshown(view, member) {
+    if is_unidentified(view, member) {
         return State::Unidentified;
     }
     match postgres {
@@ -171,8 +173,8 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
     let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
     let lease_left = if me {
-        let standing = view.leadership.lease.filter(|_| view.lease_stands());
-        standing.map(|l| Nanos(l.until.nanos_since(view.now)))
+        let valid_lease = view.leadership.lease.filter(|_| view.lease_is_valid());
+        valid_lease.map(|l| Nanos(l.until.nanos_since(view.now)))
     } else {
         heartbeat.and_then(|h| h.lease_left)
     };

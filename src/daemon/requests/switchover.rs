@@ -19,35 +19,35 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout for the queries to the PostgreSQL instances.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A standby that streams again is reported within two heartbeats: one triggers the probe, and the next carries the result.
 const HEARD_HEARTBEATS: u64 = 3;
-const HEARD_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long `pgfo status` reports a refused switchover.
-const TOLD_FOR: Nanos = Nanos::from_millis(60_000);
+const REPORTED_FOR: Nanos = Nanos::from_millis(60_000);
 
 /// The operator's request.
-pub(crate) struct Wish {
+pub(crate) struct SwitchoverRequest {
     pub(crate) to: Option<String>,
     pub(crate) drain: Nanos,
     pub(crate) dry_run: bool,
 }
 
 pub(crate) async fn switch_over(
-    wish: Wish,
+    request: SwitchoverRequest,
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
     config: &Config,
     daemon: &Observer,
 ) -> Result<serde_json::Value, ControlError> {
-    let named = match &wish.to {
+    let named = match &request.to {
         None => None,
         Some(name) => Some(config.membership.id_of(name).ok_or_else(|| unknown(name, config))?),
     };
     let until = Instant::now() + Duration::from_nanos(HEARD_HEARTBEATS * config.heartbeat.interval.0);
     let mut view = known().await?;
     while view.successor_for(named).is_err_and(may_pass) && Instant::now() < until {
-        tokio::time::sleep(HEARD_LOOK_INTERVAL).await;
+        tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
         view = known().await?;
     }
     let view = &view;
@@ -71,13 +71,15 @@ pub(crate) async fn switch_over(
             "successor",
             format!("{} is streaming and can be promoted", view.settings.name(to)),
         ));
-        foreseen(view, primary, to, &mut checks);
-        checks.extend(asked(view, config, primary, to, wish.drain).await.unwrap_or_else(|check| vec![check]));
+        add_readiness_findings(view, primary, to, &mut checks);
+        checks.extend(
+            asked(view, config, primary, to, request.drain).await.unwrap_or_else(|check| vec![check]),
+        );
     }
-    let begins = !wish.dry_run && checks.iter().all(|check| !check.forbids);
+    let begins = !request.dry_run && checks.iter().all(|check| !check.forbids);
     if begins {
-        let asked = OperatorRequest::SwitchOver { to, drain: wish.drain };
-        daemon.tell(Observation::OperatorRequested(asked)).await;
+        let asked = OperatorRequest::SwitchOver { to, drain: request.drain };
+        daemon.report(Observation::OperatorRequested(asked)).await;
     }
     let name = |m: MemberId| view.settings.name(m).to_owned();
     let term = view.announced_term().0;
@@ -90,7 +92,7 @@ pub(crate) async fn switch_over(
 const fn may_pass(why: NoSwitchover) -> bool {
     matches!(
         why,
-        NoSwitchover::NobodyElse
+        NoSwitchover::NoOtherStandby
             | NoSwitchover::NotStreaming { .. }
             | NoSwitchover::NotElectable { why: Unelectable::PostgresDown | Unelectable::Unsettled, .. }
     )
@@ -98,24 +100,25 @@ const fn may_pass(why: NoSwitchover) -> bool {
 
 /// Returns the last switchover, for as long as a client may still ask for its outcome.
 pub(crate) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
-    let refused = view.leadership.not_given_over.as_ref().map(|refused| SwitchoverSeen {
+    let refused = view.leadership.refused_switchover.as_ref().map(|refused| SwitchoverSeen {
         id: refused.at.0,
         to: None,
         given_up: Some(no_switchover(&view.settings, &refused.why)),
     });
-    let given = view.leadership.giving_over.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
-        id: g.begun.0,
-        to: Some(view.settings.name(g.to).to_owned()),
-        given_up: g.given_up.as_ref().map(|why| went_on(&view.settings, why)),
-    });
-    let is_told = |seen: &SwitchoverSeen| view.now.nanos_since(BootNanos(seen.id)) < TOLD_FOR.0;
-    [refused.filter(is_told), given].into_iter().flatten().max_by_key(|seen| seen.id)
+    let given =
+        view.leadership.begun_switchover.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
+            id: g.begun.0,
+            to: Some(view.settings.name(g.to).to_owned()),
+            given_up: g.given_up.as_ref().map(|why| went_on(&view.settings, why)),
+        });
+    let is_notified = |seen: &SwitchoverSeen| view.now.nanos_since(BootNanos(seen.id)) < REPORTED_FOR.0;
+    [refused.filter(is_notified), given].into_iter().flatten().max_by_key(|seen| seen.id)
 }
 
 /// Adds the readiness findings of the successor, and of the current primary, which has to follow the successor afterwards.
-fn foreseen(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec<Check>) {
+fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec<Check>) {
     for member in [to, primary] {
-        let all = view.foreseen_by(member).into_iter().flat_map(|f| &f.found);
+        let all = view.readiness_of(member).into_iter().flat_map(|f| &f.found);
         // Settings are compared separately, against the values that the former primary will restart with.
         for found in all.filter(|found| !found.hint && found.check != LOWER_SETTING) {
             let text = format!("{}: {found}", view.settings.name(member));
@@ -147,9 +150,9 @@ async fn asked(
             .cloned()
             .ok_or_else(|| mute(check, member, &"no conninfo is configured for it"))
     };
-    let streams_as = view.foreseen_by(to).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
+    let streams_as = view.readiness_of(to).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
     let streams_as = streams_as.unwrap_or(name(to));
-    let deadline = Instant::now() + LOOK_TIMEOUT;
+    let deadline = Instant::now() + QUERY_TIMEOUT;
     // A stopped instance reads its settings when it starts, and `pgfo status` reports any problem then.
     let runs = |m: &MemberId| ![primary, to].contains(m) && postgres_of(view, *m).is_some_and(|p| p.alive);
     let others = connectors.iter().filter(|(m, _)| runs(m));

@@ -2,10 +2,10 @@
 
 use super::shutdown::ask_to_end;
 use crate::actors::{
-    Clock, DaemonOrder, EffectDispatcher, Envelope, ForesightConfig, GetLog, GuardSeen, HeartbeatProber,
+    Clock, ControllerShared, DaemonOrder, EffectDispatcher, Envelope, GetLog, GuardSeen, HeartbeatProber,
     Held, IdentityWatch, Notes, Observer, PoolerDrivers, Poolers, PoolersSeen, PostgresController,
-    ReceiverWatch, Reconfigure, Retime, RoleShell, Sequencer, SequencerConfig, Shared, Watchdog, beat,
-    end_at_once, listen_to_peers, look_ahead, spawn_vital, watch_postmaster,
+    ReadinessConfig, ReceiverWatch, Reconfigure, Retime, RoleShell, Sequencer, SequencerConfig, Watchdog,
+    beat, end_at_once, listen_to_peers, run_readiness_checks, spawn_vital, watch_postmaster,
 };
 use crate::config::{Config, reload_changes};
 use crate::control::ControlServer;
@@ -56,7 +56,7 @@ const ADDRESSES_NAME: &str = "addresses";
 /// The file in the log directory that records the addresses from which the other members last connected.
 const ORIGINS_NAME: &str = "origins.json";
 /// After a second stop signal within this time, the daemon exits even if no quorum agreed to pause.
-const TOLD_AGAIN_MAX: Duration = Duration::from_secs(120);
+const SECOND_SIGNAL_WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs the member until it stops.
 pub(crate) async fn serve(
@@ -83,7 +83,7 @@ pub(crate) async fn serve(
             logger,
             "the member list in the event log differs from the members file; restarting with the list from the log"
         );
-        return Ok(Ended::ToBeginAnew);
+        return Ok(Ended::ToRestart);
     }
     member_list::keep(&config, &logger);
     if let Some(why) = renumbered(&recovered.states, &core_settings) {
@@ -141,7 +141,7 @@ pub(crate) async fn serve(
     let notes = Notes::default();
     let poolers = Poolers::default();
     let (taken_in, taken) = watch::channel(false);
-    let shared = Shared {
+    let shared = ControllerShared {
         process: process.incarnation,
         lost_guard,
         postmaster: held.clone(),
@@ -163,7 +163,11 @@ pub(crate) async fn serve(
                 view,
                 clock,
                 logger: logger.clone(),
-                teller: answers::teller(logger.clone(), rejoins.clone(), start_checks.clone()),
+                record_logger: answers::new_record_logger(
+                    logger.clone(),
+                    rejoins.clone(),
+                    start_checks.clone(),
+                ),
             },
             move |address| {
                 let observer = |actor| Observer::new(actor, address.clone().recipient());
@@ -201,7 +205,7 @@ pub(crate) async fn serve(
     let (prober, operator) = parts.context("the I/O actors did not start")?;
     let daemon = Observer::new(Actor::Daemon, sequencer.clone().recipient());
     daemon
-        .tell(Observation::ProcessStarted(Box::new(ProcessStart {
+        .report(Observation::ProcessStarted(Box::new(ProcessStart {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             core_revision: CORE_REVISION,
             settings: core_settings,
@@ -211,7 +215,7 @@ pub(crate) async fn serve(
         })))
         .await;
     if let Some(list) = newer_list {
-        daemon.tell(Observation::MembersKept(list)).await;
+        daemon.report(Observation::MembersKept(list)).await;
     }
 
     make_run_directory(&config.node.run_directory)?;
@@ -242,8 +246,8 @@ pub(crate) async fn serve(
         .with_context(|| format!("could not listen on the control socket {}", control_path.display()))?;
     link_to_control(&config.log.directory, &control_path, &logger);
     let obstacles = Obstacles::new(&config, notes)?;
-    let (foresight, foresight_config) = watch::channel(settings::foresight(&config)?);
-    let look_now = Arc::new(Notify::new());
+    let (readiness, readiness_settings) = watch::channel(settings::readiness_config(&config)?);
+    let check_now = Arc::new(Notify::new());
     let ahead = Observer::new(Actor::HeartbeatProber, sequencer.clone().recipient());
     let (configured, config_now) = watch::channel(config.clone());
     let (driven, driven_now) = watch::channel(settings::poolers(&config)?);
@@ -269,8 +273,9 @@ pub(crate) async fn serve(
     };
     let (own_in, own) = watch::channel(Vec::new());
     spawn_vital("self-checks", &logger, own_parts.watch(own_in));
-    let looking = look_ahead(foresight_config, own, look_now.clone(), sequencer.clone(), ahead);
-    spawn_vital("readiness checks", &logger, looking);
+    let check_task =
+        run_readiness_checks(readiness_settings, own, check_now.clone(), sequencer.clone(), ahead);
+    spawn_vital("readiness checks", &logger, check_task);
     if config.postgres.is_some() && !config.shadow {
         let rejoining = Rc::new(Rejoining {
             config: configured.subscribe(),
@@ -302,7 +307,7 @@ pub(crate) async fn serve(
             logger: logger.clone(),
         };
         spawn_vital("standby history check", &logger, history.run());
-        let (config, sequencer, recheck) = (configured.subscribe(), sequencer.clone(), look_now.clone());
+        let (config, sequencer, recheck) = (configured.subscribe(), sequencer.clone(), check_now.clone());
         let gap = ArchiveGapWatch { config, data_dir, sequencer, recheck, logger: logger.clone() };
         spawn_vital("WAL archive check", &logger, gap.run());
     }
@@ -320,16 +325,16 @@ pub(crate) async fn serve(
         start_checks,
         poolers: poolers_seen,
     };
-    let answering = answers::answer(asked, sequencer.clone(), daemon.clone(), around, look_now);
+    let answering = answers::answer(asked, sequencer.clone(), daemon.clone(), around, check_now);
     spawn_vital("control socket", &logger, answering);
     spawn_vital("certificate monitor", &logger, certificate::watch(links.clone(), logger.clone()));
-    let guardian = Watchdog {
+    let watchdog = Watchdog {
         sequencer: sequencer.clone(),
         roles: roles.iter().map(|(n, a)| (n.name(), a.clone())).collect(),
         prober: prober.clone(),
         logger: logger.clone(),
     };
-    spawn_vital("watchdog", &logger, guardian.run());
+    spawn_vital("watchdog", &logger, watchdog.run());
     // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     info!(logger, "running"; "version" => env!("CARGO_PKG_VERSION"), "control" => %control_path.display());
@@ -342,14 +347,14 @@ pub(crate) async fn serve(
         prober,
         operator,
         interval: interval_in,
-        foresight,
+        readiness,
         configured,
         driven,
         text,
         daemon,
         links,
     };
-    let ended = running.until_told_to_end(&mut orders, &logger).await?;
+    let ended = running.until_stop_signal(&mut orders, &logger).await?;
     // The request for the log flushes the records that the sequencer holds back. A sequencer that has stopped holds none.
     let _released = running.sequencer.send(GetLog).await;
     let Running { keeper, .. } = running;
@@ -371,7 +376,7 @@ struct Running {
     prober: Addr<HeartbeatProber>,
     operator: Option<Addr<PostgresController>>,
     interval: watch::Sender<crate::core::Nanos>,
-    foresight: watch::Sender<ForesightConfig>,
+    readiness: watch::Sender<ReadinessConfig>,
     configured: watch::Sender<Config>,
     driven: watch::Sender<Vec<Pooler>>,
     text: LogFlusher,
@@ -380,7 +385,7 @@ struct Running {
 }
 
 impl Running {
-    async fn until_told_to_end(
+    async fn until_stop_signal(
         &self,
         orders: &mut mpsc::Receiver<DaemonOrder>,
         logger: &Logger,
@@ -388,7 +393,7 @@ impl Running {
         let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
         let mut hang_up = signal(SignalKind::hangup()).context("SIGHUP")?;
-        let mut told: Option<Instant> = None;
+        let mut reported: Option<Instant> = None;
         let mut config = self.config.clone();
         // Set while a restart for a changed member list waits for a valid configuration.
         let mut waits = false;
@@ -399,7 +404,7 @@ impl Running {
                 _ = hang_up.recv() => {
                     certificate::reload(&self.links, logger);
                     if waits && Config::load(&self.path).is_ok() {
-                        return Ok(Ended::ToBeginAnew);
+                        return Ok(Ended::ToRestart);
                     }
                     if let Some(new) = self.reload(&config, logger).await {
                         config = new;
@@ -412,9 +417,9 @@ impl Running {
                     }
                     // An operator who fixed something wants to know whether it helped, so all checks run again.
                     self.configured.send_replace(config.clone());
-                    match settings::foresight(&config) {
+                    match settings::readiness_config(&config) {
                         Ok(new) => {
-                            self.foresight.send_replace(new);
+                            self.readiness.send_replace(new);
                         }
                         Err(e) => warn!(logger, "could not reload the readiness check settings; the previous ones remain in use: {:#}", e),
                     }
@@ -422,7 +427,7 @@ impl Running {
                 }
                 order = orders.recv() => match order {
                     Some(DaemonOrder::Stop) | None => break,
-                    Some(DaemonOrder::StartAnew) => {
+                    Some(DaemonOrder::RestartWithNewLog) => {
                         // A log without its head file gets a new incarnation when it is next opened (M1).
                         let head = self.config.log.directory.join(HEAD_NAME);
                         crit!(logger, "the event log was rolled back: restarting so that the other members can register it again");
@@ -442,7 +447,7 @@ impl Running {
                             }
                             Change::OfLinks if Config::load(&self.path).is_ok() => {
                                 info!(logger, "the member list changed: restarting the daemon to connect to the members");
-                                return Ok(Ended::ToBeginAnew);
+                                return Ok(Ended::ToRestart);
                             }
                             // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
                             // expires.
@@ -463,7 +468,8 @@ impl Running {
                 },
             }
             // A signal long after a refused one is a new request, and must not stop the daemon without a pause.
-            if told.replace(Instant::now()).is_some_and(|before| before.elapsed() < TOLD_AGAIN_MAX) {
+            if reported.replace(Instant::now()).is_some_and(|before| before.elapsed() < SECOND_SIGNAL_WITHIN)
+            {
                 warn!(logger, "received a second shutdown request: exiting immediately");
                 return Ok(Ended::With(Exit::Forced));
             }
@@ -532,7 +538,7 @@ impl Running {
         }
         let settings = Box::new(settings::settings(&new));
         let configuration_digest = settings::digest(&new);
-        self.daemon.tell(Observation::SettingsChanged { settings, configuration_digest }).await;
+        self.daemon.report(Observation::SettingsChanged { settings, configuration_digest }).await;
         Some(new)
     }
 }
@@ -607,5 +613,5 @@ pub(crate) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
 pub(crate) enum Ended {
     With(Exit),
     /// The member list changed, so the daemon has to restart.
-    ToBeginAnew,
+    ToRestart,
 }

@@ -3,7 +3,7 @@
 //! such as an address that is not assigned yet, is a warning. The checks must never change anything.
 
 use super::assemble;
-use crate::config::{Config, ConfigErrors, FencingMode, Look, Postgres, Warning};
+use crate::config::{Config, ConfigErrors, FencingMode, HostCheck, Postgres, Warning};
 use crate::control::{CONTROL_SOCKET, Client};
 use crate::daemon::health::command_checks;
 use crate::daemon::listen::{Listening, listening};
@@ -29,24 +29,24 @@ const HOOK: &str = "nacdvut";
 const OPERATE: &str = "bdmto";
 
 /// Checks everything that the daemon needs to run with this configuration, which was read from `file`.
-pub fn look(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listening), ConfigErrors> {
+pub fn check_host(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listening), ConfigErrors> {
     let mut warnings = config.check_files(file)?;
-    let mut look = Look::new(file);
-    let major = config.postgres.as_ref().and_then(|postgres| versions(postgres, &mut look));
-    user(config, &mut look);
-    directory("log.directory", &config.log.directory, &mut look);
-    directory("node.run_directory", &config.node.run_directory, &mut look);
-    left_behind(config, &mut look);
-    connections(config, major, &mut look);
-    poolers(config, &mut look);
-    let listen = peers(config, &mut look);
-    commands(config, &mut look);
-    warnings.extend(look.finish()?);
+    let mut check = HostCheck::new(file);
+    let major = config.postgres.as_ref().and_then(|postgres| versions(postgres, &mut check));
+    user(config, &mut check);
+    directory("log.directory", &config.log.directory, &mut check);
+    directory("node.run_directory", &config.node.run_directory, &mut check);
+    left_behind(config, &mut check);
+    connections(config, major, &mut check);
+    poolers(config, &mut check);
+    let listen = peers(config, &mut check);
+    commands(config, &mut check);
+    warnings.extend(check.finish()?);
     Ok((warnings, listen))
 }
 
 /// Returns the major version of the data directory, or of the binaries if there is no data yet.
-fn versions(postgres: &Postgres, look: &mut Look) -> Option<u32> {
+fn versions(postgres: &Postgres, check: &mut HostCheck) -> Option<u32> {
     let data = &postgres.data_directory;
     let written = std::fs::read_to_string(data.join("PG_VERSION")).ok();
     let of_data = written.as_deref().and_then(|text| text.trim().split('.').next()?.parse::<u32>().ok());
@@ -55,14 +55,14 @@ fn versions(postgres: &Postgres, look: &mut Look) -> Option<u32> {
     if let Some((key, Some(old))) = places.into_iter().find(|(_, major)| major.is_some_and(|m| m < MAJOR_MIN))
     {
         let problem = format!("this is PostgreSQL {old}, but pgfo requires version {MAJOR_MIN} or later");
-        look.error(key, problem, "upgrade PostgreSQL first, for example with pg_upgrade");
+        check.error(key, problem, "upgrade PostgreSQL first, for example with pg_upgrade");
     }
     of_data.or(of_programs)
 }
 
 /// Checks the current user. PostgreSQL's programs refuse to run as root, and only root and the owner of the data directory can
 /// fence.
-fn user(config: &Config, look: &mut Look) {
+fn user(config: &Config, check: &mut HostCheck) {
     let Some(postgres) = &config.postgres else { return };
     let Ok(data) = std::fs::metadata(&postgres.data_directory) else { return };
     let me = rustix::process::geteuid();
@@ -76,13 +76,13 @@ fn user(config: &Config, look: &mut Look) {
         me
     );
     if me.is_root() {
-        look.warn(
+        check.warn(
             "postgres.data_directory",
             problem,
             "run the daemon as the owner: pg_ctl and other PostgreSQL programs refuse to run as root",
         );
     } else if config.fencing.mode != FencingMode::Off {
-        look.error(
+        check.error(
             "postgres.data_directory",
             problem,
             "run pgfo as the owner, for example with `sudo -u postgres`",
@@ -91,7 +91,7 @@ fn user(config: &Config, look: &mut Look) {
 }
 
 /// Checks that a directory is writable, or that the daemon can create it.
-fn directory(key: &str, path: &Path, look: &mut Look) {
+fn directory(key: &str, path: &Path, check: &mut HostCheck) {
     let exists = |path: &&Path| path.symlink_metadata().is_ok();
     let Some(nearest) = path.ancestors().find(exists) else { return };
     let made_by_unit = nearest != path
@@ -102,7 +102,7 @@ fn directory(key: &str, path: &Path, look: &mut Look) {
     }
     let what = if nearest == path { "" } else { ", so the directory cannot be created" };
     if !nearest.is_dir() {
-        return look.error(
+        return check.error(
             key,
             format!("{nearest:?} is not a directory{what}"),
             "choose another path, or move that file away",
@@ -114,37 +114,37 @@ fn directory(key: &str, path: &Path, look: &mut Look) {
         Ok(()) => {}
         Err(Errno::ACCESS | Errno::PERM) => {
             let remedy = format!("create {path:?} and make the daemon's user its owner");
-            look.error(
+            check.error(
                 key,
                 format!("user {} may not write to {nearest:?}{what}", rustix::process::geteuid()),
                 remedy,
             );
         }
         Err(error) => {
-            look.warn(key, format!("cannot write to {nearest:?}: {error}{what}"), "check its file system")
+            check.warn(key, format!("cannot write to {nearest:?}: {error}{what}"), "check its file system")
         }
     }
 }
 
 /// Checks the files that an earlier daemon left. A daemon that was run manually as root leaves files that only root can write.
-fn left_behind(config: &Config, look: &mut Look) {
+fn left_behind(config: &Config, check: &mut HostCheck) {
     for name in [STORE_NAME, HEAD_NAME, INCIDENTS_DIR] {
         let path = config.log.directory.join(name);
         if let Err(Errno::ACCESS | Errno::PERM) = accessat(CWD, &path, Access::WRITE_OK, AtFlags::EACCESS) {
             let problem = format!("user {} may not write to {path:?}", rustix::process::geteuid());
             let remedy =
                 format!("restore the ownership: chown -R --reference={:?} {:?}", config.log.directory, path);
-            look.error("log.directory", problem, remedy);
+            check.error("log.directory", problem, remedy);
         }
     }
     let socket = config.node.run_directory.join(CONTROL_SOCKET);
     if socket.symlink_metadata().is_ok_and(|found| !found.file_type().is_socket()) {
-        look.error("node.run_directory", format!("{socket:?} exists and is not a socket"), "move it away");
+        check.error("node.run_directory", format!("{socket:?} exists and is not a socket"), "move it away");
     }
 }
 
 /// Checks that each connection string yields a connector, in the same way as in the daemon.
-fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
+fn connections(config: &Config, major: Option<u32>, check: &mut HostCheck) {
     let own = config.postgres.iter().map(|p| ("postgres.conninfo".to_owned(), p.conninfo.expose()));
     let members = config.membership.members().iter();
     let members =
@@ -154,24 +154,24 @@ fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
         let connector = match settings::connector(text) {
             Ok(connector) => connector,
             Err(error) => {
-                look.error(&key, error.to_string(), error.remedy());
+                check.error(&key, error.to_string(), error.remedy());
                 continue;
             }
         };
         if let Some(file) = connector.conninfo().get("passfile").filter(|file| !Path::new(file).exists()) {
             // Only a warning, because libpq also continues without a password in this case.
             let remedy = "use an absolute path (\"~\" is not expanded), or omit passfile to use ~/.pgpass";
-            look.warn(&key, format!("passfile {file} does not exist"), remedy);
+            check.warn(&key, format!("passfile {file} does not exist"), remedy);
         }
         if key == "postgres.conninfo" {
             continue;
         }
-        receiver(&key, &connector, major, look);
+        receiver(&key, &connector, major, check);
         for host in connector.conninfo().hosts().iter().filter(|host| !host.is_socket()) {
             let server = server(host);
             if let Some(other) = servers.get(&server).filter(|other| **other != key) {
                 let problem = format!("{server} also appears in {other}");
-                look.warn(
+                check.warn(
                     &key,
                     problem,
                     "specify each member's own server, by the address that the other hosts use",
@@ -183,10 +183,10 @@ fn connections(config: &Config, major: Option<u32>, look: &mut Look) {
 }
 
 /// Checks the connection strings for the poolers' admin consoles.
-fn poolers(config: &Config, look: &mut Look) {
+fn poolers(config: &Config, check: &mut HostCheck) {
     for pooler in &config.poolers {
         if let Err(error) = pooler.console(CONSOLE).and_then(|text| settings::connector(&text)) {
-            look.error(&format!("pooler.{}.conninfo", pooler.address), error.to_string(), error.remedy());
+            check.error(&format!("pooler.{}.conninfo", pooler.address), error.to_string(), error.remedy());
         }
     }
 }
@@ -197,25 +197,25 @@ fn server(host: &Host) -> String {
 }
 
 /// A standby's WAL receiver uses the same connection string, and fails on a parameter that its version does not know.
-fn receiver(key: &str, connector: &Connector, major: Option<u32>, look: &mut Look) {
+fn receiver(key: &str, connector: &Connector, major: Option<u32>, check: &mut HostCheck) {
     let Some(major) = major else { return };
     for (parameter, since) in connector.conninfo().newer_than(major) {
         let problem = format!(
             "{parameter} requires PostgreSQL {since}, so a standby of version {major} could not replicate with this \
              connection string"
         );
-        look.error(key, problem, format!("remove {parameter}"));
+        check.error(key, problem, format!("remove {parameter}"));
     }
 }
 
 /// Checks the peer link configuration, and returns the daemon's listen address.
-fn peers(config: &Config, look: &mut Look) -> Listening {
+fn peers(config: &Config, check: &mut HostCheck) -> Listening {
     let listening = listening(config);
     match assemble::link_config(config, &ProcessIdentity::default(), listening.address).check() {
         Ok(material) => {
             // The daemon starts anyway, so that its status can show why no member connects.
             if let Some(problem) = material.and_then(|m| certificate::problem(m.expires_unix_s())) {
-                look.warn("tls.certificate", problem, "create a new one with `pgfo cert member`");
+                check.warn("tls.certificate", problem, "create a new one with `pgfo cert member`");
             }
         }
         Err(StartError::Tls(error)) => {
@@ -231,12 +231,12 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
                     })
                 }
             };
-            look.error(key, error.to_string(), "create certificates with `pgfo cert`");
+            check.error(key, error.to_string(), "create certificates with `pgfo cert`");
         }
         Err(StartError::Config(error @ LinkError::NotLoopback { .. })) => {
-            look.error("node.listen", error.to_string(), "add [tls]");
+            check.error("node.listen", error.to_string(), "add [tls]");
         }
-        Err(error) => look.error("member", error.to_string(), "correct the [[member]] sections"),
+        Err(error) => check.error("member", error.to_string(), "correct the [[member]] sections"),
     }
     let key = if config.node.listen.is_some() {
         "node.listen".to_owned()
@@ -249,14 +249,14 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
             Some(_) => "remove node.listen to listen on the address that the other members use",
             None => "set node.listen to choose the address yourself",
         };
-        look.warn(&key, problem, remedy);
+        check.warn(&key, problem, remedy);
     }
     let socket = config.node.run_directory.join(CONTROL_SOCKET);
     match TcpListener::bind(listening.address) {
         Ok(_closed) => {}
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             let problem = format!("cannot listen on {}: {error}", listening.address);
-            look.error(&key, problem, "choose port 1024 or higher");
+            check.error(&key, problem, "choose port 1024 or higher");
         }
         // The running daemon itself holds the port.
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Client::connect(&socket).is_ok() => {}
@@ -264,22 +264,22 @@ fn peers(config: &Config, look: &mut Look) -> Listening {
             let problem = format!("cannot listen on {}: {error}", listening.address);
             let remedy = "if the other members reach this host through an address that is not assigned to it (NAT, Docker), set \
                  node.listen, for example to \"0.0.0.0:7654\"";
-            look.warn(&key, problem, remedy);
+            check.warn(&key, problem, remedy);
         }
     }
     listening
 }
 
 /// Checks the configured commands. An unknown placeholder would otherwise be discovered only during a failover.
-fn commands(config: &Config, look: &mut Look) {
+fn commands(config: &Config, check: &mut HostCheck) {
     let known = |names: &'static str| names.chars().map(|c| (c, "x")).collect::<Vec<_>>();
     for (key, command) in config.commands() {
         let names = if key.starts_with("postgres.") { OPERATE } else { HOOK };
         if let Err(error) = expand(command.expose(), &known(names)) {
-            look.warn(key, format!("the command cannot be run: {error}"), "correct the command");
+            check.warn(key, format!("the command cannot be run: {error}"), "correct the command");
         }
     }
     for (key, why) in command_checks::missing(config) {
-        look.warn(key, why, "install the program at that path, or correct the setting");
+        check.warn(key, why, "install the program at that path, or correct the setting");
     }
 }

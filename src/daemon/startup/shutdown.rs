@@ -1,7 +1,7 @@
 //! Handles a shutdown request. If PostgreSQL has already stopped, the seal and the lease release complete first. This module
 //! decides nothing and never waits long.
 
-use crate::actors::{GetLedger, Observe, Sequencer};
+use crate::actors::{GetView, Observe, Sequencer};
 use crate::events::{Actor, Observation, OperatorRequest};
 use crate::postgres::{Postmaster, PostmasterError};
 use actix::Addr;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// A dead primary is sealed and its lease released within 0.1 s, or within seconds on a slow disk.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
 /// How often to check whether the lease is released.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Asks the roles to let the daemon stop. When a host shuts down, PostgreSQL has just stopped. If the daemon exited
 /// immediately, the other members would wait for the lease to expire, or for a pause that protects nothing.
@@ -30,7 +30,7 @@ pub(crate) async fn ask_to_end(sequencer: Addr<Sequencer>, data_dir: Option<Path
 async fn await_release(sequencer: &Addr<Sequencer>, logger: &Logger) {
     let until = Instant::now() + RELEASE_MAX;
     let mut said = false;
-    while let Ok(view) = sequencer.send(GetLedger).await {
+    while let Ok(view) = sequencer.send(GetView).await {
         if view.leadership.tenure.is_none() {
             return;
         }
@@ -43,6 +43,6 @@ async fn await_release(sequencer: &Addr<Sequencer>, logger: &Logger) {
         if !std::mem::replace(&mut said, true) {
             info!(logger, "PostgreSQL has stopped: releasing the lease before shutdown");
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -2,7 +2,7 @@
 //! archived. After its promotion it archives the segments from there to the fork. None of this is part of the promotion.
 
 use super::history::{in_thread, leading};
-use crate::actors::{GetLedger, Sequencer};
+use crate::actors::{GetView, Sequencer};
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::settings;
@@ -81,8 +81,8 @@ impl ArchiveGapWatch {
     pub(crate) async fn run(self) {
         let (mut run, mut failure) = (None, None);
         // The watchdog ends the process if the sequencer is gone.
-        while let Ok(view) = self.sequencer.send(GetLedger).await {
-            if let Some(answer) = view.answer().filter(|_| !view.is_unshown())
+        while let Ok(view) = self.sequencer.send(GetView).await {
+            if let Some(answer) = view.answer().filter(|_| !view.is_unidentified())
                 && let Err(why) = self.tick(&view, answer, &mut run).await
                 && failure.replace(why.clone()).as_ref() != Some(&why)
             {

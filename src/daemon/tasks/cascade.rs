@@ -1,7 +1,7 @@
 //! Points this standby at its configured upstream standby while that upstream follows the primary, and otherwise at the
 //! primary. Does nothing if no upstream is configured.
 
-use crate::actors::{Attach, GetLedger, PostgresController, Sequencer};
+use crate::actors::{Attach, GetView, PostgresController, Sequencer};
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::health::instances::is_primary;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The poll interval. A state must be seen in two consecutive polls, so that transient states are ignored.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls for as long as the daemon runs.
 pub(crate) async fn watch(
@@ -21,9 +21,9 @@ pub(crate) async fn watch(
 ) {
     let mut seen = None;
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // The watchdog detects an actor that has stopped.
-        let Ok(view) = sequencer.send(GetLedger).await else { continue };
+        let Ok(view) = sequencer.send(GetView).await else { continue };
         let wanted = wanted(&view, &config.borrow());
         let lasts = seen == wanted;
         seen = wanted;

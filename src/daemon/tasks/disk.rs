@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 /// A disk call that takes this long counts as hung. A working flush takes less than a second.
 const HUNG_AFTER: Duration = Duration::from_secs(3);
 /// How often a hung disk is checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reasons why the log cannot be written now. Both can apply.
 #[derive(Debug, Default)]
@@ -50,8 +50,8 @@ pub(crate) async fn watch_the_disk(
 ) {
     let mut disk = Disk::default();
     loop {
-        let look = next_look(log.busy_for());
-        let told = tokio::select! {
+        let until_check = next_check(log.busy_for());
+        let reported = tokio::select! {
             condition = conditions.recv() => match condition {
                 None => return,
                 Some(LogCondition::Stalled { why }) => disk.change(|d| d.error = Some(why)),
@@ -61,27 +61,27 @@ pub(crate) async fn watch_the_disk(
                     None
                 }
             },
-            () = tokio::time::sleep(look) => {
+            () = tokio::time::sleep(until_check) => {
                 let hung = log.busy_for() >= HUNG_AFTER;
                 disk.change(|d| d.hung = hung)
             }
         };
-        match &told {
+        match &reported {
             Some(Observation::LogStalled { why }) => crit!(logger,
                 "could not write the event log: this member neither votes nor runs for election"; "why" => why),
             Some(_) => info!(logger, "the event log can be written again"),
             None => continue,
         }
-        if let Some(observation) = told {
-            daemon.tell(observation).await;
+        if let Some(observation) = reported {
+            daemon.report(observation).await;
         }
     }
 }
 
 /// Returns the time until the current disk call, or one that starts now, could first count as hung.
-fn next_look(busy: Duration) -> Duration {
+fn next_check(busy: Duration) -> Duration {
     match HUNG_AFTER.saturating_sub(busy) {
-        Duration::ZERO => LOOK_INTERVAL,
+        Duration::ZERO => POLL_INTERVAL,
         left => left,
     }
 }
@@ -91,15 +91,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_looks_when_a_hang_can_first_be_told() {
-        assert_eq!(next_look(Duration::ZERO), HUNG_AFTER);
-        assert_eq!(next_look(Duration::from_secs(1)) + Duration::from_secs(1), HUNG_AFTER);
-        assert_eq!(next_look(HUNG_AFTER), LOOK_INTERVAL);
-        assert_eq!(next_look(HUNG_AFTER * 2), LOOK_INTERVAL);
+    fn it_checks_when_a_hang_can_first_be_detected() {
+        assert_eq!(next_check(Duration::ZERO), HUNG_AFTER);
+        assert_eq!(next_check(Duration::from_secs(1)) + Duration::from_secs(1), HUNG_AFTER);
+        assert_eq!(next_check(HUNG_AFTER), POLL_INTERVAL);
+        assert_eq!(next_check(HUNG_AFTER * 2), POLL_INTERVAL);
     }
 
     #[test]
-    fn a_hung_disk_is_told_like_a_full_one_and_recovery_once_both_are_over() {
+    fn a_hung_disk_is_reported_like_a_full_one_and_recovery_once_both_are_over() {
         let mut disk = Disk::default();
         let stalled = |o: Option<Observation>| matches!(o, Some(Observation::LogStalled { .. }));
         assert!(disk.change(|d| d.hung = false).is_none());

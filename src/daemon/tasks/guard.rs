@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 const START_MAX: Duration = Duration::from_secs(5);
 /// Delay before the next attempt to find a guard.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long to wait for the restart of a guard that this daemon did not start. `LOOK` is the poll interval.
+/// How long to wait for the restart of a guard that this daemon did not start. `POLL_INTERVAL` is the poll interval.
 const RESTART_MAX: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the guard of a systemd unit takes to serve once the previous guard has exited.
 const ROOM_MAX: Duration = Duration::from_millis(300);
 /// How long to wait for a newly connected guard to answer, which shows that it is not exiting.
@@ -141,7 +141,7 @@ impl Finder {
             if Instant::now() >= until {
                 return None;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
 //! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
 
-use crate::actors::{AdjustArchiveAccess, GetLedger, Observer, PostgresController, Sequencer};
+use crate::actors::{AdjustArchiveAccess, GetView, Observer, PostgresController, Sequencer};
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
@@ -67,8 +67,8 @@ impl HistoryWatch {
     pub(crate) async fn run(self) {
         let mut progress = Progress::default();
         // The watchdog ends the process if the sequencer is gone.
-        while let Ok(view) = self.sequencer.send(GetLedger).await {
-            if let Some(answer) = view.answer().filter(|_| !view.is_unshown())
+        while let Ok(view) = self.sequencer.send(GetView).await {
+            if let Some(answer) = view.answer().filter(|_| !view.is_unidentified())
                 && let Err(why) = self.check(&view, answer, &mut progress).await
             {
                 // Single failures are normal while a server starts or stops.
@@ -149,7 +149,7 @@ impl HistoryWatch {
             (None, Some(_)) => HistoryCheck::Replaced,
             (Some(_), Some(_)) | (None, None) => return Ok(()),
         };
-        self.observer.tell(Observation::HistoryChecked(check)).await;
+        self.observer.report(Observation::HistoryChecked(check)).await;
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl HistoryWatch {
         if let Some(check) =
             check.filter(|check| !(is_known && matches!(check, HistoryCheck::Matches { .. })))
         {
-            self.observer.tell(Observation::HistoryChecked(check)).await;
+            self.observer.report(Observation::HistoryChecked(check)).await;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Prefers a successor in the primary's location, or by the order of `failover.locations`. This member announces a priority in
 //! which its location ranks first. The module decides nothing, and WAL positions still take precedence over priorities.
 
-use crate::actors::{GetLedger, Observer, Sequencer};
+use crate::actors::{GetView, Observer, Sequencer};
 use crate::config::Config;
 use crate::daemon::settings;
 use crate::events::{MemberId, Observation, Settings, preferred};
@@ -9,20 +9,20 @@ use actix::Addr;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks the current primary for as long as the daemon runs.
 pub(crate) async fn watch(config: watch::Receiver<Config>, sequencer: Addr<Sequencer>, observer: Observer) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // The watchdog detects a sequencer that has stopped.
-        let Ok(view) = sequencer.send(GetLedger).await else { continue };
+        let Ok(view) = sequencer.send(GetView).await else { continue };
         let config = config.borrow().clone();
         let priority = preference(&config, view.primary());
         if view.settings.priority != priority {
             let settings = Box::new(Settings { priority, ..settings::settings(&config) });
             let configuration_digest = settings::digest(&config);
-            observer.tell(Observation::SettingsChanged { settings, configuration_digest }).await;
+            observer.report(Observation::SettingsChanged { settings, configuration_digest }).await;
         }
     }
 }

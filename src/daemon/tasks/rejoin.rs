@@ -2,18 +2,18 @@
 //! daemon and reports its own progress. An automatic run asks the core before it discards anything (R4). If no rejoin runs, the
 //! lost commits are still counted.
 
-use crate::actors::{GetLedger, Observer, Sequencer};
+use crate::actors::{GetView, Observer, Sequencer};
 use crate::config::{Config, Rejoin, RejoinMode};
 use crate::core::MemberView;
 use crate::daemon::health::faults::cannot_follow;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::settings;
-use crate::events::rejoin::{News, Outcome, Report, RunId, Wish};
+use crate::events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
 use crate::events::{Observation, Term};
 use crate::exit::Exit;
 use crate::postgres::replay_delay;
-use crate::rejoin::{Standing, standing};
+use crate::rejoin::{RejoinState, rejoin_state};
 use actix::Addr;
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The poll interval. A state must be seen in two consecutive polls, so that transient states are ignored.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ASK_MAX: Duration = Duration::from_secs(3);
 /// The delay after a failed rejoin. Each further failure doubles it, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
@@ -60,13 +60,13 @@ struct Counted {
 impl Rejoining {
     /// Runs the rejoins that operators request, for as long as the daemon runs. The command itself refuses to run while another
     /// rejoin is running.
-    pub(crate) async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<Wish>) {
-        while let Some(wish) = orders.recv().await {
-            let mut options = vec![format!("--timeout={}ms", wish.timeout.as_millis())];
-            options.extend(wish.dry_run.then(|| "--dry-run".to_owned()));
-            options.extend(wish.rebuild.then(|| "--rebuild".to_owned()));
+    pub(crate) async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<RejoinRequest>) {
+        while let Some(request) = orders.recv().await {
+            let mut options = vec![format!("--timeout={}ms", request.timeout.as_millis())];
+            options.extend(request.dry_run.then(|| "--dry-run".to_owned()));
+            options.extend(request.rebuild.then(|| "--rebuild".to_owned()));
             let this = Rc::clone(&self);
-            actix::spawn(async move { this.run(wish.run, &options).await });
+            actix::spawn(async move { this.run(request.run, &options).await });
         }
     }
 
@@ -74,16 +74,16 @@ impl Rejoining {
     pub(crate) async fn watch(self: Rc<Self>) {
         let (mut seen, mut failed, mut counted) = (None::<(Term, usize)>, None::<Failed>, None::<Counted>);
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             let before = seen.take();
             // The watchdog detects a sequencer that has stopped.
-            let Ok(view) = self.sequencer.send(GetLedger).await else { continue };
+            let Ok(view) = self.sequencer.send(GetView).await else { continue };
             let Some((term, ahead)) = self.needed(&view).await else {
                 self.count_loss(&view, &mut counted).await;
                 continue;
             };
-            let looks = before.filter(|(of, _)| *of == term).map_or(0, |(_, looks)| looks) + 1;
-            seen = Some((term, looks));
+            let checks = before.filter(|(of, _)| *of == term).map_or(0, |(_, checks)| checks) + 1;
+            seen = Some((term, checks));
             let settings = self.config.borrow().rejoin.clone();
             // A new primary may have the WAL that the previous one lacked, so a new term resets the backoff.
             failed = failed.filter(|f| f.term == term && f.settings == settings);
@@ -91,10 +91,10 @@ impl Rejoining {
                 self.count_loss(&view, &mut counted).await;
                 continue;
             }
-            if looks < 2 + 2 * ahead {
+            if checks < 2 + 2 * ahead {
                 continue;
             }
-            self.observer.tell(Observation::RejoinBegun).await;
+            self.observer.report(Observation::RejoinBegun).await;
             failed = (!self.run(RunId(rand::random()), &["--in-turn".to_owned()]).await).then(|| {
                 let pause = failed.map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
                 Failed { term, settings, again_at: Instant::now() + pause, pause }
@@ -131,10 +131,10 @@ impl Rejoining {
             return None;
         }
         // In manual mode, only the operator starts a rejoin.
-        let rests =
+        let inactive =
             !view.settings.automatic || view.pauses.paused.is_some() || view.leadership.tenure.is_some();
         let is_busy = self.rejoins.is_busy(Instant::now());
-        if rests || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
+        if inactive || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
             return None;
         }
         let ahead = view.settings.ids().filter(|m| *m < view.me() && cannot_follow(view, *m).is_some());
@@ -151,9 +151,9 @@ impl Rejoining {
             return false;
         }
         let state_dir = self.config.borrow().log.directory.clone();
-        let looked = tokio::task::spawn_blocking(move || standing(&state_dir)).await;
+        let inspection = tokio::task::spawn_blocking(move || rejoin_state(&state_dir)).await;
         // If the state cannot be read, PostgreSQL does not start, and the failed start reports the reason.
-        matches!(looked, Ok(Ok(Standing::Interrupted { .. })))
+        matches!(inspection, Ok(Ok(RejoinState::Interrupted { .. })))
     }
 
     /// Returns whether this is a delayed standby. Only the operator rejoins a delayed standby.
@@ -168,7 +168,7 @@ impl Rejoining {
     /// for it.
     async fn run(&self, run: RunId, options: &[String]) -> bool {
         let mut reports = self.rejoins.listen();
-        let told_its_end = async {
+        let end_reported = async {
             loop {
                 match reports.recv().await {
                     Ok(report) if report.run == run && matches!(report.news, News::Result(_)) => return,
@@ -178,7 +178,7 @@ impl Rejoining {
             }
         };
         let ended = self.command(&[&[format!("--run={}", run.0)][..], options].concat()).await;
-        if timeout(ASK_MAX, told_its_end).await.is_err() {
+        if timeout(ASK_MAX, end_reported).await.is_err() {
             let is_well = ended.as_ref().is_ok_and(ExitStatus::success);
             let how = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);
             let why = (!is_well).then(|| format!("`pgfo rejoin` exited without reporting a result: {how}"));
@@ -188,8 +188,8 @@ impl Rejoining {
                 (self.config.borrow().node.name.clone(), code.unwrap_or(Exit::Internal.code()));
             let streams = is_well && !options.iter().any(|option| option == "--dry-run");
             let outcome = Outcome { member, streams, why, exit, ..Outcome::default() };
-            let report = Arc::new(Report::new(run, News::Result(outcome)));
-            self.observer.tell(Observation::RejoinReported(report)).await;
+            let report = Arc::new(RejoinReport::new(run, News::Result(outcome)));
+            self.observer.report(Observation::RejoinReported(report)).await;
         }
         ended.is_ok_and(|status| status.success())
     }

@@ -1,40 +1,40 @@
 //! Lets a shadow daemon follow the actions of the cluster's actual manager. A PostgreSQL instance that the manager promoted, or
 //! left as the primary, is treated as if an operator had adopted it (E10).
 
-use crate::actors::{GetLedger, Observer, Sequencer, not_promoted};
+use crate::actors::{GetView, Observer, Sequencer, not_promoted};
 use crate::core::MemberView;
 use crate::events::{FollowOutcome, GuardReport, MemberId, Observation, OperatorRequest, Term};
 use actix::Addr;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports that a guard is present, because no member runs for election without one. Also reports that a pending promotion did
 /// not happen.
 pub(crate) async fn suppose_a_guard(seen: &Observer, promotion_ordered: Option<Term>) {
-    seen.tell(Observation::GuardReported(GuardReport::Present { armed: None })).await;
+    seen.report(Observation::GuardReported(GuardReport::Present { armed: None })).await;
     if let Some(term) = promotion_ordered {
-        seen.tell(not_promoted(term)).await;
+        seen.report(not_promoted(term)).await;
     }
 }
 
 /// Polls for as long as the daemon runs. `taken` publishes whether another member's PostgreSQL accepts writes.
 pub(crate) async fn watch_others(sequencer: Addr<Sequencer>, operator: Observer, taken: watch::Sender<bool>) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // The watchdog detects a sequencer that has stopped.
-        let Ok(view) = sequencer.send(GetLedger).await else { continue };
+        let Ok(view) = sequencer.send(GetView).await else { continue };
         let other_writes = view.settings.others().any(|member| writes(&view, member));
         taken.send_replace(other_writes);
         let led = view.leadership.tenure.is_some() || view.before_rosters();
         // If two instances accept writes, it is unknown which one is the intended primary.
         if view.is_writable() && !led && !other_writes {
             let asked = OperatorRequest::Adopt { member: view.me() };
-            operator.tell(Observation::OperatorRequested(asked)).await;
+            operator.report(Observation::OperatorRequested(asked)).await;
         }
         if let Some(follows) = made_to_follow(&view) {
-            operator.tell(follows).await;
+            operator.report(follows).await;
         }
     }
 }

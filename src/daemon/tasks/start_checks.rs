@@ -1,7 +1,7 @@
 //! Tracks the restart notices of all members (M8). It runs the configuration checks that are requested from this member, passes
 //! the results to the waiting command, and records which members' PostgreSQL failed to start.
 
-use crate::actors::{GetLedger, Observer, Sequencer};
+use crate::actors::{GetView, Observer, Sequencer};
 use crate::config::Config;
 use crate::events::{Decision, Event, MemberId, Message, Observation, Record, RestartNotice, StartCheck};
 use crate::postgres::{START_CHECK_MAX, check_start};
@@ -52,7 +52,7 @@ impl StartChecks {
             self.failures.borrow_mut().insert(from, why.clone());
         }
         // A witness has no receiver unless a command waits.
-        let _unheard = self.notices.send(Arc::clone(notice));
+        let _ignored = self.notices.send(Arc::clone(notice));
     }
 
     /// Returns why each member's PostgreSQL last failed to start. An entry is removed when that instance answers again.
@@ -64,7 +64,7 @@ impl StartChecks {
     pub(crate) async fn request(&self, member: MemberId, daemon: &Observer) -> StartCheck {
         let (asked, mut notices) = (rand::random(), self.notices.subscribe());
         let notice = RestartNotice::CheckRequested { member, request: asked };
-        daemon.tell(Observation::RestartNoticed(Arc::new(notice))).await;
+        daemon.report(Observation::RestartNoticed(Arc::new(notice))).await;
         let answered = async {
             loop {
                 match notices.recv().await.as_deref() {
@@ -96,7 +96,7 @@ impl StartChecks {
                 Ok(_) | Err(RecvError::Lagged(_)) => continue,
                 Err(RecvError::Closed) => return,
             };
-            let Ok(view) = sequencer.send(GetLedger).await else { return };
+            let Ok(view) = sequencer.send(GetView).await else { return };
             let Some(postgres) = config.borrow().postgres.clone() else { continue };
             let same_command_line = postgres.start_command.is_some() || view.instance.unit.is_some();
             let checking = tokio::task::spawn_blocking(move || {
@@ -104,7 +104,7 @@ impl StartChecks {
             });
             let result = checking.await.unwrap_or_else(|why| StartCheck::Unknown(why.to_string()));
             let notice = RestartNotice::Checked { request, result }.bounded();
-            daemon.tell(Observation::RestartNoticed(Arc::new(notice))).await;
+            daemon.report(Observation::RestartNoticed(Arc::new(notice))).await;
         }
     }
 }

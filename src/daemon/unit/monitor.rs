@@ -4,7 +4,7 @@
 //! runs the same check there and writes its result to a file for the daemon.
 
 use super::{Units, drop_in, with_owner};
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use crate::os::{boot_now, write_whole};
 use crate::postgres::unit_of;
 use crate::set_up::files::CONFIG;
@@ -34,11 +34,11 @@ const REPORT: &str = "/run/pgfo-unit-check/report.json";
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Report {
+struct MonitorReport {
     config: PathBuf,
     /// When the check ended, in nanoseconds since the boot.
     at: u64,
-    findings: Vec<Foreseen>,
+    findings: Vec<ReadinessFinding>,
 }
 
 type FileTimes = Vec<Option<SystemTime>>;
@@ -47,11 +47,11 @@ fn file_times<P: AsRef<Path>>(paths: &[P]) -> FileTimes {
     paths.iter().map(|path| std::fs::metadata(path).and_then(|meta| meta.modified()).ok()).collect()
 }
 
-fn finding(what: String, remedy: String) -> Foreseen {
-    Foreseen { hint: false, check: CHECK.to_owned(), what, remedy }
+fn finding(what: String, remedy: String) -> ReadinessFinding {
+    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
 }
 
-fn unverified(why: &str) -> Foreseen {
+fn unverified(why: &str) -> ReadinessFinding {
     finding(
         format!("pgfo has not verified that PostgreSQL's unit runs `pgfo guard`: {why}"),
         "if this persists, start D-Bus there, or run `systemctl restart pgfo-unit-check`".to_owned(),
@@ -68,7 +68,7 @@ struct Monitor {
     checked: Option<(Instant, Option<i32>, FileTimes)>,
     /// Whether the last check succeeded. One failure is not reported, because systemd does not answer while it re-executes itself.
     answered: bool,
-    findings: Vec<Foreseen>,
+    findings: Vec<ReadinessFinding>,
 }
 
 impl Monitor {
@@ -113,7 +113,7 @@ impl Monitor {
         true
     }
 
-    fn check(&mut self) -> anyhow::Result<Vec<Foreseen>> {
+    fn check(&mut self) -> anyhow::Result<Vec<ReadinessFinding>> {
         let reload_signs = file_times(&RELOAD_SIGNS);
         let others = match &self.discovered {
             Some((names, at, signs)) if at.elapsed() < DISCOVERY_INTERVAL && *signs == reload_signs => {
@@ -155,15 +155,15 @@ impl Monitor {
 }
 
 /// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
-fn reported(config: &Path) -> Option<Vec<Foreseen>> {
+fn reported(config: &Path) -> Option<Vec<ReadinessFinding>> {
     // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
-    let report: Report = serde_json::from_slice(&std::fs::read(REPORT).ok()?).ok()?;
+    let report: MonitorReport = serde_json::from_slice(&std::fs::read(REPORT).ok()?).ok()?;
     let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
     (age < REPORT_AGE_MAX && same_file(&report.config, config)).then_some(report.findings)
 }
 
 /// Publishes the findings to the daemon for as long as it reads them. The check has a thread of its own because it may block.
-pub fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<Foreseen>>> {
+pub fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<ReadinessFinding>>> {
     let pending = || {
         systemd::runs_this_process().then(|| unverified("the first check is running")).into_iter().collect()
     };
@@ -194,7 +194,7 @@ pub fn serve(units: Units) -> anyhow::Result<Infallible> {
     loop {
         if monitor.poll() {
             let (config, findings) = (monitor.units.config.clone(), monitor.findings.clone());
-            let text = serde_json::to_vec(&Report { config, at: boot_now().0, findings })?;
+            let text = serde_json::to_vec(&MonitorReport { config, at: boot_now().0, findings })?;
             write_whole(Path::new(REPORT), &text, 0o644)
                 .with_context(|| format!("could not write {REPORT}"))?;
         }

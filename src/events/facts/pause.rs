@@ -18,7 +18,7 @@ pub struct PauseId {
 
 /// An operator's request for a pause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct PauseWish {
+pub struct PauseRequest {
     pub lasts: Nanos,
     /// The operator who made the request.
     pub by: String,

@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 pub struct PoolerReport {
     /// The pooler's address.
     pub pooler: String,
-    pub deed: PoolerDeed,
+    #[serde(rename = "deed")]
+    pub action: PoolerAction,
     pub took: Nanos,
 }
 
 /// What happened to the pooler.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum PoolerDeed {
+pub enum PoolerAction {
     /// The pooler paused its clients for a switchover.
     Paused {
         /// Whether every transaction finished in time.
@@ -37,12 +38,12 @@ pub enum PoolerDeed {
 
 impl PoolerReport {
     /// Returns a report whose text is limited in length and contains no line breaks.
-    pub fn new(pooler: &str, deed: PoolerDeed, took: Nanos) -> Self {
-        let deed = match deed {
-            PoolerDeed::NotPaused { why } => PoolerDeed::NotPaused { why: bounded(&why) },
-            PoolerDeed::Lost { why } => PoolerDeed::Lost { why: bounded(&why) },
+    pub fn new(pooler: &str, action: PoolerAction, took: Nanos) -> Self {
+        let action = match action {
+            PoolerAction::NotPaused { why } => PoolerAction::NotPaused { why: bounded(&why) },
+            PoolerAction::Lost { why } => PoolerAction::Lost { why: bounded(&why) },
             other => other,
         };
-        Self { pooler: pooler.to_owned(), deed, took }
+        Self { pooler: pooler.to_owned(), action, took }
     }
 }

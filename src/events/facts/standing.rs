@@ -72,7 +72,8 @@ pub enum Refusal {
         candidate: MemberId,
     },
     /// A promise to another lease holder is still valid.
-    PromiseStands {
+    #[serde(rename = "PromiseStands")]
+    PromiseValid {
         holder: MemberId,
         left: Nanos,
     },
@@ -126,11 +127,13 @@ pub enum Refusal {
     HistoryExists,
     /// This process has not received a heartbeat from the requester yet. That heartbeat may reveal that this log was rolled
     /// back (M1).
-    NotHeardYet,
+    #[serde(rename = "NotHeardYet")]
+    NoHeartbeatYet,
     /// The requester is an announced primary, and this member does not know that announcement yet (L5).
     WinnerUnknown,
     /// No reachable member remembers a primary, but this unreachable member may (E10).
-    MemberUnheard {
+    #[serde(rename = "MemberUnheard")]
+    MemberUnreachable {
         member: MemberId,
     },
     /// No primary was ever announced, and this member's daemon does not know yet whether its PostgreSQL accepts writes (E10).

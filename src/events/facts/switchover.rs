@@ -39,8 +39,10 @@ pub enum NoSwitchover {
         needed: u8,
     },
     /// No standby can take over.
-    NobodyElse,
-    NotHeard {
+    #[serde(rename = "NobodyElse")]
+    NoOtherStandby,
+    #[serde(rename = "NotHeard")]
+    NoHeartbeat {
         member: MemberId,
     },
     /// The target cannot be promoted.

@@ -61,7 +61,7 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
             resumed: None,
             lease_left: None,
         })),
-        Message::Testified(Box::new(Testimony {
+        Message::PreVoteAnswered(Box::new(PreVoteResponse {
             nonce,
             number: 1,
             about: term,
@@ -82,7 +82,7 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
 }
 
 #[test]
-fn a_member_of_the_release_before_is_told_nothing_that_it_can_not_read() {
+fn a_member_of_the_release_before_is_sent_nothing_that_it_can_not_read() {
     for new in UNELECTABLE {
         assert!(tag(&new) > tag(&LAST_UNELECTABLE), "{new:?} already exists in release 0.1.0");
         assert!(tag(&of_unelectable(new, Release::V0_1)) <= tag(&LAST_UNELECTABLE), "{new:?}");
@@ -106,8 +106,8 @@ fn a_member_of_the_release_before_is_told_nothing_that_it_can_not_read() {
 }
 
 #[test]
-fn what_a_failover_would_stumble_over_is_not_told_to_the_release_before() {
-    assert_eq!(for_release(Message::Foreseen(Arc::default()), Release::V0_1), None);
+fn readiness_findings_are_not_sent_to_the_release_before() {
+    assert_eq!(for_release(Message::ReadinessChecked(Arc::default()), Release::V0_1), None);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn what_the_release_before_knows_is_sent_as_it_is() {
 #[test]
 fn release_0_2_receives_its_own_variants_unchanged() {
     let messages = carriers(Err(Unelectable::Unguarded), Refusal::PostgresNotShown { member: MemberId(1) });
-    for message in messages.into_iter().chain([Message::Foreseen(Arc::default())]) {
+    for message in messages.into_iter().chain([Message::ReadinessChecked(Arc::default())]) {
         assert_eq!(for_release(message.clone(), Release::V0_2), Some(message));
     }
 }

@@ -71,7 +71,7 @@ fn a_member_keeps_what_means_the_same() {
 }
 
 #[test]
-fn what_differs_is_told_with_its_line() {
+fn what_differs_is_reported_with_its_line() {
     let imported = import(FILE, &["pg_2=10.0.0.2"]).unwrap();
     for (key, says) in [
         ("restapi", "Some(3) no equivalent"),

@@ -41,10 +41,10 @@ fn a_standby_keeps_what_means_the_same() {
     let validation = config.failover.validation_command.as_ref().unwrap();
     assert_eq!(validation.expose(), "/opt/may %n %a 100%%");
     let members = config.membership.members();
-    let told: Vec<String> =
+    let note: Vec<String> =
         members.iter().map(|m| format!("{} {} {}", m.name, m.address, m.location)).collect();
     assert_eq!(
-        told,
+        note,
         [
             "node-2 10.0.0.2:7654 b",
             "node1 node1:7654 default",
@@ -57,7 +57,7 @@ fn a_standby_keeps_what_means_the_same() {
 }
 
 #[test]
-fn what_differs_is_told_with_its_line() {
+fn what_differs_is_reported_with_its_line() {
     let imported = import(FILE).unwrap();
     for (key, says) in [
         ("conninfo", "Some(3) the password was not copied"),
@@ -92,7 +92,7 @@ fn the_last_of_two_settings_counts() {
 }
 
 #[test]
-fn repmgr_fails_over_only_if_told_to() {
+fn repmgr_fails_over_only_if_configured_to() {
     let imported = import(&FILE.replace("failover = automatic", "")).unwrap();
     assert_eq!(imported.parsed().failover.mode, FailoverMode::Manual);
     assert!(imported.said("failover").starts_with("None manual"));

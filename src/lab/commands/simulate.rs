@@ -15,7 +15,7 @@ use crate::core::PLANTS_BUILT_IN;
 use crate::events::MemberId;
 use crate::exit::Exit;
 use crate::postgres::shell_quote;
-use crate::simulator::{Outcome, Scenario, named, run_told, shrink_while, swarm, swarm_lasting};
+use crate::simulator::{Outcome, Scenario, named, run_narrated, shrink_while, swarm, swarm_lasting};
 use anyhow::{Context, bail};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -102,7 +102,7 @@ impl SimulateArgs {
 
     /// Returns true if the command prints, exports or shrinks a single scenario, instead of only searching for a seed that
     /// detects a planted bug.
-    fn looks_closely(&self) -> bool {
+    fn examines_one_scenario(&self) -> bool {
         self.scenario.is_some() || self.story || self.shrink || self.out.is_some() || self.print_scenario
     }
 }
@@ -120,7 +120,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<Exit> {
 }
 
 fn run_to(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::Result<Exit> {
-    if let Some(name) = args.plant.as_ref().filter(|_| !args.looks_closely()) {
+    if let Some(name) = args.plant.as_ref().filter(|_| !args.examines_one_scenario()) {
         return plant::run(args, name, out);
     }
     if args.seeds.is_some() || args.length.is_some() {
@@ -168,10 +168,10 @@ fn rehearse(
     out: &mut impl Write,
 ) -> anyhow::Result<Exit> {
     let started = Instant::now();
-    let played = run_told(scenario);
+    let played = run_narrated(scenario);
     let (outcome, world) = &played;
     let wall = started.elapsed();
-    let other = args.twice.then(|| run_told(scenario).0.trace).filter(|other| *other != outcome.trace);
+    let other = args.twice.then(|| run_narrated(scenario).0.trace).filter(|other| *other != outcome.trace);
     if let Some(dir) = &args.out {
         export::write_logs(world, dir)?;
     }
@@ -179,7 +179,8 @@ fn rehearse(
     if args.json {
         let mut line = json(scenario, outcome, reproduce);
         if args.story {
-            line["story"] = outcome.told.iter().map(|told| report::json(scenario, told)).collect();
+            line["story"] =
+                outcome.narrated.iter().map(|reported| report::json(scenario, reported)).collect();
             line["records"] = outcome.story.clone().into();
         }
         writeln!(out, "{line}")?;
@@ -228,7 +229,7 @@ fn shrunk(
     let started = Instant::now();
     let Some(small) = shrink_while(scenario, || started.elapsed() < SHRINK_MAX) else {
         if args.json {
-            writeln!(out, "{}", json(scenario, &run_told(scenario).0, reproduce))?;
+            writeln!(out, "{}", json(scenario, &run_narrated(scenario).0, reproduce))?;
         } else {
             writeln!(out, "{}: all invariants held; nothing to shrink", report::title(scenario))?;
         }
@@ -236,24 +237,24 @@ fn shrunk(
     };
     let text = serde_json::to_string_pretty(&small)?;
     let (of, left, took_s) = (scenario.faults.len(), small.faults.len(), started.elapsed().as_secs_f64());
-    let tell = |reproduce: &str, mut out: &mut dyn Write| {
+    let print_story = |reproduce: &str, mut out: &mut dyn Write| {
         let started = Instant::now();
-        report::run(&small, &run_told(&small), started.elapsed(), false, &mut out)?;
+        report::run(&small, &run_narrated(&small), started.elapsed(), false, &mut out)?;
         writeln!(out, "{left} of {of} faults remain after {took_s:.1} s\n{reproduce}")
     };
     let Some(dir) = &args.out else {
         writeln!(out, "{text}")?;
         out.flush()?;
-        tell(reproduce, &mut anstream::stderr())?;
+        print_story(reproduce, &mut anstream::stderr())?;
         return Ok(Exit::Degraded);
     };
     std::fs::create_dir_all(dir).with_context(|| format!("could not create directory {}", dir.display()))?;
     let path: &Path = &dir.join(format!("{}.json", file_name(&small.name)));
     std::fs::write(path, text).with_context(|| format!("could not write {}", path.display()))?;
     if args.json {
-        writeln!(out, "{}", json(&small, &run_told(&small).0, &play_file(path)))?;
+        writeln!(out, "{}", json(&small, &run_narrated(&small).0, &play_file(path)))?;
     } else {
-        tell(&play_file(path), out)?;
+        print_story(&play_file(path), out)?;
     }
     Ok(Exit::Degraded)
 }

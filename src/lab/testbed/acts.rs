@@ -1,7 +1,7 @@
 //! The demo. Each act builds a new cluster, injects a fault, waits for the takeover and audits the logs. The verdict is based
 //! on what the client, PostgreSQL and `pgfo` report, and never on the daemons' own reports alone.
 
-use super::audience::{Audience, Telling};
+use super::audience::{Audience, AudienceOutput};
 use super::client::{Client, ClientOptions};
 use super::cluster::{Cluster, ReplayOutcome};
 use super::error::{DemoError, Result};
@@ -48,14 +48,14 @@ pub struct DemoOptions {
 
 /// The fault that is injected into the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum DemoFault {
     /// SIGKILL to the postmaster only. The daemon keeps running.
     PostmasterKilled,
     /// SIGKILL to PostgreSQL, daemon and guard at once.
     NodeKilled,
 }
 
-impl Fault {
+impl DemoFault {
     /// Returns the fault's name in the JSON output.
     pub const fn name(self) -> &'static str {
         match self {
@@ -64,7 +64,7 @@ impl Fault {
         }
     }
 
-    fn told(self, node: &str) -> String {
+    fn describe(self, node: &str) -> String {
         match self {
             Self::PostmasterKilled => format!("kill -9 of the postmaster of {node}"),
             Self::NodeKilled => format!("kill -9 of everything on {node}: PostgreSQL, daemon, guard"),
@@ -84,15 +84,15 @@ impl Fault {
 pub struct Act {
     pub data: u8,
     pub witness: u8,
-    pub fault: Fault,
+    pub fault: DemoFault,
 }
 
 /// The demo's acts, in order.
 pub const ACTS: [Act; 4] = [
-    Act { data: 3, witness: 0, fault: Fault::PostmasterKilled },
-    Act { data: 3, witness: 0, fault: Fault::NodeKilled },
-    Act { data: 2, witness: 1, fault: Fault::PostmasterKilled },
-    Act { data: 2, witness: 1, fault: Fault::NodeKilled },
+    Act { data: 3, witness: 0, fault: DemoFault::PostmasterKilled },
+    Act { data: 3, witness: 0, fault: DemoFault::NodeKilled },
+    Act { data: 2, witness: 1, fault: DemoFault::PostmasterKilled },
+    Act { data: 2, witness: 1, fault: DemoFault::NodeKilled },
 ];
 
 /// Runs every act and returns the results. The demo succeeded if [`DemoReport::good`] is set. If there is an audience, it
@@ -116,11 +116,11 @@ pub fn run_acts(
     let own = std::env::current_exe()
         .map_err(|e| DemoError::State(format!("could not find the pgfo executable: {e}")));
     let pgfo = options.pgfo.clone().map_or_else(|| own, Ok)?;
-    let telling = Telling { audience, verbose: options.verbose };
-    let stage = Stage { options, postgres, pgfo, acts: acts.len(), telling };
+    let output = AudienceOutput { audience, verbose: options.verbose };
+    let stage = Stage { options, postgres, pgfo, acts: acts.len(), output };
     let reports = acts.iter().enumerate().map(|(index, act)| stage.play(index + 1, *act)).collect();
     let report = DemoReport::new(reports);
-    stage.telling.line(&report.verdict());
+    stage.output.line(&report.verdict());
     Ok(report)
 }
 
@@ -129,24 +129,24 @@ struct Stage<'a> {
     postgres: PostgresBin,
     pgfo: PathBuf,
     acts: usize,
-    telling: Telling,
+    output: AudienceOutput,
 }
 
 impl Stage<'_> {
     fn play(&self, number: usize, act: Act) -> ActReport {
         let mut report = ActReport::new(act);
-        self.telling.line(&format!("{BOLD}Act {number} of {}: {}{BOLD:#}", self.acts, describe(act)));
+        self.output.line(&format!("{BOLD}Act {number} of {}: {}{BOLD:#}", self.acts, describe(act)));
         if let Err(error) = self.perform(act, &mut report) {
             report.error = Some(error.to_string());
-            self.telling.failure(&error.to_string());
+            self.output.failure(&error.to_string());
         }
-        report.lines(self.telling.verbose).iter().for_each(|line| self.telling.line(line));
+        report.lines(self.output.verbose).iter().for_each(|line| self.output.line(line));
         report
     }
 
     fn perform(&self, act: Act, report: &mut ActReport) -> Result<()> {
         let started = Instant::now();
-        if let Some(audience) = self.telling.short() {
+        if let Some(audience) = self.output.short() {
             audience.glimpse("building the cluster");
         }
         let cluster = self.build(act)?;
@@ -159,18 +159,18 @@ impl Stage<'_> {
         let old = cluster.node(&old_name);
         report.failed.clone_from(&old_name);
         let seconds = started.elapsed().as_secs_f64();
-        self.telling.detail(&format!(
+        self.output.detail(&format!(
             "  {DIM}built and healthy after {seconds:.1} s; {old_name} is the primary{DIM:#}"
         ));
 
         let client = Client::start(&cluster, ClientOptions::default())?;
         client.wait_acks(UNDISTURBED_COMMITS, Deadline::secs(COMMITS_WITHIN_SECS))?;
         let fault_time = SystemTime::now();
-        let is_heard = self.telling.audience.is_some();
-        let narrator = is_heard.then(|| Narrator::start(&cluster, fault_time, self.telling.clone()));
+        let is_heard = self.output.audience.is_some();
+        let narrator = is_heard.then(|| Narrator::start(&cluster, fault_time, self.output.clone()));
         let fault = Instant::now();
-        let done = act.fault.told(&old_name);
-        self.telling.line(&match self.telling.verbose {
+        let done = act.fault.describe(&old_name);
+        self.output.line(&match self.output.verbose {
             true => format!("  {DIM}+  0.000 s{DIM:#}  {BAD}{done}{BAD:#}"),
             false => format!("  {BAD}{done}{BAD:#}"),
         });
@@ -196,9 +196,9 @@ impl Stage<'_> {
         report.ended = outage.ended;
         drop(client);
         self.audit(&cluster, new, report)?;
-        if self.telling.short().is_some() {
+        if self.output.short().is_some() {
             let page = explain(&cluster, new, report, fault_time);
-            summary::lines(report, &page).iter().for_each(|line| self.telling.line(line));
+            summary::lines(report, &page).iter().for_each(|line| self.output.line(line));
         }
         Ok(())
     }
@@ -217,24 +217,24 @@ impl Stage<'_> {
         let others = cluster.nodes().iter().filter(|node| node.name() != primary.name());
         for node in std::iter::once(primary).chain(others).filter(|node| node.daemon_pid().is_some()) {
             if let Err(error) = node.stop_daemon() {
-                self.telling.detail(&format!("  {DIM}{error}; killing the daemon{DIM:#}"));
+                self.output.detail(&format!("  {DIM}{error}; killing the daemon{DIM:#}"));
                 node.kill_daemon()?;
             }
         }
         let outcomes = cluster.replay_all()?;
         let story = outcomes.iter().find(|outcome| outcome.node == primary.name());
-        if let Some(story) = story.filter(|_| self.telling.verbose) {
-            self.tell_story(story);
+        if let Some(story) = story.filter(|_| self.output.verbose) {
+            self.print_story(story);
         }
         report.replay = outcomes.into_iter().map(ReplayReport::from).collect();
         Ok(())
     }
 
-    fn tell_story(&self, story: &ReplayOutcome) {
-        self.telling.line(&format!("  {BOLD}pgfo replay{BOLD:#} {DIM}(event log of {}){DIM:#}", story.node));
+    fn print_story(&self, story: &ReplayOutcome) {
+        self.output.line(&format!("  {BOLD}pgfo replay{BOLD:#} {DIM}(event log of {}){DIM:#}", story.node));
         let style = if story.exit_code == 0 { GOOD } else { BAD };
         for line in story.output.lines() {
-            self.telling.line(&format!("  {style}│{style:#} {line}"));
+            self.output.line(&format!("  {style}│{style:#} {line}"));
         }
     }
 }

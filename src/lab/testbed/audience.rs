@@ -12,7 +12,7 @@ const TURN: Duration = Duration::from_millis(100);
 /// Receives the demo's output, from several threads.
 pub trait Audience: Send + Sync {
     /// Receives a permanent line of output.
-    fn tell(&self, line: &str);
+    fn print(&self, line: &str);
     /// Receives a transient progress message. Only the latest one needs to be shown.
     fn glimpse(&self, text: &str);
     /// Receives the reason why an act failed, with the last lines of its logs.
@@ -21,12 +21,12 @@ pub trait Audience: Send + Sync {
 
 /// The audience, if there is one, and the verbosity.
 #[derive(Clone)]
-pub(super) struct Telling {
+pub(super) struct AudienceOutput {
     pub(super) audience: Option<Arc<dyn Audience>>,
     pub(super) verbose: bool,
 }
 
-impl Telling {
+impl AudienceOutput {
     /// Returns the audience if the output is not verbose.
     pub(super) fn short(&self) -> Option<&dyn Audience> {
         self.audience.as_deref().filter(|_| !self.verbose)
@@ -34,14 +34,14 @@ impl Telling {
 
     pub(super) fn line(&self, line: &str) {
         if let Some(audience) = &self.audience {
-            audience.tell(line);
+            audience.print(line);
         }
     }
 
     /// Reports why an act failed. The short output has room only for the first line, which the act's verdict quotes.
     pub(super) fn failure(&self, error: &str) {
         match &self.audience {
-            Some(audience) if self.verbose => audience.tell(&format!("  {BAD}failed:{BAD:#} {error}")),
+            Some(audience) if self.verbose => audience.print(&format!("  {BAD}failed:{BAD:#} {error}")),
             Some(audience) => audience.complain(error),
             None => {}
         }
@@ -50,7 +50,7 @@ impl Telling {
     /// Reports a line that is permanent only in verbose output.
     pub(super) fn detail(&self, line: &str) {
         match &self.audience {
-            Some(audience) if self.verbose => audience.tell(line),
+            Some(audience) if self.verbose => audience.print(line),
             Some(audience) => audience.glimpse(line),
             None => {}
         }
@@ -75,7 +75,7 @@ impl Default for Screen {
 }
 
 impl Audience for Screen {
-    fn tell(&self, line: &str) {
+    fn print(&self, line: &str) {
         self.spinner.suspend(|| anstream::println!("{line}"));
     }
 

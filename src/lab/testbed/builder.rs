@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::daemon::Pgfo;
 use super::error::{DemoError, Result};
 use super::locks;
-use super::networks::{Networks, Place};
+use super::networks::{NetworkLocation, Networks};
 use super::node::{Access, Node, Postgres};
 use super::sandbox::{Sandbox, SandboxOptions};
 use super::template::{ROLE, Template, single_user};
@@ -152,7 +152,7 @@ impl Builder {
         let password = (self.auth == Auth::Scram).then(|| format!("{:032x}", rand::random::<u128>()));
         self.names()
             .map(|(name, has_data)| {
-                let place = networks.map_or_else(|| Ok(Place::loopback()), |n| n.place(&name))?;
+                let place = networks.map_or_else(|| Ok(NetworkLocation::loopback()), |n| n.place(&name))?;
                 let dir = sandbox.directory(&name)?;
                 sandbox.directory(&format!("{name}/run"))?;
                 sandbox.directory(&format!("{name}/log"))?;

@@ -52,14 +52,14 @@ impl Default for ClientOptions {
 
 /// The state that the writer and prober threads share.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct ClientShared {
     pub(super) options: ClientOptions,
     stop: AtomicBool,
     ledger: Mutex<Ledger>,
     last_error: Mutex<String>,
 }
 
-impl Shared {
+impl ClientShared {
     pub(super) fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
@@ -89,7 +89,7 @@ impl Shared {
 /// One writer that uses all hosts, and one prober per node. Dropping the client stops its threads.
 #[derive(Debug)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<ClientShared>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -101,7 +101,7 @@ impl Client {
         primary.query(
             "CREATE TABLE IF NOT EXISTS pgfo_demo_writes (writer int, id bigint, PRIMARY KEY (writer, id))",
         )?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ClientShared {
             options,
             stop: AtomicBool::new(false),
             ledger: Mutex::default(),
@@ -223,7 +223,7 @@ fn key(row: &[Option<String>]) -> Option<AckKey> {
 }
 
 /// Runs one client: a single connection to the host of the list that accepts writes.
-fn write_all_the_while(shared: &Shared, hosts: &[Access], writer: u16, interval: Duration) {
+fn write_all_the_while(shared: &ClientShared, hosts: &[Access], writer: u16, interval: Duration) {
     let mut id = 0;
     while !shared.stopped() {
         let Some((mut session, port)) = connect(shared, hosts) else {
@@ -246,7 +246,7 @@ fn write_all_the_while(shared: &Shared, hosts: &[Access], writer: u16, interval:
 
 /// Tries each host of the list in order, as libpq does with `target_session_attrs=read-write`. Each host has its own deadline,
 /// so an unresponsive first host costs only one timeout.
-fn connect(shared: &Shared, hosts: &[Access]) -> Option<(Session, u16)> {
+fn connect(shared: &ClientShared, hosts: &[Access]) -> Option<(Session, u16)> {
     for access in hosts.iter().take_while(|_| !shared.stopped()) {
         let within = shared.options.connect_within;
         let started = Instant::now();

@@ -65,8 +65,8 @@ impl Cluster {
     }
 
     /// Undoes [`Self::cut`].
-    pub fn mend(&self, one: &str, other: &str) -> Result<()> {
-        self.networks()?.mend(one, other)
+    pub fn restore_link(&self, one: &str, other: &str) -> Result<()> {
+        self.networks()?.restore_link(one, other)
     }
 
     /// Cuts every link of `node`.
@@ -76,7 +76,7 @@ impl Cluster {
 
     /// Restores every link of `node`.
     pub fn reconnect(&self, node: &str) -> Result<()> {
-        self.others(node).try_for_each(|other| self.mend(node, other))
+        self.others(node).try_for_each(|other| self.restore_link(node, other))
     }
 
     /// Drops this percentage of the packets to every node. 0 ends the packet loss. Requires `nftables`.
@@ -120,7 +120,7 @@ impl Cluster {
         stopped.into_iter().try_for_each(Node::start_daemon)
     }
 
-    /// Waits until `look` returns `Ok`. An `Err` describes the state that was seen instead.
+    /// Waits until `check` returns `Ok`. An `Err` describes the state that was seen instead.
     ///
     /// # Errors
     /// Returns an error if the deadline passes. The error quotes the last state seen and the last lines of all logs.
@@ -128,9 +128,9 @@ impl Cluster {
         &self,
         what: &str,
         deadline: Deadline,
-        look: impl FnMut() -> Result<T, String>,
+        check: impl FnMut() -> Result<T, String>,
     ) -> Result<T> {
-        poll(deadline, look).map_err(|seen| DemoError::timed_out(what, deadline, seen, self.evidence()))
+        poll(deadline, check).map_err(|seen| DemoError::timed_out(what, deadline, seen, self.evidence()))
     }
 
     /// Waits until `standbys` standbys stream from `primary`, or none if that is 0.
@@ -231,14 +231,14 @@ impl Cluster {
     }
 
     fn wait_agreed(&self, what: &str, deadline: Deadline, good: impl Fn(&Status) -> bool) -> Result<Status> {
-        let mut looked_at = None::<Instant>;
+        let mut polled_at = None::<Instant>;
         let mut seen = String::new();
         self.wait_until(what, deadline, || {
-            if looked_at.is_some_and(|at| at.elapsed() < STATUS_PAUSE) {
+            if polled_at.is_some_and(|at| at.elapsed() < STATUS_PAUSE) {
                 return Err(seen.clone());
             }
             let answer = self.agreed(&good);
-            looked_at = Some(Instant::now());
+            polled_at = Some(Instant::now());
             answer.inspect_err(|what_was_seen| seen.clone_from(what_was_seen))
         })
     }

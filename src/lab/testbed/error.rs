@@ -11,12 +11,12 @@ pub type Result<T, E = DemoError> = std::result::Result<T, E>;
 pub enum DemoError {
     /// No directory with all of PostgreSQL's programs was found.
     #[error(
-        "could not find the PostgreSQL programs (searched {looked_in}); install the server package (Debian: apt-get \
+        "could not find the PostgreSQL programs (searched {searched}); install the server package (Debian: apt-get \
          install postgresql) or specify the directory with --postgres-bin"
     )]
     PostgresMissing {
         /// The directories that were searched, as text.
-        looked_in: String,
+        searched: String,
     },
     /// An operating system call failed.
     #[error("could not {doing} {}: {source}", path.display())]

@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::error::Result;
 use super::sandbox::SandboxOptions;
-use super::takeover::{self, Fault, Takeover};
+use super::takeover::{self, Takeover, TakeoverFault};
 use std::time::Duration;
 
 /// A promotion just after the primary's failure can wait for `wal_retrieve_retry_interval`, which is 5 s by default. The
@@ -26,7 +26,7 @@ pub fn spread(mut values: Vec<Duration>) -> (Duration, Duration, Duration) {
 /// Measures the floor once, on a new cluster of `data` data members. `retry` sets `wal_retrieve_retry_interval`; `None` keeps
 /// PostgreSQL's default of 5 s.
 pub fn measure(
-    fault: Fault,
+    fault: TakeoverFault,
     data: u8,
     retry: Option<Duration>,
     clients: u16,

@@ -1,7 +1,7 @@
 //! Prints the daemons' log messages live, one line per decision, with the time since the fault. The narrator adds nothing to
 //! the logs and omits messages below the "info" level.
 
-use super::audience::Telling;
+use super::audience::AudienceOutput;
 use super::cluster::Cluster;
 use super::daemon::LogFollower;
 use anstyle::{AnsiColor, Style};
@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 /// A delay of this length is not noticeable.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The length of one terminal line. The log has the full message.
 const MESSAGE_CHARS_MAX: usize = 160;
 
@@ -30,7 +30,7 @@ pub(super) struct Narrator {
 
 impl Narrator {
     /// Starts printing the messages that are logged from `fault` on.
-    pub(super) fn start(cluster: &Cluster, fault: SystemTime, telling: Telling) -> Self {
+    pub(super) fn start(cluster: &Cluster, fault: SystemTime, output: AudienceOutput) -> Self {
         // Skip existing lines: they concern the startup and may have no timestamp.
         let nodes = cluster.nodes().iter();
         let logs: Vec<(String, LogFollower)> = nodes
@@ -38,7 +38,7 @@ impl Narrator {
             .collect();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || follow(logs, fault, &telling, &stopped));
+        let thread = std::thread::spawn(move || follow(logs, fault, &output, &stopped));
         Self { stop, thread: Some(thread) }
     }
 }
@@ -56,14 +56,19 @@ impl Drop for Narrator {
     }
 }
 
-fn follow(mut logs: Vec<(String, LogFollower)>, fault: SystemTime, telling: &Telling, stopped: &AtomicBool) {
+fn follow(
+    mut logs: Vec<(String, LogFollower)>,
+    fault: SystemTime,
+    output: &AudienceOutput,
+    stopped: &AtomicBool,
+) {
     loop {
         // Read the flag before the logs, so that everything logged before the stop is printed.
-        let last_look = stopped.load(Ordering::Relaxed);
+        let last_poll = stopped.load(Ordering::Relaxed);
         let mut fresh = Vec::new();
         for (index, (name, follower)) in logs.iter_mut().enumerate() {
             for line in follower.new_lines() {
-                if let Some((at, text)) = told(&line) {
+                if let Some((at, text)) = shown_line(&line) {
                     fresh.push((at, index, name.clone(), text));
                 }
             }
@@ -71,13 +76,13 @@ fn follow(mut logs: Vec<(String, LogFollower)>, fault: SystemTime, telling: &Tel
         fresh.sort_by_key(|(at, index, ..)| (*at, *index));
         for (at, index, name, text) in fresh {
             if let Ok(since) = at.duration_since(fault) {
-                telling.detail(&line(since, &name, NODES[index % NODES.len()], &text));
+                output.detail(&line(since, &name, NODES[index % NODES.len()], &text));
             }
         }
-        if last_look {
+        if last_poll {
             return;
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -88,7 +93,7 @@ fn line(since: Duration, node: &str, colour: AnsiColor, text: &str) -> String {
 }
 
 /// Returns the time and the text of a log line, or `None` if the line should not be shown.
-fn told(line: &str) -> Option<(SystemTime, String)> {
+fn shown_line(line: &str) -> Option<(SystemTime, String)> {
     let value: Value = serde_json::from_str(line).ok()?;
     let level = value.get("level").and_then(Value::as_str).unwrap_or("INFO").to_ascii_uppercase();
     if level.starts_with("DEB") || level.starts_with("TR") {
@@ -103,16 +108,16 @@ fn told(line: &str) -> Option<(SystemTime, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::told;
+    use super::shown_line;
 
     #[test]
     fn debug_lines_and_other_texts_are_left_out() {
         let line =
             r#"{"level":"INFO","ts":"2026-01-02T03:04:05.678Z","msg":"vote granted to node2, term 2"}"#;
-        let (at, text) = told(line).unwrap();
+        let (at, text) = shown_line(line).unwrap();
         assert_eq!(humantime::format_rfc3339_millis(at).to_string(), "2026-01-02T03:04:05.678Z");
         assert_eq!(text, "vote granted to node2, term 2");
-        assert!(told(r#"{"level":"DEBG","msg":"probe answered"}"#).is_none());
-        assert!(told("no JSON").is_none());
+        assert!(shown_line(r#"{"level":"DEBG","msg":"probe answered"}"#).is_none());
+        assert!(shown_line("no JSON").is_none());
     }
 }

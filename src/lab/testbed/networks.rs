@@ -18,13 +18,13 @@ const NODES_MAX: usize = 16;
 
 /// The location of a node on the network.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct NetworkLocation {
     pub(crate) address: String,
     /// The node's network namespace, or `None` for the namespace of this process.
     pub(crate) namespace: Option<PathBuf>,
 }
 
-impl Place {
+impl NetworkLocation {
     /// Returns the location of a node on the loopback interface, where no link can be cut.
     pub(crate) fn loopback() -> Self {
         Self { address: "127.0.0.1".to_owned(), namespace: None }
@@ -70,10 +70,10 @@ impl Networks {
     }
 
     /// Returns the location of `node`.
-    pub(crate) fn place(&self, node: &str) -> Result<Place> {
+    pub(crate) fn place(&self, node: &str) -> Result<NetworkLocation> {
         let index = self.index(node)?;
         let namespace = Some(Path::new(NAMESPACES).join(self.namespace(node)));
-        Ok(Place { address: address(index), namespace })
+        Ok(NetworkLocation { address: address(index), namespace })
     }
 
     /// Cuts the link between two nodes. Does nothing if the link is already cut.
@@ -83,7 +83,7 @@ impl Networks {
     }
 
     /// Restores the link between two nodes. Does nothing if the link is intact.
-    pub(crate) fn mend(&self, one: &str, other: &str) -> Result<()> {
+    pub(crate) fn restore_link(&self, one: &str, other: &str) -> Result<()> {
         let (low, high) = self.pair(one, other)?;
         ip(&format!("-n {} link set {} master {}", self.switch(), port(low, high), bridge(low, high)))
     }

@@ -3,7 +3,7 @@
 
 use super::daemon::{Pgfo, RunningDaemon};
 use super::error::{DemoError, Result};
-use super::networks::Place;
+use super::networks::NetworkLocation;
 use super::processes::{self, NODE_MARK, Process};
 use super::sandbox::{Sandbox, tail};
 use super::session::{Rows, Session};
@@ -81,7 +81,7 @@ pub(crate) struct Postgres {
 pub struct Node {
     name: String,
     dir: PathBuf,
-    pub(super) place: Place,
+    pub(super) place: NetworkLocation,
     postgres: Option<Postgres>,
     daemon_port: u16,
     pub(super) pgfo: Option<Pgfo>,
@@ -93,7 +93,7 @@ impl Node {
     pub(super) fn new(
         name: String,
         dir: PathBuf,
-        place: Place,
+        place: NetworkLocation,
         postgres: Option<Postgres>,
         daemon_port: u16,
         sandbox: Arc<Sandbox>,
@@ -185,7 +185,7 @@ impl Node {
             let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
             Process::read(file.lines().next()?.trim().parse().ok()?)
         };
-        let _told_by_the_start = poll(Deadline::after(STARTED_OR_FAILED_AFTER), || {
+        let _reported_by_the_start = poll(Deadline::after(STARTED_OR_FAILED_AFTER), || {
             let dead = named().is_some_and(|process| process.is_dead());
             let orphans = processes::below(data).iter().filter(|process| process.runs_in(data)).count();
             match dead || orphans > 0 && !self.is_postgres_running() {

@@ -27,9 +27,9 @@ impl PostgresBin {
         match candidates.iter().find(|dir| NEEDED.iter().all(|name| dir.join(name).is_file())) {
             Some(dir) => Ok(Self(dir.clone())),
             None => {
-                let looked_in: Vec<String> = candidates.iter().map(|d| d.display().to_string()).collect();
-                let looked_in = if looked_in.is_empty() { "PATH".to_owned() } else { looked_in.join(", ") };
-                Err(DemoError::PostgresMissing { looked_in })
+                let searched: Vec<String> = candidates.iter().map(|d| d.display().to_string()).collect();
+                let searched = if searched.is_empty() { "PATH".to_owned() } else { searched.join(", ") };
+                Err(DemoError::PostgresMissing { searched })
             }
         }
     }

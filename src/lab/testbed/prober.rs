@@ -1,7 +1,7 @@
 //! A prober holds one connection to one node, and writes as soon as that node accepts writes. This measures the service outage
 //! without the main client's time to reconnect.
 
-use super::client::Shared;
+use super::client::ClientShared;
 use super::error::{DemoError, Result};
 use super::ledger::AckKey;
 use super::node::Access;
@@ -12,11 +12,11 @@ use std::time::Instant;
 const READ_ONLY: &str = "25006";
 
 /// Probes until the client stops.
-pub(super) fn run(shared: &Shared, access: &Access, writer: u16) {
+pub(super) fn run(shared: &ClientShared, access: &Access, writer: u16) {
     let mut prober = Prober { shared, access, writer, id: 0, session: None, writable: false };
     while !shared.stopped() {
         let started = Instant::now();
-        if let Err(error) = prober.look() {
+        if let Err(error) = prober.poll_once() {
             prober.writable = false;
             if !matches!(&error, DemoError::Postgres { code: Some(code), .. } if code == READ_ONLY) {
                 prober.session = None;
@@ -27,7 +27,7 @@ pub(super) fn run(shared: &Shared, access: &Access, writer: u16) {
 }
 
 struct Prober<'a> {
-    shared: &'a Shared,
+    shared: &'a ClientShared,
     access: &'a Access,
     writer: u16,
     id: u64,
@@ -36,7 +36,7 @@ struct Prober<'a> {
 }
 
 impl Prober<'_> {
-    fn look(&mut self) -> Result<()> {
+    fn poll_once(&mut self) -> Result<()> {
         let within = self.shared.options.statement_within;
         let session = match &mut self.session {
             Some(session) => session,

@@ -130,8 +130,8 @@ impl ActReport {
             return format!("  {GOOD}one primary, every log identical on replay{GOOD:#}");
         }
         // If the act was not completed, its other problems are only consequences of that error.
-        let told = if verbose || self.error.is_none() { &faults[..] } else { &faults[..1] };
-        let short: Vec<&str> = told.iter().filter_map(|fault| fault.lines().next()).collect();
+        let reported = if verbose || self.error.is_none() { &faults[..] } else { &faults[..1] };
+        let short: Vec<&str> = reported.iter().filter_map(|fault| fault.lines().next()).collect();
         let text = format!("failed: {}", short.join("; "));
         let text = if verbose { format!("  {text}") } else { wrapped("  ", &text, WIDTH) };
         format!("{BAD}{text}{BAD:#}")

@@ -24,7 +24,7 @@ const TRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// The way in which the old primary is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum TakeoverFault {
     /// SIGKILL to the postmaster only.
     Postmaster,
     /// SIGKILL to all processes of the node at once: PostgreSQL, daemon and guard.
@@ -98,7 +98,7 @@ impl Crowd {
 pub fn measure(
     cluster: &Cluster,
     old: &Node,
-    fault: Fault,
+    fault: TakeoverFault,
     clients: u16,
     within: Duration,
     at_the_kill: impl FnOnce() -> Result<()>,
@@ -108,7 +108,7 @@ pub fn measure(
     let trying: Vec<_> = standbys(cluster, old)
         .map(|standby| try_to_write(standby, found.clone(), Arc::clone(&stop), within))
         .collect::<Result<_>>()?;
-    if fault == Fault::Switchover {
+    if fault == TakeoverFault::Switchover {
         // The primary decides from the heartbeats that it has received, and a member that has just started has reported little
         // about itself.
         cluster.wait_until("a switchover to be possible", Deadline::secs(30), || {
@@ -122,10 +122,10 @@ pub fn measure(
     let asked = standbys(cluster, old).next().ok_or_else(none)?;
     let (killed_at, killed) = (Instant::now(), os::boot_now());
     match fault {
-        Fault::Postmaster => drop(old.signal_postmaster_kill()?),
-        Fault::Node => old.kill_node()?,
-        Fault::Switchover => switch_over(cluster, asked, &["--drain", "0"])?,
-        Fault::Stop => old.query("CHECKPOINT").and_then(|_| old.stop_postmaster())?,
+        TakeoverFault::Postmaster => drop(old.signal_postmaster_kill()?),
+        TakeoverFault::Node => old.kill_node()?,
+        TakeoverFault::Switchover => switch_over(cluster, asked, &["--drain", "0"])?,
+        TakeoverFault::Stop => old.query("CHECKPOINT").and_then(|_| old.stop_postmaster())?,
     }
     at_the_kill()?;
     let deadline = Deadline::after(within);
@@ -141,7 +141,8 @@ pub fn measure(
     crowd.finish()?;
     // A busy backend outlives its postmaster and keeps acknowledging commits that will be lost. That does not count as
     // service, so the outage begins with the last commit before the kill.
-    let counts = |at: Instant| at <= killed_at || matches!(fault, Fault::Switchover | Fault::Stop);
+    let counts =
+        |at: Instant| at <= killed_at || matches!(fault, TakeoverFault::Switchover | TakeoverFault::Stop);
     let last_ack = acked.iter().rev().find(|(_, at)| counts(*at)).map_or(killed_at, |(_, at)| *at);
     let rows = cluster.node(&new_primary).query("SELECT id FROM takeover")?;
     let present: BTreeSet<&str> = rows.iter().filter_map(|row| row.first()?.as_deref()).collect();
@@ -188,7 +189,7 @@ fn try_to_write(
         while !stop.load(Ordering::Relaxed) {
             if session.query(&sql, within).is_ok() {
                 // Only the first result is received.
-                let _unheard = found.send((name, Instant::now()));
+                let _ignored = found.send((name, Instant::now()));
                 return;
             }
             std::thread::sleep(TRY_PAUSE);
@@ -213,7 +214,7 @@ impl Writer {
                 }
                 acked.push((id, Instant::now()));
                 // Progress is only read during the warm-up.
-                let _unheard = sender.send(id);
+                let _ignored = sender.send(id);
             }
             acked
         });

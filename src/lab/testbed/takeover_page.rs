@@ -20,7 +20,7 @@ pub(super) struct TakeoverPage {
 }
 
 #[derive(Deserialize)]
-struct Report {
+struct TakeoverReport {
     incidents: Vec<Incident>,
 }
 
@@ -48,7 +48,7 @@ struct Phase {
 impl TakeoverPage {
     /// Parses the output of `pgfo explain --json --term N`.
     pub(super) fn parse(output: &Output, fault: SystemTime) -> Result<Self> {
-        let report = serde_json::from_slice::<Report>(&output.stdout).ok();
+        let report = serde_json::from_slice::<TakeoverReport>(&output.stdout).ok();
         let incident = report.and_then(|report| report.incidents.into_iter().next());
         incident.and_then(|incident| incident.since(fault)).ok_or_else(|| {
             let all = [output.stderr.as_slice(), &output.stdout].concat();

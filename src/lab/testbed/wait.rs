@@ -35,11 +35,11 @@ impl Deadline {
     }
 }
 
-/// Calls `look` at least once, and repeats until it succeeds or the deadline has passed. The error is the last state that was
+/// Calls `check` at least once, and repeats until it succeeds or the deadline has passed. The error is the last state that was
 /// seen.
-pub(crate) fn poll<T>(deadline: Deadline, mut look: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+pub(crate) fn poll<T>(deadline: Deadline, mut check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     loop {
-        match look() {
+        match check() {
             Err(_) if !deadline.has_passed() => std::thread::sleep(POLL),
             seen => return seen,
         }

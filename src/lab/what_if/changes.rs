@@ -150,7 +150,7 @@ impl Changes {
         self.removed.extend(names.iter().filter(is_gone).map(|name| (*name).to_owned()));
         for (key, form) in KEYS {
             let value = match form {
-                Form::Length(_, told) | Form::Timeout(told) => Value::Length(told(config)),
+                Form::Length(_, reported) | Form::Timeout(reported) => Value::Length(reported(config)),
                 Form::Attempts => Value::Number(config.escalation.attempts),
                 Form::Priority => Value::Number(config.failover.priority),
                 Form::Bytes => Value::Bytes(config.failover.lag_max.map(|b| b.0)),

@@ -68,18 +68,19 @@ fn fenced(logs: &[Gathered], incident: &Incident) -> Option<bool> {
     let until = incident.taken_over_at(logs).unwrap_or(i64::MAX);
     let ended = Event::Observed(Observation::PostmasterGone { sealed: false });
     let mut own = incident.marks.iter().filter(|m| m.at <= until).filter(|m| {
-        let deed = kept(logs, **m).deed;
-        deed.who == incident.about.0 && !deed.heard
+        let action = kept(logs, **m).action;
+        action.who == incident.about.0 && !action.heard
     });
-    let is_end = |k: &Kept| matches!(k.deed.what, What::Fence(_)) || k.record.event == ended;
+    let is_end = |k: &Kept| matches!(k.action.what, What::Fence(_)) || k.record.event == ended;
     let Some(mark) = own.find(|m| is_end(kept(logs, **m))) else { return Some(false) };
     let first = kept(logs, *mark);
-    if first.record.event == ended || first.deed.what == What::Fence(Some(FenceReason::SwitchedOver)) {
+    if first.record.event == ended || first.action.what == What::Fence(Some(FenceReason::SwitchedOver)) {
         return Some(false);
     }
     // After a start of the daemon, the fence may only have cleaned up after a crash.
     let (log, fence) = (&logs[mark.log], kept(logs, *mark).record.seq);
-    let started = log.kept[..mark.kept].iter().rfind(|k| k.deed.what == What::Started).map(|k| k.record.seq);
+    let started =
+        log.kept[..mark.kept].iter().rfind(|k| k.action.what == What::Started).map(|k| k.record.seq);
     let since = |seq: Seq| started.is_none_or(|started| started < seq) && seq < fence;
     let wrote = |g: &Glance| g.target == incident.about.0 && g.writes() && since(g.seq);
     log.glances.iter().any(wrote).then_some(true)

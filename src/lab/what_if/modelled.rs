@@ -293,9 +293,9 @@ fn lagging(
     let frozen = |member: MemberId| {
         incident.marks.iter().rev().find_map(|m| {
             let k = kept(logs, *m);
-            match (k.deed.what, &k.record.event) {
-                (What::Frozen(Some(at)), _) if k.deed.who == member => Some(at),
-                (_, Event::Decided(Decision::VoteRequested(ask))) if k.deed.who == member => ask.position,
+            match (k.action.what, &k.record.event) {
+                (What::Frozen(Some(at)), _) if k.action.who == member => Some(at),
+                (_, Event::Decided(Decision::VoteRequested(ask))) if k.action.who == member => ask.position,
                 _ => None,
             }
         })

@@ -83,13 +83,13 @@ pub(super) fn ask(
 ) -> Result<Asked, String> {
     let mut parts = Vec::new();
     // If a member has several logs, use the one that covers this incident.
-    let tells = |log: &&Gathered| {
+    let reports = |log: &&Gathered| {
         log.audit().member().is_some_and(|member| {
             let own = log_of(logs, member, incident.began);
             !changes.removed.iter().any(|r| r == member) && own.is_some_and(|own| std::ptr::eq(own, *log))
         })
     };
-    for log in logs.iter().filter(tells).filter(|log| window.touches(log)) {
+    for log in logs.iter().filter(reports).filter(|log| window.touches(log)) {
         parts.push(recorded(log, changes, window).map_err(|error| error.to_string())?);
     }
     let model = match page.kind {
@@ -107,7 +107,7 @@ pub(super) fn ask(
         Ok(model) => {
             let changed = model.changed(changes)?;
             let (old, new) = (model.play(runs), changed.play(runs));
-            (Some(model.struck.told), Some(old), Some(new), None)
+            (Some(model.struck.description), Some(old), Some(new), None)
         }
     };
     let not_reproduced = old.as_ref().and_then(|old| differs_from_record(page.kind, &happened, old));
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_model_that_is_not_like_the_record_tells_nothing() {
+    fn a_model_that_is_not_like_the_record_reports_nothing() {
         let of = |promoted| Outcomes { runs: 20, promoted, ..Outcomes::default() };
         for (kind, promoted, is_alike) in [
             (Kind::FailedOver, 0, false),
@@ -215,8 +215,8 @@ mod tests {
             (Kind::FailedOver, 20, true),
             (Kind::PrimaryStayed, 0, true),
             (Kind::PrimaryStayed, 20, false),
-            (Kind::NobodyTookOver, 11, false),
-            (Kind::NobodyTookOver, 0, true),
+            (Kind::NoNewPrimary, 11, false),
+            (Kind::NoNewPrimary, 0, true),
         ] {
             let differs = differs_from_record(kind, &happened(None, 0, 0), &of(promoted));
             assert_eq!(differs.is_none(), is_alike, "{kind:?}, {promoted} of 20");
@@ -237,8 +237,8 @@ mod tests {
             (Kind::PrimaryStayed, of(0, 3, 1), vec![Worse::Fenced]),
             (Kind::PrimaryStayed, of(0, 20, 20), vec![Worse::NoPrimary]),
             (Kind::PrimaryStayed, of(20, 20, 0), vec![Worse::FalseFailover]),
-            (Kind::NobodyTookOver, of(0, 20, 1), vec![]),
-            (Kind::NobodyTookOver, of(0, 2, 20), vec![Worse::NoPrimary]),
+            (Kind::NoNewPrimary, of(0, 20, 1), vec![]),
+            (Kind::NoNewPrimary, of(0, 2, 20), vec![Worse::NoPrimary]),
         ] {
             assert_eq!(worse(kind, &of(0, 2, 1), &new), says, "{kind:?}: {new:?}");
         }

@@ -10,8 +10,8 @@ use crate::events::{
     Actor, Deadline, Decision, Event, LeaseAsk, MemberId, Message, Observation, Record, Settings, Unelectable,
 };
 use crate::log::ReadError;
-use crate::story::{StoryMemory, describe, tell};
-use pgfo_replay::{Difference, Instead, Seq, Terms, Told, WallNanos, WhatIf};
+use crate::story::{StoryMemory, describe, describe_record};
+use pgfo_replay::{Difference, Instead, Seq, Terms, TimedDecision, WallNanos, WhatIf};
 use serde::Serialize;
 use std::fmt::Debug;
 use std::mem::discriminant;
@@ -109,7 +109,9 @@ fn margin(difference: &Difference<Event>) -> (Option<i128>, Measured, bool) {
         return (Some(apart), Measured::Same, false);
     }
     let Difference { recorded, altered, recorded_counterpart, altered_counterpart } = difference;
-    let apart = |was: &Told<Event>, would: &Told<Event>| i128::from(was.at.0) - i128::from(would.at.0);
+    let apart = |was: &TimedDecision<Event>, would: &TimedDecision<Event>| {
+        i128::from(was.at.0) - i128::from(would.at.0)
+    };
     match (recorded, altered) {
         (Some(was), Some(would)) if !counterpart(&was.event, &would.event) => match recorded_counterpart {
             Some(then) if would.at < was.at => (Some(apart(then, would)), Measured::WhatIf, false),
@@ -121,7 +123,7 @@ fn margin(difference: &Difference<Event>) -> (Option<i128>, Measured, bool) {
 
 /// An election plan contains its own start time, so two plans can be compared directly.
 fn planned_apart(difference: &Difference<Event>) -> Option<i128> {
-    let planned = |told: &Option<Told<Event>>| match &told.as_ref()?.event {
+    let planned = |decision: &Option<TimedDecision<Event>>| match &decision.as_ref()?.event {
         Event::Decided(Decision::ElectionPlanned { at, .. }) => Some(i128::from(at.0)),
         _ => None,
     };
@@ -164,7 +166,7 @@ impl Feed<'_> {
     fn begin(&mut self, states: &States) {
         let mut changed = states.view.settings.clone();
         self.changes.apply(&mut changed);
-        let told =
+        let decision =
             Observation::SettingsChanged { settings: Box::new(changed), configuration_digest: String::new() };
         let mut altered = states.clone();
         altered.fold(&[Record {
@@ -173,7 +175,7 @@ impl Feed<'_> {
             wall: WallNanos(0),
             actor: Actor::Daemon.number(),
             cause: None,
-            event: Event::Observed(told),
+            event: Event::Observed(decision),
         }]);
         self.what_if = Some(WhatIf::new(states.roles(), altered.roles(), TERMS));
     }
@@ -201,7 +203,7 @@ impl Feed<'_> {
         let batch = std::mem::take(&mut self.batch);
         let Some(first) = batch.first() else { return };
         let at = self.log.common(first.seq, first.wall);
-        self.is_over |= at >= self.window.until || self.tells_what_would_not_be(first);
+        self.is_over |= at >= self.window.until || self.reports_excluded_takeover(first);
         if self.is_over {
             return;
         }
@@ -234,7 +236,7 @@ impl Feed<'_> {
         if let Some(settings) = &self.settings {
             for record in &batch {
                 // The text is discarded; the call only updates `memory`.
-                let _ = tell(record, settings, &mut self.memory);
+                let _ = describe_record(record, settings, &mut self.memory);
             }
         }
         if let Event::Observed(Observation::SettingsChanged { settings, .. }) = &first.event {
@@ -247,9 +249,9 @@ impl Feed<'_> {
         if let Some(settings) = &mut changed {
             self.changes.apply(settings);
         }
-        let side = |told: &Option<Told<Event>>, settings: &Option<Settings>| {
-            let told = told.as_ref()?;
-            let Told { at: boot, wall, seq, actor, ref event } = *told;
+        let side = |decision: &Option<TimedDecision<Event>>, settings: &Option<Settings>| {
+            let decision = decision.as_ref()?;
+            let TimedDecision { at: boot, wall, seq, actor, ref event } = *decision;
             let record = Record { seq, boot, wall, actor, cause: Some(seq), event: event.clone() };
             let text = describe(&record, settings.as_ref()?, &self.memory).text;
             Some(Side { after_ns: self.log.common(seq, wall) - self.window.began, text })
@@ -259,7 +261,7 @@ impl Feed<'_> {
 
     /// Returns whether a message reports a takeover by a member that is to be removed, or whose messages are to be dropped.
     /// From that point on, the other members observed events that would not have happened.
-    fn tells_what_would_not_be(&self, record: &Record) -> bool {
+    fn reports_excluded_takeover(&self, record: &Record) -> bool {
         let Event::Observed(Observation::MessageReceived { from, message, .. }) = &record.event else {
             return false;
         };
@@ -345,7 +347,7 @@ impl Feed<'_> {
                 | Message::VoteGranted(ask) => longer(ask),
                 Message::LeaseRefused(ask, _) | Message::VoteRefused(ask, _) => longer(ask),
                 Message::VoteRequested(ask) => longer(&mut ask.ask),
-                Message::Testified(t) => {
+                Message::PreVoteAnswered(t) => {
                     t.promise = t
                         .promise
                         .map(|(holder, left)| (holder, Nanos((left.0 + duration.0).saturating_sub(old.0))));
@@ -377,7 +379,7 @@ impl Feed<'_> {
                 let h = Arc::make_mut(h);
                 adjust(&mut h.priority, &mut h.electable);
             }
-            Message::Testified(t) => adjust(&mut t.priority, &mut t.electable),
+            Message::PreVoteAnswered(t) => adjust(&mut t.priority, &mut t.electable),
             Message::FreezeReported { electable, priority, .. } => adjust(priority, electable),
             _ => {}
         }
@@ -390,7 +392,7 @@ const fn is_answer(message: &Message) -> bool {
         message,
         Message::LeaseGranted(_)
             | Message::LeaseRefused(..)
-            | Message::Testified(_)
+            | Message::PreVoteAnswered(_)
             | Message::FreezeReported { .. }
             | Message::FreezeRefused { .. }
             | Message::VoteGranted(_)
@@ -418,8 +420,8 @@ fn is_of_substance(event: &Event) -> bool {
             | Decision::LeaseGranted { .. }
             | Decision::LeaseExtended { .. }
             | Decision::MassageOrdered { .. }
-            | Decision::TestimonyRequested { .. }
-            | Decision::Testified { .. }
+            | Decision::PreVoteAsked { .. }
+            | Decision::PreVoteAnswered { .. }
             | Decision::RosterShared { .. }
             | Decision::MembersShared { .. }
             | Decision::HistoryShared { .. }

@@ -18,7 +18,7 @@ const SECOND: i64 = 1_000_000_000;
 pub(super) struct Struck {
     /// The fault in the simulator's terms.
     pub(super) fault: Fault,
-    pub(super) told: String,
+    pub(super) description: String,
     /// The time at which the primary was last unaffected by this fault, on the common time scale.
     pub(super) earliest: i64,
     /// The time at which the primary was certainly affected, on the common time scale.
@@ -38,7 +38,8 @@ impl Struck {
         let name = settings.name(incident.about.0);
         let until = incident.taken_over_at(logs).unwrap_or(incident.ended);
         let scene = Scene { logs, incident, settings, name, own: log_of(logs, name, incident.began), until };
-        let found = scene.gave_over().or_else(|| scene.postmaster_ended()).or_else(|| scene.host_lost());
+        let found =
+            scene.switchover_fault().or_else(|| scene.postmaster_ended()).or_else(|| scene.host_lost());
         let found = found.or_else(|| scene.hung()).or_else(|| scene.cut_off());
         let found =
             found.ok_or_else(|| format!("cannot infer the fault on {name} from the lost connections"))?;
@@ -79,30 +80,31 @@ impl<'a> Scene<'a> {
         self.incident.marks.iter().filter(is_during).map(move |m| (m.at, kept(logs, *m)))
     }
 
-    fn struck(&self, fault: Fault, told: String, last_well: Option<i64>) -> Struck {
+    fn struck(&self, fault: Fault, description: String, last_well: Option<i64>) -> Struck {
         let latest = self.incident.began;
-        Struck { fault, told, earliest: last_well.unwrap_or(latest).min(latest), latest, paused_ms: 0 }
+        Struck { fault, description, earliest: last_well.unwrap_or(latest).min(latest), latest, paused_ms: 0 }
     }
 
     /// Detects a switchover. Open transactions and the checkpoint take as long as they did in the record.
-    fn gave_over(&self) -> Option<Struck> {
+    fn switchover_fault(&self) -> Option<Struck> {
         let (at, to) = switchover_ordered(self.logs, self.incident)?;
         let drain_ms = millis(self.incident.began - at).saturating_sub(SWITCHOVER_MS).max(1);
         let fault = Fault::SwitchOver { at: self.incident.about.0, to: Some(to), drain_ms };
-        let told = format!("a switchover from {} to {} was requested", self.name, self.settings.name(to));
-        Some(Struck { fault, told, earliest: at, latest: at, paused_ms: 0 })
+        let description =
+            format!("a switchover from {} to {} was requested", self.name, self.settings.name(to));
+        Some(Struck { fault, description, earliest: at, latest: at, paused_ms: 0 })
     }
 
     /// During a pause, a PostgreSQL instance that stopped may come back as the primary.
     fn within(&self, pause: &Pause, mut struck: Struck) -> Struck {
         struck.paused_ms = pause.ended_ns.map_or(FOR_GOOD_MS, |ns| millis(ns).max(1));
         let is_back =
-            self.incident.winner.is_none() && self.marks().any(|(_, k)| k.deed.what == What::SeenAgain);
+            self.incident.winner.is_none() && self.marks().any(|(_, k)| k.action.what == What::SeenAgain);
         if let (Fault::KillPostgres { member }, true) = (&struck.fault, is_back) {
             struck.fault = Fault::RestartPostgres { member: *member, for_ms: self.for_ms(None) };
-            struck.told += " and was restarted";
+            struck.description += " and was restarted";
         }
-        struck.told += ", during an operator's pause";
+        struck.description += ", during an operator's pause";
         struck
     }
 
@@ -110,12 +112,12 @@ impl<'a> Scene<'a> {
     /// already sealed at that point was stopped by the guard, so the real fault came earlier.
     fn postmaster_ended(&self) -> Option<Struck> {
         let member = self.incident.about.0;
-        let told = format!("the postmaster of {} exited", self.name);
+        let description = format!("the postmaster of {} exited", self.name);
         let fault = Fault::KillPostgres { member };
         if self.own.is_some() {
             let is_own = |what: What| matches!(what, What::Sign | What::Fence(_) | What::Expired);
-            let mut own = self.marks().filter(|(_, k)| k.deed.who == member && !k.deed.heard);
-            let (at, first) = own.find(|(_, k)| is_own(k.deed.what))?;
+            let mut own = self.marks().filter(|(_, k)| k.action.who == member && !k.action.heard);
+            let (at, first) = own.find(|(_, k)| is_own(k.action.what))?;
             // No postmaster runs after a reboot, and that is not a separate fault.
             if self.booted().is_some_and(|boot| boot < first.record.seq) {
                 return None;
@@ -123,7 +125,7 @@ impl<'a> Scene<'a> {
             let ended = Event::Observed(Observation::PostmasterGone { sealed: false });
             return (first.record.event == ended).then_some(Struck {
                 fault,
-                told,
+                description,
                 earliest: at,
                 latest: at,
                 paused_ms: 0,
@@ -131,10 +133,11 @@ impl<'a> Scene<'a> {
         }
         // The primary's daemon reports an exited postmaster immediately. If the other members detected the failure first, the
         // primary was fenced instead.
-        let is_told = |what: What| matches!(what, What::Confirmed | What::HeldDown(Verdict::Unreachable));
-        let (_, first) = self.marks().find(|(_, k)| is_told(k.deed.what))?;
-        let is_confirmed = first.deed.who == member && first.deed.what == What::Confirmed;
-        is_confirmed.then(|| self.struck(fault, told, self.last_answer()))
+        let is_announced =
+            |what: What| matches!(what, What::Confirmed | What::HeldDown(Verdict::Unreachable));
+        let (_, first) = self.marks().find(|(_, k)| is_announced(k.action.what))?;
+        let is_confirmed = first.action.who == member && first.action.what == What::Confirmed;
+        is_confirmed.then(|| self.struck(fault, description, self.last_answer()))
     }
 
     fn host_lost(&self) -> Option<Struck> {
@@ -151,24 +154,24 @@ impl<'a> Scene<'a> {
         });
         let is_silent = own_end.is_none_or(|at| at < began + SECOND && at + 2 * SECOND < end)
             && (self.booted().is_some()
-                || !self.marks().any(|(_, k)| k.deed.who == member && k.deed.what == What::Confirmed));
+                || !self.marks().any(|(_, k)| k.action.who == member && k.action.what == What::Confirmed));
         if !is_silent || !self.lost().any(|(_, peer)| peer == member) {
             return None;
         }
         let other: Vec<MemberId> = self.settings.ids().filter(|m| *m != member).collect();
         let last = own_end.max(self.last_message(&other));
-        let (fault, told) = if own_end.is_some() {
-            let told = format!("the host of {} went down, including its daemon", self.name);
-            (Fault::KillHost { member, for_ms: FOR_GOOD_MS }, told)
+        let (fault, description) = if own_end.is_some() {
+            let description = format!("the host of {} went down, including its daemon", self.name);
+            (Fault::KillHost { member, for_ms: FOR_GOOD_MS }, description)
         } else {
-            let told = format!(
+            let description = format!(
                 "{} went down or was isolated from all other members; its event log for that time is missing, so the \
                  model assumes isolation, which loses more data",
                 self.name
             );
-            (Fault::Split { one: vec![member], other, for_ms: FOR_GOOD_MS }, told)
+            (Fault::Split { one: vec![member], other, for_ms: FOR_GOOD_MS }, description)
         };
-        Some(self.struck(fault, told, last))
+        Some(self.struck(fault, description, last))
     }
 
     /// Returns the first record after the primary's host rebooted.
@@ -191,8 +194,8 @@ impl<'a> Scene<'a> {
         is_hung.then(|| {
             let last = self.last_answer();
             let fault = Fault::FreezePostgres { member, for_ms: self.for_ms(last) };
-            let told = format!("PostgreSQL on {} did not respond, although its daemon did", self.name);
-            self.struck(fault, told, last)
+            let description = format!("PostgreSQL on {} did not respond, although its daemon did", self.name);
+            self.struck(fault, description, last)
         })
     }
 
@@ -204,16 +207,20 @@ impl<'a> Scene<'a> {
             return None;
         }
         let names: Vec<&str> = other.iter().map(|m| self.settings.name(*m)).collect();
-        let told = format!("{} was cut off from {}", self.name, names.join(" and "));
+        let description = format!("{} was cut off from {}", self.name, names.join(" and "));
         let last = self.last_message(&other);
         // Members that did not lose their connection can still reach both sides.
-        Some(self.struck(Fault::Split { one: vec![member], other, for_ms: self.for_ms(last) }, told, last))
+        Some(self.struck(
+            Fault::Split { one: vec![member], other, for_ms: self.for_ms(last) },
+            description,
+            last,
+        ))
     }
 
     /// Returns the lost connections, as pairs of the observing member and its peer.
     fn lost(&self) -> impl Iterator<Item = (MemberId, MemberId)> {
-        self.marks().filter_map(|(_, k)| match k.deed.what {
-            What::Lost(peer) => Some((k.deed.who, peer)),
+        self.marks().filter_map(|(_, k)| match k.action.what {
+            What::Lost(peer) => Some((k.action.who, peer)),
             _ => None,
         })
     }
@@ -225,7 +232,7 @@ impl<'a> Scene<'a> {
         let began = self.incident.began;
         let heartbeat = i64::try_from(self.settings.heartbeat_interval.0).unwrap_or(i64::MAX);
         let struck = last_well.map_or(began, |last| last + (began - last).clamp(0, heartbeat) / 2);
-        let again = self.marks().find(|(_, k)| k.deed.what == What::SeenAgain);
+        let again = self.marks().find(|(_, k)| k.action.what == What::SeenAgain);
         let nanos = again.map(|(at, _)| at - struck);
         nanos.and_then(|nanos| u64::try_from(nanos / 1_000_000).ok()).unwrap_or(FOR_GOOD_MS)
     }

@@ -52,7 +52,7 @@ impl Plan {
 
     /// Returns the prediction, given the newest values of all columns.
     #[inline]
-    pub(super) fn foreseen(&self, newest: &[u64]) -> u64 {
+    pub(super) fn predicted(&self, newest: &[u64]) -> u64 {
         let value = |source| match source {
             Source::Nothing => 0,
             Source::Column(at) => newest[at],

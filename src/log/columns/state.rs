@@ -105,7 +105,7 @@ impl State {
             let value = values[at - first];
             let plan = &mut self.plans[at];
             if !plan.exact {
-                let above = value.wrapping_sub(plan.foreseen(&self.newest));
+                let above = value.wrapping_sub(plan.predicted(&self.newest));
                 plan.learn(above);
                 let column = self.models[at].get_or_insert_with(|| Box::new(Column::new()));
                 let hit = above == 0;
@@ -131,7 +131,7 @@ impl State {
         self.last_class = class;
         for &at in changing {
             let plan = &mut self.plans[at];
-            let mut value = plan.foreseen(&self.newest);
+            let mut value = plan.predicted(&self.newest);
             if !plan.exact {
                 let column = self.models[at].get_or_insert_with(|| Box::new(Column::new()));
                 let hit = !input.bit(&mut column.hit[column.was_hit]);

@@ -130,7 +130,7 @@ pub(super) fn check(key: &str, value: &str) -> Result<(), ConnInfoError> {
     if *name != "password"
         && let Some(found) = value.chars().find_map(text::invisible)
     {
-        return Err(ConnInfoError::LookAlike { key: key.to_owned(), found });
+        return Err(ConnInfoError::Confusable { key: key.to_owned(), found });
     }
     if value.is_empty() {
         return Ok(());
@@ -155,8 +155,8 @@ pub(super) fn known_since(key: &str, value: &str) -> u32 {
 }
 
 fn unknown(key: &str) -> ConnInfoError {
-    if let Some(found) = key.chars().find_map(text::look_alike) {
-        return ConnInfoError::LookAlike { key: key.to_owned(), found };
+    if let Some(found) = key.chars().find_map(text::confusable) {
+        return ConnInfoError::Confusable { key: key.to_owned(), found };
     }
     let meant = closest(key, PARAMETERS.iter().map(|(name, ..)| *name));
     ConnInfoError::UnknownKey { key: key.to_owned(), meant }

@@ -9,7 +9,7 @@ mod syntax;
 
 pub use environment::Environment;
 
-use crate::text::LookAlike;
+use crate::text::Confusable;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -41,10 +41,10 @@ pub enum ConnInfoError {
     },
     /// The text contains a character that only looks like the intended one.
     #[error("connection parameter \"{}\" contains {found}: write {}", key.escape_debug(), found.instead)]
-    LookAlike {
+    Confusable {
         key: String,
         /// The character.
-        found: LookAlike,
+        found: Confusable,
     },
     /// libpq knows this parameter, but pgfo does not support it.
     #[error("connection parameter \"{key}\" is not supported: {remedy}")]
@@ -72,7 +72,7 @@ impl ConnInfoError {
             }
             Self::UnknownKey { meant: Some(meant), .. } => format!("write {meant}"),
             Self::UnknownKey { key, meant: None } => format!("remove {key}; libpq does not know it either"),
-            Self::LookAlike { .. } | Self::Unsupported { .. } | Self::Value { .. } | Self::File { .. } => {
+            Self::Confusable { .. } | Self::Unsupported { .. } | Self::Value { .. } | Self::File { .. } => {
                 "correct the connection string; \"Connection strings\" in docs/configuration.md lists what is supported".to_owned()
             }
         }

@@ -31,10 +31,10 @@ pub(super) fn lookup(
             Err(what) => return refuse(what),
         }
     }
-    let looked: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
+    let searched: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
     let what =
         format!("service [{service}] is not defined; add it, or put the parameters in the connection string");
-    Err(ConnInfoError::File { key: "service", path: looked.join(", "), what })
+    Err(ConnInfoError::File { key: "service", path: searched.join(", "), what })
 }
 
 fn files(named: Option<&str>, environment: &Environment) -> Vec<PathBuf> {

@@ -1,7 +1,7 @@
 //! Finds certificates that expire soon: PostgreSQL's own, and those that pgfo and the standbys authenticate with. After the
 //! expiry no new connection succeeds, and a healthy primary looks like a failed one.
 
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use crate::os;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -12,9 +12,9 @@ const DAYS: i64 = 30;
 
 /// Returns the finding for PostgreSQL's certificate. The finding is only a hint if pgfo's connections do not verify the
 /// certificate.
-pub fn servers_certificate(file: &Path, verified: bool) -> Option<Foreseen> {
+pub fn servers_certificate(file: &Path, verified: bool) -> Option<ReadinessFinding> {
     let when = ends(file)?;
-    Some(Foreseen {
+    Some(ReadinessFinding {
         hint: !verified,
         check: "server-certificate".to_owned(),
         what: format!(
@@ -26,9 +26,9 @@ pub fn servers_certificate(file: &Path, verified: bool) -> Option<Foreseen> {
 }
 
 /// Returns the finding for the client certificate of a connection string.
-pub fn clients_certificate(file: &Path) -> Option<Foreseen> {
+pub fn clients_certificate(file: &Path) -> Option<ReadinessFinding> {
     let when = ends(file)?;
-    Some(Foreseen {
+    Some(ReadinessFinding {
         hint: false,
         check: "client-certificate".to_owned(),
         what: format!(
@@ -59,10 +59,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_told_of_in_its_last_month() {
+    fn a_certificate_is_reported_in_its_last_month() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server.crt");
-        let told = |days_left: i64| {
+        let reported = |days_left: i64| {
             let mut params = rcgen::CertificateParams::new(vec!["db1".to_owned()]).unwrap();
             let ends_s = os::wall_now().0 / 1_000_000_000 + days_left * 86_400 + 60;
             let since_1970 = std::time::Duration::from_secs(u64::try_from(ends_s).unwrap());
@@ -71,9 +71,9 @@ mod tests {
             std::fs::write(&file, params.self_signed(&key).unwrap().pem()).unwrap();
             servers_certificate(&file, true).map(|one| one.what)
         };
-        assert_eq!(told(40), None);
-        assert!(told(10).unwrap().contains("expires in less than 11 days"), "{:?}", told(10));
-        assert!(told(-2).unwrap().contains("has expired"));
+        assert_eq!(reported(40), None);
+        assert!(reported(10).unwrap().contains("expires in less than 11 days"), "{:?}", reported(10));
+        assert!(reported(-2).unwrap().contains("has expired"));
         assert!(servers_certificate(&file, false).unwrap().hint && !clients_certificate(&file).unwrap().hint);
         std::fs::remove_file(&file).unwrap();
         assert_eq!(servers_certificate(&file, true), None, "an unreadable file is not a finding");

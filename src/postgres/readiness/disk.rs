@@ -1,7 +1,7 @@
 //! Readiness checks that need the data directory.
 
 use super::super::process::postmaster_pid;
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use std::path::Path;
 
 /// At most this many entries are counted.
@@ -12,13 +12,13 @@ const ROOM_MIN: u64 = 32 * 1024 * 1024;
 
 /// Returns the gap that a former primary has left in the WAL archive: the files that it completed but did not archive. As a
 /// standby it will never archive them. Its successor received them by streaming, which does not archive them either.
-pub fn unarchived(data_dir: &Path) -> Option<Foreseen> {
+pub fn unarchived(data_dir: &Path) -> Option<ReadinessFinding> {
     let entries = std::fs::read_dir(data_dir.join("pg_wal/archive_status")).ok()?;
     let names = entries.take(ENTRIES_MAX).filter_map(|e| e.ok()?.file_name().into_string().ok());
     let mut ready: Vec<String> = names.filter_map(|n| segment(&n)).collect();
     ready.sort();
     let (first, last) = (ready.first()?, ready.last()?);
-    Some(Foreseen {
+    Some(ReadinessFinding {
         hint: true,
         check: "archive-gap".to_owned(),
         what: format!(
@@ -35,12 +35,12 @@ pub fn unarchived(data_dir: &Path) -> Option<Foreseen> {
 
 /// Returns a finding if the file system of the WAL or the data is almost full. PostgreSQL shuts down when it has no space for
 /// its WAL.
-pub fn no_room(data_dir: &Path) -> Option<Foreseen> {
+pub fn no_room(data_dir: &Path) -> Option<ReadinessFinding> {
     ["pg_wal", ""].iter().find_map(|part| {
         let path = data_dir.join(part);
         let disk = rustix::fs::statvfs(&path).ok()?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        (free < ROOM_MIN).then(|| Foreseen {
+        (free < ROOM_MIN).then(|| ReadinessFinding {
             hint: false,
             check: "disk-full".to_owned(),
             what: format!("the disk of {} is full or almost full", path.display()),
@@ -52,11 +52,11 @@ pub fn no_room(data_dir: &Path) -> Option<Foreseen> {
 
 /// Returns a finding if `postgresql.auto.conf` is a mount point, as single files in containers can be. ALTER SYSTEM then fails,
 /// because PostgreSQL replaces the file with a new one, which a mount point does not allow.
-pub fn fixed_settings(data_dir: &Path) -> Option<Foreseen> {
+pub fn fixed_settings(data_dir: &Path) -> Option<ReadinessFinding> {
     let pid = postmaster_pid(data_dir).ok()??;
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?;
     let file = data_dir.canonicalize().ok()?.join("postgresql.auto.conf");
-    is_mount(&mounts, &file).then(|| Foreseen {
+    is_mount(&mounts, &file).then(|| ReadinessFinding {
         hint: false,
         check: "auto-conf-mounted".to_owned(),
         what: format!(

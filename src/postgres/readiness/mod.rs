@@ -23,7 +23,7 @@ pub use synchronous::{Quorum, quorum};
 use super::conninfo::ConnInfo;
 use super::link::{Connector, Link, LinkError};
 use super::settings::Setting;
-use crate::events::Foreseen;
+use crate::events::ReadinessFinding;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -79,7 +79,7 @@ pub struct Needs {
 
 /// The result of one round of checks on a PostgreSQL instance.
 #[derive(Clone, Debug, Default)]
-pub struct Look {
+pub struct InstanceReadiness {
     /// When the server last loaded its configuration, in microseconds since 1970.
     pub loaded: i64,
     pub in_recovery: bool,
@@ -101,9 +101,9 @@ pub struct Look {
     pub slots: Vec<String>,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
-    pub found: Vec<Foreseen>,
+    pub found: Vec<ReadinessFinding>,
     /// The findings that may be temporary.
-    pub passing: Vec<Foreseen>,
+    pub passing: Vec<ReadinessFinding>,
 }
 
 const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint, 0), \
@@ -119,13 +119,13 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
 /// once.
 #[derive(Debug)]
-pub struct Looker {
+pub struct ReadinessChecker {
     connector: Connector,
     link: Option<Link>,
 }
 
-impl Looker {
-    /// Returns a `Looker` that is not connected yet.
+impl ReadinessChecker {
+    /// Returns a `ReadinessChecker` that is not connected yet.
     pub const fn new(connector: Connector) -> Self {
         Self { connector, link: None }
     }
@@ -141,13 +141,17 @@ impl Looker {
     }
 
     /// Queries the facts that another member needs to know about this PostgreSQL instance.
-    pub async fn identify(&mut self, deadline: Instant) -> Result<Look, LinkError> {
-        self.identity(deadline).await.map(|(look, _)| look)
+    pub async fn identify(&mut self, deadline: Instant) -> Result<InstanceReadiness, LinkError> {
+        self.identity(deadline).await.map(|(readiness, _)| readiness)
     }
 
     /// Runs all readiness checks on this PostgreSQL instance.
-    pub async fn look(&mut self, needs: Needs, deadline: Instant) -> Result<Look, LinkError> {
-        let (mut look, version) = self.identity(deadline).await?;
+    pub async fn check_readiness(
+        &mut self,
+        needs: Needs,
+        deadline: Instant,
+    ) -> Result<InstanceReadiness, LinkError> {
+        let (mut readiness, version) = self.identity(deadline).await?;
         for check in TABLE.into_iter().flatten().filter(|check| check.since <= version) {
             let allowed = format!("SELECT 1 WHERE {}", check.allowed);
             if check.allowed != "true" && self.rows(&allowed, deadline).await?.is_empty() {
@@ -166,18 +170,18 @@ impl Looker {
             for row in rows {
                 let text = |n: usize| row.get(n).cloned().flatten().unwrap_or_default();
                 let (check_name, hint) = (check.name.to_owned(), check.hint);
-                let found = Foreseen { hint, check: check_name, what: text(0), remedy: text(1) };
+                let found = ReadinessFinding { hint, check: check_name, what: text(0), remedy: text(1) };
                 if check.lasting {
-                    look.passing.push(found);
+                    readiness.passing.push(found);
                 } else {
-                    look.found.push(found);
+                    readiness.found.push(found);
                 }
             }
         }
-        Ok(look)
+        Ok(readiness)
     }
 
-    async fn identity(&mut self, deadline: Instant) -> Result<(Look, i32), LinkError> {
+    async fn identity(&mut self, deadline: Instant) -> Result<(InstanceReadiness, i32), LinkError> {
         let rows = self.rows(IDENTITY, deadline).await?;
         let text = |n: usize| rows.first().and_then(|row| row.get(n).cloned().flatten()).unwrap_or_default();
         let alike = self.rows(ALIKE, deadline).await?.into_iter();
@@ -185,7 +189,7 @@ impl Looker {
             Ok([Some(name), Some(value)]) => Some((name, value)),
             _ => None,
         };
-        let look = Look {
+        let readiness = InstanceReadiness {
             loaded: text(0).parse().unwrap_or_default(),
             in_recovery: text(1) == "t",
             system_id: text(2),
@@ -198,9 +202,9 @@ impl Looker {
             slots: text(10).split_whitespace().map(str::to_owned).collect(),
             primary_slot_name: text(11),
             alike: alike.filter_map(pair).collect(),
-            ..Look::default()
+            ..InstanceReadiness::default()
         };
-        Ok((look, text(4).parse().unwrap_or_default()))
+        Ok((readiness, text(4).parse().unwrap_or_default()))
     }
 
     /// Runs a query with the simple protocol, which returns every value as text.
@@ -220,7 +224,7 @@ impl Looker {
 
 /// Returns the settings that are lower in `own` than in `theirs`. With such a setting, the local server could not follow the
 /// other server.
-pub fn too_low(own: &Look, theirs: &Look) -> Vec<String> {
+pub fn too_low(own: &InstanceReadiness, theirs: &InstanceReadiness) -> Vec<String> {
     let lower = |(name, value): (&String, &String)| {
         let (own, theirs) = (own.alike.get(name)?.parse::<i64>().ok()?, value.parse::<i64>().ok()?);
         (own < theirs).then(|| format!("{name} = {own} here, but {theirs} there"))

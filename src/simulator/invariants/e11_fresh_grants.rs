@@ -29,7 +29,7 @@ pub(super) fn invariant() -> Invariant {
                 }
             }
             Fact::Decided { member, decision: Decision::ElectionWon { term, until, .. } }
-                if world.node(*member).view().is_some_and(|l| l.now >= *until) =>
+                if world.node(*member).view().is_some_and(|view| view.now >= *until) =>
             {
                 return Err(format!(
                     "m{} won term {term} after the lease from its votes had expired",

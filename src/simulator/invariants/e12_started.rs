@@ -27,11 +27,11 @@ struct Started {
 pub(super) fn invariant() -> Invariant {
     let mut all = Started::default();
     let says = "no member wins while a member with more WAL only had to be started or was about to return";
-    Invariant::new("E12", REST, says, move |world, fact| all.look(world, fact))
+    Invariant::new("E12", REST, says, move |world, fact| all.check_fact(world, fact))
 }
 
 impl Started {
-    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+    fn check_fact(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
         if !world.scenario.started_by_pgfo {
             return Ok(());
         }
@@ -69,24 +69,24 @@ impl Started {
         let reunited = self.apart_at.get(&winner).is_some_and(|at| now.since(*at) < patience);
         let passed_over = world.nodes.iter().filter(|n| n.id != winner).find(|n| {
             let Some((daemon, p)) = n.daemon.as_ref().zip(n.postgres.as_ref()) else { return false };
-            let l = daemon.roles.promoter_view();
-            let rests = l.pauses.paused.is_some()
-                || l.health.log_stalled
-                || l.health.quarantined
-                || l.leadership.tenure.is_some();
+            let view = daemon.roles.promoter_view();
+            let inactive = view.pauses.paused.is_some()
+                || view.health.log_stalled
+                || view.health.quarantined
+                || view.leadership.tenure.is_some();
             let awake = now.since(n.thawed_at.max(daemon.thawed_at)) >= STARTED_AFTER
                 && now >= n.daemon_frozen_until()
                 && long(self.daemon_since.get(&n.id));
             let more = p.branch == won.branch && p.lsn > won.lsn;
             let may = now >= p.full_until && now >= p.orphans_until && !n.guard.fencing;
-            let left_to_unit = if l.instance.unit.is_some() { UNIT_HAS } else { Nanos(0) };
+            let left_to_unit = if view.instance.unit.is_some() { UNIT_HAS } else { Nanos(0) };
             let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
             let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
             let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
             let soon_back =
                 reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
             let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
-            more && may && starts && awake && !rests && (only_down || soon_back)
+            more && may && starts && awake && !inactive && (only_down || soon_back)
         });
         match passed_over {
             Some(n) => Err(format!(

@@ -26,11 +26,11 @@ struct Stretch {
 /// Returns the WAL receiver that runs in violation of the member's promise, and the time until which the daemon was unable to
 /// stop it, for example because logins were refused or responses came too late.
 fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
-    node.view().filter(|l| {
-        l.voting.freeze.is_some()
-            && l.leadership.tenure.is_none()
-            && !l.health.log_stalled
-            && !l.has_left(node.id)
+    node.view().filter(|view| {
+        view.voting.freeze.is_some()
+            && view.leadership.tenure.is_none()
+            && !view.health.log_stalled
+            && !view.has_left(node.id)
     })?;
     let p = node.postgres.as_ref().filter(|p| p.process == Process::Up && p.in_recovery)?;
     let (slower_by, slow_until) = node.slow_answers;
@@ -55,8 +55,8 @@ fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
 /// Returns whether the member is configured to stream from a writable winner of the promised term or a later one. That needs no
 /// order.
 fn is_at_winner(world: &World, node: &Node) -> bool {
-    let Some(l) = node.view() else { return false };
-    let winner = l.announced().filter(|w| l.voting.freeze.as_ref().is_none_or(|f| w.term >= f.term));
+    let Some(view) = node.view() else { return false };
+    let winner = view.announced().filter(|w| view.voting.freeze.as_ref().is_none_or(|f| w.term >= f.term));
     let upstream = node.postgres.as_ref().and_then(|p| p.upstream);
     winner.is_some_and(|w| {
         let writes = world.node(w.primary).postgres.as_ref().is_some_and(|p| p.is_writable());

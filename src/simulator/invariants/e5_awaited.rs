@@ -19,11 +19,11 @@ pub(super) fn invariant() -> Invariant {
     let mut all = BetterAwaited::default();
     let says =
         "a candidate waits for a standby with more WAL that was just started, but for at most one lease";
-    Invariant::new("E5", REST, says, move |world, fact| all.look(world, fact))
+    Invariant::new("E5", REST, says, move |world, fact| all.check_fact(world, fact))
 }
 
 impl BetterAwaited {
-    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+    fn check_fact(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::FaultBegan(timed) => {
                 if let Fault::Adopt { member, .. }
@@ -39,7 +39,7 @@ impl BetterAwaited {
             Fact::Decided { member, decision } => match decision {
                 // An announcement that arrives late, of a winner older than the newest, only adds to the history.
                 Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)
-                    if world.node(*member).view().is_some_and(|l| l.announced_term() == a.term) =>
+                    if world.node(*member).view().is_some_and(|view| view.announced_term() == a.term) =>
                 {
                     self.since.remove(member);
                 }

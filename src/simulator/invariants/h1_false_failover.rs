@@ -24,11 +24,11 @@ struct FalseFailover {
 pub(super) fn invariant() -> Invariant {
     let mut all = FalseFailover::default();
     let says = "a healthy primary whose daemon runs and that a quorum can reach is never replaced or fenced";
-    Invariant::new("H1", REST, says, move |world, fact| all.look(world, fact))
+    Invariant::new("H1", REST, says, move |world, fact| all.check_fact(world, fact))
 }
 
 impl FalseFailover {
-    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+    fn check_fact(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::FaultBegan(timed) if timed.fault.may_disturb() => {
                 self.felt(world, &timed.fault, world.scenario.end_of(timed).max(world.now()).plus(SETTLES));
@@ -36,7 +36,7 @@ impl FalseFailover {
             Fact::Healed => self.by_all = self.by_all.max(Some(world.now().plus(SETTLES))),
             // M5: the cluster reacts to a failure during a pause only when the pause ends.
             Fact::Decided {
-                decision: Decision::PauseOver(_) | Decision::PauseVouchedOver(_) | Decision::PauseEnded(_),
+                decision: Decision::PauseOver(_) | Decision::PauseDeclaredOver(_) | Decision::PauseEnded(_),
                 ..
             } if world.now() > SimNanos::from_millis(world.scenario.heal_at_ms) => {
                 self.by_all = self.by_all.max(Some(world.now().plus(SETTLES)));

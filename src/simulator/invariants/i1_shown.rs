@@ -21,7 +21,7 @@ pub(super) fn invariant() -> Invariant {
         let Some(daemon) = world.node(*member).daemon.as_ref() else { return Ok(()) };
         // A role that failed on that record does not know its content.
         let views = [daemon.roles.promoter_view(), daemon.roles.view()];
-        if views.iter().all(|l| l.instance.stranger.is_some()) {
+        if views.iter().all(|view| view.instance.unidentified.is_some()) {
             return Err(format!("m{} {what}, although its PostgreSQL instance is unidentified", member.0));
         }
         Ok(())

@@ -65,5 +65,5 @@ fn fails(node: &Node, now: SimNanos) -> bool {
     let leads = |l: &crate::core::MemberView| {
         l.leadership.tenure.is_some() && l.leadership.tenure == Some(l.announced_term())
     };
-    acts && node.view().is_some_and(|l| leads(l) && l.can_be_replaced())
+    acts && node.view().is_some_and(|view| leads(view) && view.can_be_replaced())
 }

@@ -14,7 +14,7 @@ pub(super) fn invariant() -> Invariant {
         let just_started = view.now.nanos_since(view.started_at) < view.settings.heartbeat_interval.0;
         // A daemon that has lost its guard, cannot identify its PostgreSQL, or had a role fail does not rely on the guard.
         let relies = view.health.unguarded_since.is_none()
-            && !view.is_unshown()
+            && !view.is_unidentified()
             && view.health.role_failures.is_none();
         let expired = view.leadership.lease.is_some_and(|lease| lease.until <= view.now);
         if just_started && relies && expired && armed_for == *term && until > view.now {

@@ -29,11 +29,11 @@ struct PromiseKept {
 pub(super) fn invariant() -> Invariant {
     let mut all = PromiseKept::default();
     let says = "a member that granted a lease or a vote votes for no other member until that promise has expired or was released";
-    Invariant::new("L1", GRANTS, says, move |world, fact| all.look(world, fact))
+    Invariant::new("L1", GRANTS, says, move |world, fact| all.check_fact(world, fact))
 }
 
 impl PromiseKept {
-    fn look(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
+    fn check_fact(&mut self, world: &World, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::Sent { from, to, message } => {
                 let (ask, votes) = match message {

@@ -39,7 +39,7 @@ pub(super) fn invariant() -> Invariant {
                 if world
                     .node(*member)
                     .view()
-                    .is_some_and(|l| l.leadership.tenure.is_some() && l.lease_stands()) =>
+                    .is_some_and(|view| view.leadership.tenure.is_some() && view.lease_is_valid()) =>
             {
                 return Err(format!(
                     "m{} gave up its votes for term {term} while its lease was valid",

@@ -50,9 +50,9 @@ pub(super) fn invariant() -> Invariant {
                         .nodes
                         .iter()
                         .filter_map(|n| n.view())
-                        .max_by_key(|l| l.membership.roster.number);
+                        .max_by_key(|view| view.membership.roster.number);
                     // A member that knows no roster yet uses the list in its file.
-                    let Some(newest) = newest.filter(|l| l.membership.roster.number > 0) else {
+                    let Some(newest) = newest.filter(|view| view.membership.roster.number > 0) else {
                         return Ok(());
                     };
                     let known = newest.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);

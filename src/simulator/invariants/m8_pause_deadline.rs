@@ -17,11 +17,13 @@ pub(super) fn invariant() -> Invariant {
     Invariant::new("M8", &[Hearing::Renewal], says, move |world, fact| {
         let Fact::Sent { from, message: Message::RenewalRequested(ask), .. } = fact else { return Ok(()) };
         let node = world.node(*from);
-        let Some(l) = node.daemon.as_ref().map(|daemon| daemon.roles.promoter_view()) else { return Ok(()) };
-        let Some(pause) = l.pauses.paused.filter(|_| l.hands_off()) else { return Ok(()) };
+        let Some(view) = node.daemon.as_ref().map(|daemon| daemon.roles.promoter_view()) else {
+            return Ok(());
+        };
+        let Some(pause) = view.pauses.paused.filter(|_| view.hands_off()) else { return Ok(()) };
         // After a reboot the deadline depends on the wall clock, and that case is not checked.
-        let is_over = l.planned_pause_over_for(WallNanos(i64::MIN)).is_some();
-        if !is_over || l.health.log_stalled || l.health.quarantined || node.is_poisoned(world.now()) {
+        let is_over = view.planned_pause_over_for(WallNanos(i64::MIN)).is_some();
+        if !is_over || view.health.log_stalled || view.health.quarantined || node.is_poisoned(world.now()) {
             overdue.retain(|(of, _)| *of != pause);
             return Ok(());
         }

@@ -56,7 +56,7 @@ use crate::core::Quorum;
 use crate::events::MemberId;
 
 /// Checks a fact right after it has happened. The error describes the violation.
-type Look = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;
+type FactCheck = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;
 
 /// A property that must hold.
 pub(super) struct Invariant {
@@ -66,7 +66,7 @@ pub(super) struct Invariant {
     pub(super) says: &'static str,
     /// The kinds of facts that the invariant checks.
     pub(super) hears: &'static [Hearing],
-    pub(super) look: Look,
+    pub(super) check: FactCheck,
 }
 
 impl Invariant {
@@ -74,9 +74,9 @@ impl Invariant {
         id: &'static str,
         hears: &'static [Hearing],
         says: &'static str,
-        look: impl FnMut(&World, &Fact) -> Result<(), String> + 'static,
+        check: impl FnMut(&World, &Fact) -> Result<(), String> + 'static,
     ) -> Self {
-        Self { id, says, hears, look: Box::new(look) }
+        Self { id, says, hears, check: Box::new(check) }
     }
 }
 
@@ -119,18 +119,18 @@ fn loses_log(world: &World) -> bool {
 
 /// Returns whether a member was removed from the cluster, according to the newest known roster.
 fn has_left(world: &World, member: MemberId) -> bool {
-    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.membership.roster.number);
-    newest.is_some_and(|l| l.has_left(member))
+    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|view| view.membership.roster.number);
+    newest.is_some_and(|view| view.has_left(member))
 }
 
 /// Returns whether liveness is guaranteed at the end of this run. Enough voters must be registered, and some member must be the
 /// primary or be electable. If most logs are lost, the operator has to name the voters (M1).
 pub(super) fn is_live(world: &World) -> bool {
     let Some(first) = world.nodes.first() else { return false };
-    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|l| l.membership.roster.number);
+    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|view| view.membership.roster.number);
     let is_registered = |m: &MemberId| {
-        let known =
-            newest.and_then(|l| l.membership.roster.incarnations.get(usize::from(m.0)).copied().flatten());
+        let known = newest
+            .and_then(|view| view.membership.roster.incarnations.get(usize::from(m.0)).copied().flatten());
         known == Some(world.node(*m).log.incarnation)
     };
     let settings = newest.map_or(&first.settings, |l| &l.settings);
@@ -141,16 +141,17 @@ pub(super) fn is_live(world: &World) -> bool {
         && (before.is_empty() || before.iter().filter(|m| is_registered(m)).count() > before.len() / 2);
     // The promoter decides whether to run for election, and a promoter that failed on a record knows less than the log.
     let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
-    let lineage = views().filter_map(|l| l.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
-    let electable = views().any(|l| l.electable().is_ok() && l.data.lineage >= lineage);
+    let lineage = views().filter_map(|view| view.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
+    let electable = views().any(|view| view.electable().is_ok() && view.data.lineage >= lineage);
     let someone = electable || !world.writers().is_empty();
     // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also
     // unknown if every log that contained it is lost.
-    let forgotten =
-        !loses_log(world) && lineage.is_some() && newest.is_some_and(|l| l.membership.roster.number == 0);
+    let forgotten = !loses_log(world)
+        && lineage.is_some()
+        && newest.is_some_and(|view| view.membership.roster.number == 0);
     // After a reboot, a primary whose wall clock was set back ends the operator's pause late.
     let clock_set = world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::WallStep { .. }));
-    if clock_set && views().any(|l| l.pauses.planned_pause.is_some()) {
+    if clock_set && views().any(|view| view.pauses.planned_pause.is_some()) {
         return false;
     }
     world.scenario.live && (enough && someone || forgotten)

@@ -9,7 +9,7 @@ pub(super) fn invariant() -> Invariant {
         REST,
         "no rejoin is ordered on a member that accepts writes under a lease",
         |world, fact| {
-            let Fact::Decided { member, decision: Decision::RejoinOrdered(wish) } = fact else {
+            let Fact::Decided { member, decision: Decision::RejoinOrdered(request) } = fact else {
                 return Ok(());
             };
             let node = world.node(*member);
@@ -17,7 +17,7 @@ pub(super) fn invariant() -> Invariant {
             if node.writes(world.now()) && node.guard.armed().is_some() && !loses_log(world) {
                 return Err(format!(
                     "m{} is the primary, but was ordered to rejoin the primary of term {}",
-                    member.0, wish.term
+                    member.0, request.term
                 ));
             }
             Ok(())

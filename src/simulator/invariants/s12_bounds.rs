@@ -20,7 +20,7 @@ pub(super) fn invariant() -> Invariant {
             if records > bound {
                 return Err(format!("m{} wrote {records} records, but the limit is {bound}", node.id.0));
             }
-            if node.view().is_some_and(|l| l.winners.history.len() > HISTORY_MAX) {
+            if node.view().is_some_and(|view| view.winners.history.len() > HISTORY_MAX) {
                 return Err(format!("m{} keeps more than {HISTORY_MAX} winners", node.id.0));
             }
             let waiting = node.daemon.as_ref().map_or(0, |d| d.waiting.len());

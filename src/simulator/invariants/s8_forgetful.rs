@@ -6,7 +6,7 @@ use crate::events::{Decision, MemberId, Message};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {
-    let (mut forgot, mut told) = (BTreeSet::<MemberId>::new(), BTreeSet::new());
+    let (mut forgot, mut reported) = (BTreeSet::<MemberId>::new(), BTreeSet::new());
     let mut rosters = false;
     // When no log remembers a term, a vote cannot contradict anything. The next adoption of such a cluster counts as a first
     // adoption.
@@ -20,11 +20,11 @@ pub(super) fn invariant() -> Invariant {
             Fact::LogLost { member, noticed: true } => {
                 forgot.insert(*member);
             }
-            Fact::DaemonStarted { member, .. } if told.remove(member) => {
+            Fact::DaemonStarted { member, .. } if reported.remove(member) => {
                 forgot.insert(*member);
             }
             Fact::Decided { member, decision: Decision::RollbackDetected { .. } } => {
-                told.insert(*member);
+                reported.insert(*member);
             }
             Fact::Decided { decision, .. } if let Some(roster) = decision.committed_roster() => {
                 rosters = true;

@@ -28,7 +28,7 @@ pub(super) fn invariant() -> Invariant {
                 Decision::PauseBegun(pause) => planned = paused == Some(*pause),
                 Decision::PauseOver(_) => planned = false,
                 // The operator's confirmation is always correct in the simulator.
-                Decision::PauseVouchedOver(pause) => {
+                Decision::PauseDeclaredOver(pause) => {
                     paused = paused.filter(|p| p > pause);
                     planned &= paused.is_some();
                 }
@@ -58,8 +58,8 @@ pub(super) fn invariant() -> Invariant {
                     if planned && !matches!(why, FenceReason::Superseded { .. }) =>
                 {
                     // A member that lost its log knows of no pause, and a pause does not protect a rolled-back one (M7).
-                    let view = world.node(*member).view().filter(|l| !l.is_copy());
-                    let known = view.and_then(|l| l.pauses.planned_pause.as_ref()).map(|p| p.pause);
+                    let view = world.node(*member).view().filter(|view| !view.is_copy());
+                    let known = view.and_then(|view| view.pauses.planned_pause.as_ref()).map(|p| p.pause);
                     let holds = |p: &PauseId| known == Some(*p) && !has_forgotten(world, *member, *p);
                     if let Some(pause) = paused.filter(|p| p.primary == *member && holds(p)) {
                         return Err(format!(

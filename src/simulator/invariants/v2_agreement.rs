@@ -20,7 +20,7 @@ pub(super) fn invariant() -> Invariant {
         // A member that the operator rebuilds needs time to learn the winner, whenever the rebuild happens.
         let settled = |n: &&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX));
         let nodes: Vec<&Node> = world.nodes.iter().filter(settled).collect();
-        let view = |n: &Node| n.view().and_then(|l| l.announced().map(|a| (a.term, a.primary)));
+        let view = |n: &Node| n.view().and_then(|view| view.announced().map(|a| (a.term, a.primary)));
         let views: Vec<_> = nodes.iter().map(|n| view(n)).collect();
         for (node, view) in nodes.iter().zip(&views) {
             let watched = node.daemon.as_ref().and_then(|d| d.watch.winner()).map(|a| (a.term, a.primary));
@@ -39,7 +39,7 @@ pub(super) fn invariant() -> Invariant {
             let registered =
                 |n: &&&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX).plus(silent));
             let awaited =
-                nodes.iter().filter(registered).find(|n| leading.is_some_and(|l| l.is_awaited(n.id)));
+                nodes.iter().filter(registered).find(|n| leading.is_some_and(|view| view.is_awaited(n.id)));
             return awaited
                 .map_or(Ok(()), |n| Err(format!("m{} is running, but has not joined the cluster", n.id.0)));
         }

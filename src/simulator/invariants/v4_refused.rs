@@ -23,7 +23,7 @@ pub(super) fn invariant() -> Invariant {
             {
                 // A role that failed on a record knows less than its log.
                 let known = world.node(*member).daemon.as_ref().map(|d| d.roles.promoter_view());
-                if known.is_some_and(|l| knows_its_line(world, l) && streams(world, *member, l)) {
+                if known.is_some_and(|view| knows_its_line(world, view) && streams(world, *member, view)) {
                     let refuses = format!("m{} refuses to follow the winner of term {}", member.0, term.0);
                     return Err(format!("{refuses}, although it could follow"));
                 }
@@ -36,13 +36,14 @@ pub(super) fn invariant() -> Invariant {
 
 /// Returns whether the member knows its timeline history (E3). It does not after a promotion with an unknown outcome, after a
 /// fence while it accepted writes, or while no peer can report the winners that it missed.
-fn knows_its_line(world: &World, l: &MemberView) -> bool {
-    let whole =
-        |m: MemberId| l.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners());
-    l.data.lineage.is_some()
-        && !l.data.strayed
-        && l.leadership.promotion_ordered.is_none()
-        && (!l.misses_winners() || l.settings.others().any(whole))
+fn knows_its_line(world: &World, view: &MemberView) -> bool {
+    let whole = |m: MemberId| {
+        view.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners())
+    };
+    view.data.lineage.is_some()
+        && !view.data.strayed
+        && view.leadership.promotion_ordered.is_none()
+        && (!view.misses_winners() || view.settings.others().any(whole))
 }
 
 /// Whether PostgreSQL would stream from the announced primary, which accepts writes.
@@ -57,9 +58,9 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     let timeline = world.histories.get(own.branch).timeline;
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
     let newer = view.data.lineage.is_some_and(|mine| mine.timeline < timeline);
-    let told = !newer || view.winners.history.iter().any(opened);
+    let reported = !newer || view.winners.history.iter().any(opened);
     writes
         && announced
-        && told
+        && reported
         && world.histories.fit(own.branch, own.lsn, primary.branch, primary.lsn) == Fit::Streams
 }

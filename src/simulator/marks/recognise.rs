@@ -42,8 +42,8 @@ pub(in crate::simulator) fn of_fact(world: &World, fact: &Fact) -> Marks {
     if *was_writable && activity(node) == "standing" {
         reached.add(Mark::IncumbentExpired);
     }
-    let stands = |n: &Node| matches!(activity(n), "waiting to stand" | "freezing" | "standing");
-    if *was_writable && world.nodes.iter().any(|n| n.id != *member && stands(n)) {
+    let is_candidate = |n: &Node| matches!(activity(n), "waiting to stand" | "freezing" | "standing");
+    if *was_writable && world.nodes.iter().any(|n| n.id != *member && is_candidate(n)) {
         reached.add(Mark::LeaseEndedMeanwhile);
     }
     reached
@@ -55,7 +55,7 @@ fn activity(node: &Node) -> &'static str {
 
 impl Noted {
     /// Examines a batch that a member has just recorded.
-    pub(in crate::simulator) fn look(&mut self, node: &Node, batch: &[Record]) {
+    pub(in crate::simulator) fn examine(&mut self, node: &Node, batch: &[Record]) {
         for record in batch {
             if is_usual(record) {
                 continue;
@@ -213,7 +213,7 @@ impl Noted {
                 match kind {
                     CandidacyKind::Incumbent => Some(Mark::IncumbentReelected),
                     CandidacyKind::OperatorAdoption
-                    | CandidacyKind::OperatorVouched
+                    | CandidacyKind::OperatorConfirmed
                     | CandidacyKind::NewHistory => Some(Mark::NamedByOperator),
                     CandidacyKind::Failover | CandidacyKind::FirstAdoption => None,
                 }
@@ -268,7 +268,7 @@ fn refused_lease(view: &MemberView, why: &Refusal) -> Option<Mark> {
     match why {
         Refusal::VotedInTerm { .. } => Some(Mark::RefusedVoter),
         Refusal::OtherWinner { .. } => Some(Mark::RefusedWinner),
-        Refusal::PromiseStands { .. } => Some(Mark::RefusedPromise),
+        Refusal::PromiseValid { .. } => Some(Mark::RefusedPromise),
         Refusal::QuorumHoldsDown { .. } => Some(Mark::RefusedByQuorum),
         Refusal::WinnerUnknown => Some(Mark::WinnerUnknown),
         Refusal::Released(_) => Some(Mark::RefusedReleased),
@@ -284,7 +284,7 @@ fn refused_candidate(view: &MemberView, why: &Refusal) -> Option<Mark> {
         Refusal::LineageOlder { .. } => Some(Mark::OlderHistoryRefused),
         Refusal::Unsettled => Some(Mark::UnsettledRefused),
         Refusal::PositionBehind { .. } => Some(Mark::BehindRefused),
-        Refusal::PromiseStands { .. } => Some(Mark::VoterPromised),
+        Refusal::PromiseValid { .. } => Some(Mark::VoterPromised),
         Refusal::FrozenForTerm(_) => Some(Mark::HigherTermFrozen),
         Refusal::HistoryExists | Refusal::PostgresUnknown { .. } | Refusal::PostgresNotShown { .. } => {
             Some(Mark::AdoptionRefused)
@@ -303,7 +303,7 @@ fn refused_anybody(view: &MemberView, why: &Refusal) -> Option<Mark> {
         Refusal::NotRegistered if !view.registered() => Some(Mark::ForgetfulRefused),
         Refusal::NotRegistered => Some(Mark::StrangerRefused),
         Refusal::SilentAfterRestart { .. } => Some(Mark::SilentAfterRestart),
-        Refusal::NotHeardYet => Some(Mark::UnheardRefused),
+        Refusal::NoHeartbeatYet => Some(Mark::UnheardRefused),
         Refusal::OtherConfiguration { .. } => Some(Mark::OtherConfiguration),
         Refusal::LogStalled => Some(Mark::LogStalled),
         Refusal::Quarantined => Some(Mark::QuarantinedRefused),

@@ -14,7 +14,7 @@ pub enum Mishap {
     /// The promotion has no effect, and its outcome is reported as unknown.
     NotDoneButUnknown,
     /// The promotion succeeds, but no outcome is reported.
-    DoneUntold,
+    DoneUnreported,
 }
 
 /// A possible transition of the model.
@@ -37,7 +37,7 @@ pub enum Action {
     /// A member's probe of the primary succeeds.
     Sees(MemberId),
     /// A daemon probes its own PostgreSQL instance.
-    LooksAtOwn(MemberId),
+    ProbesOwn(MemberId),
     /// An actor performs a pending task.
     Does(MemberId, Task),
     Fails(MemberId, Term, Mishap),
@@ -63,7 +63,7 @@ pub enum Action {
     /// The operator asks a primary to change the voters.
     ChangesVoters(MemberId),
     /// The operator asks a primary to switch over to the best placed standby.
-    GivesOver(MemberId),
+    SwitchesOver(MemberId),
     /// The operator asks a primary to pause the cluster.
     Pauses(MemberId),
     /// The operator asks the paused primary to resume.
@@ -116,7 +116,7 @@ impl ClusterModel {
 
     fn of_daemon(&self, s: &State, id: MemberId, host: &Host, out: &mut Vec<Action>) {
         let b = &self.bounds;
-        let l = host.mind.view();
+        let view = host.mind.view();
         let soon = host.boot(s.now).0 + MOMENT / 2;
         let due = host.mind.deadlines.iter().filter(|d| d.1.0 < soon);
         out.extend(due.map(|d| Action::Deadline(id, d.0)));
@@ -130,32 +130,32 @@ impl ClusterModel {
             out.push(Action::Beats(id));
         }
         for from in b.there().filter(|f| *f != id) {
-            if b.gossip || !l.heard_from(from) {
+            if b.gossip || !view.heard_from(from) {
                 out.push(Action::Hears(id, from));
             }
         }
         if host.asking.is_some() {
             out.push(Action::IsAnswered(id));
         }
-        if l.leadership.tenure.is_some() && usize::from(s.spent.wishes) < b.wishes.len() {
+        if view.leadership.tenure.is_some() && usize::from(s.spent.voter_requests) < b.voter_requests.len() {
             out.push(Action::ChangesVoters(id));
         }
-        if l.leadership.tenure.is_some() && s.spent.switchovers < b.switchovers {
-            out.push(Action::GivesOver(id));
+        if view.leadership.tenure.is_some() && s.spent.switchovers < b.switchovers {
+            out.push(Action::SwitchesOver(id));
         }
-        if l.leadership.tenure.is_some() && s.spent.pauses < b.pauses {
+        if view.leadership.tenure.is_some() && s.spent.pauses < b.pauses {
             out.push(Action::Pauses(id));
         }
-        if l.hands_off() {
+        if view.hands_off() {
             out.push(Action::Resumes(id));
         }
-        if let Some(winner) = l.announced().filter(|_| s.spent.rejoins < b.rejoins) {
+        if let Some(winner) = view.announced().filter(|_| s.spent.rejoins < b.rejoins) {
             let others = (0..b.data).map(MemberId).filter(|member| ![id, winner.primary].contains(member));
             out.extend(others.map(|member| Action::WantsRejoin { at: id, member }));
         }
-        let target = l.primary().unwrap_or(MemberId(0));
+        let target = view.primary().unwrap_or(MemberId(0));
         let blind = Bounds::within(b.blind, id) && b.outages == 0;
-        if blind && target != id && !l.primary_status.verdict.is_down() {
+        if blind && target != id && !view.primary_status.verdict.is_down() {
             out.push(Action::LosesSight(id));
         }
         let there = s.hosts[usize::from(target.0)].postgres;
@@ -167,12 +167,12 @@ impl ClusterModel {
     /// Returns whether a heartbeat does more than show that the member is alive. It does if it renews a lease, opens a
     /// pre-vote, or reports a flush of the log, which matters only for renewals.
     fn beat_matters(&self, id: MemberId, host: &Host) -> bool {
-        let l = host.mind.view();
+        let view = host.mind.view();
         let idle = host.mind.promoter().is_idle();
-        let may_stand =
-            Bounds::within(self.bounds.candidates, id) && idle && l.primary_status.verdict.is_down();
-        let unflushed = self.bounds.ticks > 0 && l.unflushed() != (false, false, false);
-        l.leadership.tenure.is_some() || may_stand || unflushed
+        let may_run =
+            Bounds::within(self.bounds.candidates, id) && idle && view.primary_status.verdict.is_down();
+        let unflushed = self.bounds.ticks > 0 && view.unflushed() != (false, false, false);
+        view.leadership.tenure.is_some() || may_run || unflushed
     }
 
     fn of_postgres(&self, s: &State, id: MemberId, host: &Host, out: &mut Vec<Action>) {
@@ -180,14 +180,14 @@ impl ClusterModel {
         for task in &host.tasks {
             out.push(Action::Does(id, *task));
             if let (Task::Promote(term, _), true) = (task, spent.promotion_faults < b.promotion_faults) {
-                let all = [Mishap::DoneButUnknown, Mishap::NotDoneButUnknown, Mishap::DoneUntold];
+                let all = [Mishap::DoneButUnknown, Mishap::NotDoneButUnknown, Mishap::DoneUnreported];
                 out.extend(all.map(|m| Action::Fails(id, *term, m)));
             }
         }
         let Some(p) = host.postgres else { return };
         // A daemon need not probe again if the result would be the same as last time.
         if host.mind.view().local.answer != p.up.then(|| p.answer(&s.lines)) {
-            out.push(Action::LooksAtOwn(id));
+            out.push(Action::ProbesOwn(id));
         }
         if p.receiver.is_some() {
             out.push(Action::Streams(id));

@@ -3,7 +3,7 @@
 //! Whatever the bounds are, a model is simpler than the simulator:
 //!
 //! - A pre-vote is one action, and a restarted member receives the heartbeats of all members at once (`prompt`). A daemon sees
-//!   changes of its PostgreSQL instance at once (`looks`). A candidate that may run for election does so at once (`hasty`).
+//!   changes of its PostgreSQL instance at once (`sees_changes_at_once`). A candidate that may run for election does so at once (`hasty`).
 //! - If the primary's host is gone, nothing happens on it, and each of the other three members has to vote.
 //! - A heartbeat stays fresh forever. A restarted lease holder therefore waits for its guard as long as necessary (L9). If no
 //!   clock advances, a restarted voter stays silent (L4).
@@ -75,7 +75,7 @@ pub struct Bounds {
     /// as soon as that is promised, and a restarted member receives the heartbeats of all members.
     pub prompt: bool,
     /// Whether a daemon sees changes of its PostgreSQL instance at once, except for its death.
-    pub looks: bool,
+    pub sees_changes_at_once: bool,
     /// Whether a member that may run for election after a pre-vote does so at once. Its messages may still be delayed without
     /// bound.
     pub hasty: bool,
@@ -99,7 +99,7 @@ pub struct Bounds {
     /// How far each standby initially lags behind the primary. Missing entries are 0.
     pub behind: Vec<u64>,
     /// The sets of voters that the operator requests from the primary, in order, each as a bit mask (M6).
-    pub wishes: Vec<u8>,
+    pub voter_requests: Vec<u8>,
     /// The members with priority 0, as a bit mask. A candidate first streams the WAL that only these members have (E7).
     pub reluctant: u8,
     /// How often the operator requests a switchover (G1).
@@ -135,7 +135,7 @@ impl Default for Bounds {
             beats: 0,
             beating: 0xFF,
             prompt: true,
-            looks: true,
+            sees_changes_at_once: true,
             hasty: false,
             gossip: false,
             sight: false,
@@ -146,7 +146,7 @@ impl Default for Bounds {
             leases: Vec::new(),
             reloads: 0,
             behind: Vec::new(),
-            wishes: Vec::new(),
+            voter_requests: Vec::new(),
             reluctant: 0,
             switchovers: 0,
             pauses: 0,

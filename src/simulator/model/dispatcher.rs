@@ -18,7 +18,7 @@ impl ClusterModel {
         host.tasks.remove(&task);
         s.touched = true;
         match task {
-            Task::TellItIsGone => {
+            Task::ReportGone => {
                 let sealed = host.postgres.is_some_and(|p| p.sealed);
                 self.observe(s, id, &Observation::PostmasterGone { sealed });
             }
@@ -26,7 +26,7 @@ impl ClusterModel {
                 host.guard.begin_fence();
                 host.guard.fencing = false;
                 Self::go_down(s, id, true);
-                s.hosts[usize::from(id.0)].tasks.remove(&Task::TellItIsGone);
+                s.hosts[usize::from(id.0)].tasks.remove(&Task::ReportGone);
                 let outcome = FenceOutcome {
                     sealed: true,
                     nothing_left: true,
@@ -51,7 +51,7 @@ impl ClusterModel {
                 self.observe(s, id, &Observation::FreezeCompleted { term, outcome });
             }
             Task::Drain => self.observe(s, id, &Observation::SwitchoverPrepared),
-            Task::StopInOrder => self.stop_in_order(s, id),
+            Task::StopCleanly => self.stop_cleanly(s, id),
             Task::Rejoin => Self::stop_to_rejoin(s, id),
             Task::PutBack(source) => self.put_back(s, id, source),
             Task::Promote(..) => {}
@@ -84,7 +84,7 @@ impl ClusterModel {
         }
         let line = s.lines.get(p.line);
         let outcome = match mishap {
-            Some(Mishap::DoneUntold) => return,
+            Some(Mishap::DoneUnreported) => return,
             Some(_) => PromotionOutcome::Unknown { why: "PostgreSQL did not answer in time".to_owned() },
             None if p.writes() => PromotionOutcome::Promoted {
                 timeline: line.timeline,
@@ -97,7 +97,7 @@ impl ClusterModel {
     }
 
     /// G3: every standby that streams from the primary has all of its WAL before the primary exits.
-    fn stop_in_order(&self, s: &mut State, id: MemberId) {
+    fn stop_cleanly(&self, s: &mut State, id: MemberId) {
         if !s.hosts[usize::from(id.0)].postgres.is_some_and(|p| p.writes()) {
             let failure = SwitchoverFailure::GoesOn { why: "PostgreSQL is no longer a primary".to_owned() };
             return self.observe(s, id, &Observation::SwitchoverFailed(failure));
@@ -112,7 +112,7 @@ impl ClusterModel {
         let host = &s.hosts[usize::from(id.0)];
         let view = host.mind.view();
         let writes = |m: &MemberId| s.hosts[usize::from(m.0)].postgres.is_some_and(|p| p.writes());
-        let Some(source) = view.primary().filter(|m| *m != id && !view.lease_stands() && writes(m)) else {
+        let Some(source) = view.primary().filter(|m| *m != id && !view.lease_is_valid() && writes(m)) else {
             return;
         };
         if host.postgres.is_some_and(|p| p.receiver != Some(source)) {
@@ -129,7 +129,7 @@ impl ClusterModel {
         }
         self.start(s, id);
         self.observe(s, id, &Observation::ReceiverSeen { from: theirs.map(|_| source) });
-        self.look_at_own(s, id);
+        self.check_own_postgres(s, id);
     }
 
     fn follow(&self, s: &mut State, id: MemberId, term: Term, primary: MemberId) {

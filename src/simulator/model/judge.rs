@@ -165,23 +165,23 @@ impl ClusterModel {
                     format!("member {} gave up its lease for term {term} before it expired", id.0),
                 );
             }
-            Decision::RejoinOrdered(wish) => {
+            Decision::RejoinOrdered(request) => {
                 let host = &s.hosts[usize::from(id.0)];
                 if host.postgres.is_some_and(|p| p.writes()) && host.guard.armed().is_some() {
                     s.break_it(
                         "R1",
                         format!(
                             "member {} is the primary, but was ordered to rejoin the primary of term {}",
-                            id.0, wish.term
+                            id.0, request.term
                         ),
                     );
                 }
             }
             Decision::RosterCommitted(roster) => {
                 for member in self.bounds.ids() {
-                    let told = roster.incarnations.get(usize::from(member.0)).copied().flatten();
+                    let reported = roster.incarnations.get(usize::from(member.0)).copied().flatten();
                     let is = s.hosts[usize::from(member.0)].mind.view().process.incarnation;
-                    if told == Some(is) {
+                    if reported == Some(is) {
                         s.ghosts.forgot &= !(1 << member.0);
                     }
                 }
@@ -330,7 +330,7 @@ impl Marks {
             s.spent.deaths == 0
                 && s.spent.ticks > 0
                 && s.hosts[0].postgres.is_some_and(|p| p.sealed && !p.up)
-                && s.hosts[0].tasks.contains(&Task::TellItIsGone)
+                && s.hosts[0].tasks.contains(&Task::ReportGone)
         }),
         ("a lease was released", |s| {
             s.network.iter().any(|e| matches!(e.message, Message::LeaseReleased { .. }))

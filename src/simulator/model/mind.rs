@@ -64,13 +64,14 @@ impl Mind {
     fn take_shape(&mut self, me: MemberId, left_out: Option<&'static str>) {
         let mut hasher = StateHash::default();
         let mut instants = Vec::new();
-        let l = self.view();
-        (me, self.nonce, l.settings.lease_duration).hash(&mut hasher);
+        let view = self.view();
+        (me, self.nonce, view.settings.lease_duration).hash(&mut hasher);
         // The flush state that the next heartbeat will report to the roles.
         let not = |at: Seq| at.0 > self.flushed;
-        (not(l.voting.bound_at), not(l.winners.winner_at), not(l.winners.announced_at)).hash(&mut hasher);
+        (not(view.voting.bound_at), not(view.winners.winner_at), not(view.winners.announced_at))
+            .hash(&mut hasher);
         let mut shape = Shape::new(&mut hasher, &mut instants, left_out);
-        l.project(&mut shape);
+        view.project(&mut shape);
         // The witness role has no state other than its view.
         self.roles.escalation_tracker.project(&mut shape);
         self.roles.voter.project(&mut shape);
@@ -101,7 +102,7 @@ pub(super) struct Thought {
     pub(super) next: Arc<Mind>,
     /// The effects that the I/O actors have to perform, in order.
     pub(super) effects: Vec<Effect>,
-    pub(super) told: Vec<Decision>,
+    pub(super) decisions: Vec<Decision>,
     /// Whether the log is flushed before any of the effects is performed.
     pub(super) durable: bool,
 }
@@ -161,13 +162,13 @@ impl Thinker {
         let batch = Batch::begin(first, boot, WallNanos(0), actor, Event::Observed(observation));
         let records = step(&mut roles, &mut Answers::default(), batch);
         let mut done = Vec::new();
-        let mut told = Vec::new();
+        let mut decisions = Vec::new();
         let mut durable = false;
         for record in &records {
             durable |= urgency(&record.event) == Urgency::Durable;
             effects(record, self.settings(me), nonce, &mut done);
             if let Event::Decided(decision) = &record.event {
-                told.push(decision.clone());
+                decisions.push(decision.clone());
             }
         }
         let last = records.last().map_or(mind.last, |r| r.seq.0);
@@ -175,6 +176,6 @@ impl Thinker {
         let next = Mind::of(roles, me, last, flushed, nonce, self.left_out);
         // An unchanged state is reused, so that its sequence numbers do not grow.
         let next = if next.id == mind.id { Arc::clone(mind) } else { Arc::new(next) };
-        Thought { next, effects: done, told, durable }
+        Thought { next, effects: done, decisions, durable }
     }
 }

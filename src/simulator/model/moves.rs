@@ -6,12 +6,12 @@ use super::judge::{LOST, RESTARTED};
 use super::state::{State, Task};
 use super::steps::ClusterModel;
 use crate::core::{CORE_REVISION, Effect, Nanos, Plant, planted};
-use crate::events::rejoin::{RunId, Wish};
+use crate::events::rejoin::{RejoinRequest, RunId};
 use crate::events::{
-    BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseWish,
-    ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
+    BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest,
+    PauseRequest, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
-use crate::simulator::membership::wish_for_voters;
+use crate::simulator::membership::voters_request;
 use pgfo_replay::Seq;
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl ClusterModel {
                     self.observe(s, *id, &Self::probe(target, ProbeKind::Heartbeat, report));
                 }
             }
-            Action::LooksAtOwn(id) => self.look_at_own(s, *id),
+            Action::ProbesOwn(id) => self.check_own_postgres(s, *id),
             Action::Does(id, task) => self.work(s, *id, *task),
             Action::Fails(id, term, mishap) => self.promote(s, *id, *term, Some(*mishap)),
             Action::Streams(id) => self.stream(s, *id),
@@ -108,36 +108,45 @@ impl ClusterModel {
                 self.observe(s, *id, &Observation::SettingsChanged { settings, configuration_digest });
             }
             Action::ChangesVoters(id) => {
-                let voters = self.bounds.wishes.get(usize::from(s.spent.wishes)).copied().unwrap_or_default();
-                s.spent.wishes += 1;
+                let voters = self
+                    .bounds
+                    .voter_requests
+                    .get(usize::from(s.spent.voter_requests))
+                    .copied()
+                    .unwrap_or_default();
+                s.spent.voter_requests += 1;
                 let view = s.hosts[usize::from(id.0)].mind.view();
-                let list = wish_for_voters(view, |member| super::Bounds::within(voters, member));
+                let list = voters_request(view, |member| super::Bounds::within(voters, member));
                 let asked = OperatorRequest::ChangeMembers(Arc::new(list));
                 self.observe(s, *id, &Observation::OperatorRequested(asked));
             }
-            Action::GivesOver(id) => {
+            Action::SwitchesOver(id) => {
                 s.spent.switchovers += 1;
                 let asked = OperatorRequest::SwitchOver { to: None, drain: Nanos(0) };
                 self.observe(s, *id, &Observation::OperatorRequested(asked));
             }
             Action::Pauses(id) => {
                 s.spent.pauses += 1;
-                let wish = PauseWish { lasts: FRESH, by: String::new(), why: String::new() };
-                self.observe(s, *id, &Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(wish))));
+                let request = PauseRequest { lasts: FRESH, by: String::new(), why: String::new() };
+                self.observe(
+                    s,
+                    *id,
+                    &Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(request))),
+                );
             }
             Action::Resumes(id) => {
                 self.observe(
                     s,
                     *id,
-                    &Observation::OperatorRequested(OperatorRequest::Resume { vouched: false }),
+                    &Observation::OperatorRequested(OperatorRequest::Resume { confirmed: false }),
                 );
             }
             Action::WantsRejoin { at, member } => {
                 s.spent.rejoins += 1;
                 let (run, term) =
                     (RunId(s.spent.rejoins.into()), s.hosts[usize::from(at.0)].mind.view().announced_term());
-                let wish = Wish { run, term, dry_run: false, rebuild: false, timeout: Nanos(0) };
-                let asked = OperatorRequest::Rejoin { member: *member, wish };
+                let request = RejoinRequest { run, term, dry_run: false, rebuild: false, timeout: Nanos(0) };
+                let asked = OperatorRequest::Rejoin { member: *member, request };
                 self.observe(s, *at, &Observation::OperatorRequested(asked));
             }
             Action::TimePasses => self.pass_time(s),
@@ -169,11 +178,11 @@ impl ClusterModel {
         let host = &s.hosts[usize::from(id.0)];
         let Some((number, about)) = host.asking else { return };
         let nonce = host.mind.view().process.nonce;
-        let message = Message::TestimonyRequested { nonce, number, about };
+        let message = Message::PreVoteAsked { nonce, number, about };
         let asked = Observation::MessageReceived { from: id, sent_by: Seq(0), message };
         let thought = self.peek(s, by, &asked);
         let said = thought.effects.iter().find_map(|e| match e {
-            Effect::Send { to, message: m @ Message::Testified(_) } if *to == id => Some(m.clone()),
+            Effect::Send { to, message: m @ Message::PreVoteAnswered(_) } if *to == id => Some(m.clone()),
             _ => None,
         });
         if let Some(message) = said {
@@ -181,7 +190,7 @@ impl ClusterModel {
         }
     }
 
-    pub(super) fn look_at_own(&self, s: &mut State, id: MemberId) {
+    pub(super) fn check_own_postgres(&self, s: &mut State, id: MemberId) {
         let Some(p) = s.hosts[usize::from(id.0)].postgres else { return };
         let report = if p.up {
             ProbeReport::Answered(p.answer(&s.lines))
@@ -200,7 +209,7 @@ impl ClusterModel {
         p.sealed |= seal;
         p.receiver = None;
         if std::mem::replace(&mut p.up, false) {
-            host.tasks.insert(Task::TellItIsGone);
+            host.tasks.insert(Task::ReportGone);
         }
     }
 
@@ -209,23 +218,23 @@ impl ClusterModel {
         s.touched = true;
         let boot = self.boot(s, id);
         let host = &mut s.hosts[usize::from(id.0)];
-        let l = host.mind.view();
-        let stands = l
+        let view = host.mind.view();
+        let is_valid = view
             .leadership
             .tenure
-            .zip(l.leadership.lease)
+            .zip(view.leadership.lease)
             .is_some_and(|(t, lease)| lease.term == t && boot < lease.until);
-        let may =
-            stands && host.guard.armed().is_some() || l.pause_protects() && l.leadership.tenure.is_some();
+        let may = is_valid && host.guard.armed().is_some()
+            || view.pause_protects() && view.leadership.tenure.is_some();
         let Some(p) = &mut host.postgres else { return };
         p.up = true;
         p.started += 1;
         p.sealed |= !(p.in_recovery || may || planted(Plant::StartsUnsealed));
         p.in_recovery |= p.sealed;
         let sealed = p.sealed;
-        host.tasks.remove(&Task::TellItIsGone);
+        host.tasks.remove(&Task::ReportGone);
         self.observe(s, id, &Observation::PostmasterSeen { pid: 1, sealed });
-        self.look_at_own(s, id);
+        self.check_own_postgres(s, id);
     }
 
     /// Restarts a daemon in one step. Its downtime is modeled by the time in which no action happens on it.
@@ -281,7 +290,7 @@ impl ClusterModel {
             }
             if p.up {
                 self.observe(s, id, &Observation::PostmasterSeen { pid: 1, sealed: p.sealed });
-                self.look_at_own(s, id);
+                self.check_own_postgres(s, id);
             } else {
                 self.observe(s, id, &Observation::PostmasterGone { sealed: p.sealed });
             }

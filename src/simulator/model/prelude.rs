@@ -25,16 +25,16 @@ pub(super) fn begin(model: &ClusterModel) -> State {
         Start::Adopted => return s,
         Start::Killed => {
             model.act(&mut s, &Action::PostmasterDies(primary));
-            model.work(&mut s, primary, Task::TellItIsGone);
+            model.work(&mut s, primary, Task::ReportGone);
             model.work(&mut s, primary, Task::Fence);
             deliver(model, &mut s);
         }
         Start::CutOff => {
-            let stands = |s: &State, id: MemberId| {
+            let is_candidate = |s: &State, id: MemberId| {
                 let promise = s.hosts[usize::from(id.0)].mind.view().voting.promise;
                 promise.is_some_and(|p| p.until > model.boot(s, id))
             };
-            while model.bounds().ids().any(|id| stands(&s, id)) {
+            while model.bounds().ids().any(|id| is_candidate(&s, id)) {
                 model.pass_time(&mut s);
             }
             for id in model.bounds().ids().filter(|id| *id != primary) {
@@ -107,18 +107,18 @@ fn adopted(model: &ClusterModel) -> State {
         host.asking = None;
         host.beats = (0, 0);
         host.durable = None;
-        let l = host.mind.view();
-        assert_eq!(l.announced_term(), Term(1), "the cluster is adopted in term 1");
+        let view = host.mind.view();
+        assert_eq!(view.announced_term(), Term(1), "the cluster is adopted in term 1");
         assert!(
-            l.primary_status.verdict == crate::events::Verdict::Reachable,
+            view.primary_status.verdict == crate::events::Verdict::Reachable,
             "all members can reach the primary"
         );
         assert!(
-            host.postgres.is_none() || l.data.lineage.is_some(),
+            host.postgres.is_none() || view.data.lineage.is_some(),
             "all members know their timeline history"
         );
         assert!(
-            l.standing_promise().is_some() && l.membership.roster.number == 1,
+            view.valid_promise().is_some() && view.membership.roster.number == 1,
             "all members have granted the lease"
         );
         assert!(host.tasks.is_empty(), "no task is pending");
@@ -136,7 +136,7 @@ fn round(model: &ClusterModel, s: &mut State) {
             model.act(s, &Action::Hears(other, id));
         }
         if id.0 < bounds.data {
-            model.look_at_own(s, id);
+            model.check_own_postgres(s, id);
         }
         if id != MemberId(0) {
             model.act(s, &Action::Sees(id));

@@ -27,9 +27,10 @@ impl Host {
 /// Returns whether a holder's daemon still relies on a promise, either in its current state or in the state that a crash would
 /// leave.
 fn counts(mind: &Mind, promised: &Promised) -> bool {
-    let l = mind.view();
-    let stands = |ask: &LeaseAsk| ask.term == promised.term && ask.process.nonce == promised.nonce;
-    l.leadership.tenure == Some(promised.term) || mind.promoter().standing_with().is_some_and(stands)
+    let view = mind.view();
+    let is_candidate = |ask: &LeaseAsk| ask.term == promised.term && ask.process.nonce == promised.nonce;
+    view.leadership.tenure == Some(promised.term)
+        || mind.promoter().open_vote_request().is_some_and(is_candidate)
 }
 
 impl ClusterModel {
@@ -87,8 +88,8 @@ impl ClusterModel {
         for id in self.bounds.ids() {
             let enough = Self::needs_grants(s, id);
             let host = &mut s.hosts[usize::from(id.0)];
-            let stands = host.mind.promoter().standing_with().map(|a| a.term);
-            if ![stands, host.mind.view().leadership.tenure].contains(&Some(host.granted.0)) {
+            let is_candidate = host.mind.promoter().open_vote_request().map(|a| a.term);
+            if ![is_candidate, host.mind.view().leadership.tenure].contains(&Some(host.granted.0)) {
                 host.granted = (Term(0), 0);
             } else if host.granted.1.count_ones() as usize >= enough {
                 // Additional grants make no difference.

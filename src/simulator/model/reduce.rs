@@ -116,28 +116,28 @@ impl ClusterModel {
                 let host = &mut s.hosts[usize::from(id.0)];
                 if host.mind.promoter().is_asking() {
                     // A member did not respond or is gone, so the candidate stops waiting.
-                    self.act(s, &Action::Deadline(id, Deadline::TestimonyEnds));
+                    self.act(s, &Action::Deadline(id, Deadline::PreVoteEnds));
                 }
                 s.hosts[usize::from(id.0)].asking = None;
                 return true;
             }
         }
-        if self.bounds.hasty && self.may_stand_now(s, id) {
-            self.act(s, &Action::Deadline(id, Deadline::StandDue));
+        if self.bounds.hasty && self.may_run_now(s, id) {
+            self.act(s, &Action::Deadline(id, Deadline::CandidacyDue));
             return true;
         }
         let host = &s.hosts[usize::from(id.0)];
         let stale = host.postgres.filter(|p| p.up).map(|p| p.answer(&s.lines));
-        if self.bounds.looks && stale.is_some() && host.mind.view().local.answer != stale {
+        if self.bounds.sees_changes_at_once && stale.is_some() && host.mind.view().local.answer != stale {
             let before = host.mind.id;
-            self.look_at_own(s, id);
+            self.check_own_postgres(s, id);
             return s.hosts[usize::from(id.0)].mind.id != before;
         }
         false
     }
 
     /// Returns whether a candidate has completed its pre-vote, waits for no promise, and has a term left within the bounds.
-    fn may_stand_now(&self, s: &State, id: MemberId) -> bool {
+    fn may_run_now(&self, s: &State, id: MemberId) -> bool {
         let host = &s.hosts[usize::from(id.0)];
         let soon = host.boot(s.now).0 + MOMENT / 2;
         let plan = host.mind.promoter().plan_of();
@@ -176,8 +176,9 @@ impl ClusterModel {
     fn may_use(s: &State, vote: &Cast) -> bool {
         let host = &s.hosts[usize::from(vote.candidate.0)];
         let uses = |m: &Mind| {
-            let standing = m.promoter().standing_with();
-            m.view().leadership.tenure == Some(vote.term) || standing.is_some_and(|ask| ask.term == vote.term)
+            let open_request = m.promoter().open_vote_request();
+            m.view().leadership.tenure == Some(vote.term)
+                || open_request.is_some_and(|ask| ask.term == vote.term)
         };
         uses(&host.mind) || host.durable.as_ref().is_some_and(|left| uses(left))
     }
@@ -186,13 +187,13 @@ impl ClusterModel {
         let mind = &s.hosts[usize::from(e.to.0)].mind;
         let nonce = mind.view().process.nonce;
         let mine = |ask: &LeaseAsk| ask.process.nonce == nonce;
-        let standing = mind.promoter().standing_with();
+        let open_request = mind.promoter().open_vote_request();
         let for_good = |holds: &dyn Fn(&Mind) -> bool| self.for_good(s, e.to, holds);
         match &e.message {
             // A response is relevant as long as the requesting process and its request exist. After the candidate has won,
             // another vote does not extend its lease, because the votes of a quorum last equally long.
-            Message::VoteGranted(ask) => standing == Some(ask),
-            Message::VoteRefused(ask, _) => standing == Some(&**ask),
+            Message::VoteGranted(ask) => open_request == Some(ask),
+            Message::VoteRefused(ask, _) => open_request == Some(&**ask),
             // Time only moves forward, so an expired grant stays expired.
             Message::LeaseGranted(ask) => {
                 let over = mind.promoter().is_over(ask);
@@ -202,7 +203,7 @@ impl ClusterModel {
                 let freezing = mind.promoter().freezing_for();
                 *n == nonce
                     && position.is_some()
-                    && (mind.view().term_seen() < *term || freezing == Some(*term) && self.tells(s, e))
+                    && (mind.view().term_seen() < *term || freezing == Some(*term) && self.is_informative(s, e))
             }
             // A permanent refusal and known information persist, even if a crash discards the unflushed records.
             Message::FreezeRequested { term, .. } => {
@@ -220,21 +221,21 @@ impl ClusterModel {
             }
             // The candidacy is already over, and the message enables no election that would be impossible without it.
             Message::CandidacyEnded { term, .. } => !for_good(&|m| {
-                refuses_for_good(m, *term, None) && !promised(m, e.from, *term) && self.stands_no_more(m)
+                refuses_for_good(m, *term, None) && !promised(m, e.from, *term) && self.runs_no_more(m)
             }),
             Message::LeaseReleased { term, .. } => !for_good(&|m| {
-                m.view().voting.released >= *term && !promised(m, e.from, *term) && self.stands_no_more(m)
-            } && self.stands_no_more(&s.hosts[usize::from(e.from.0)].mind)),
+                m.view().voting.released >= *term && !promised(m, e.from, *term) && self.runs_no_more(m)
+            } && self.runs_no_more(&s.hosts[usize::from(e.from.0)].mind)),
             _ => true,
         }
     }
 
     /// Returns whether a report of a frozen position does more than end the candidate's wait, which a deadline does too.
-    fn tells(&self, s: &State, e: &Envelope) -> bool {
-        let told = &self.peek(s, e.to, &received(e)).told;
+    fn is_informative(&self, s: &State, e: &Envelope) -> bool {
+        let decisions = &self.peek(s, e.to, &received(e)).decisions;
         let better =
             |d: &Decision| matches!(d, Decision::CandidacyYielded { .. } | Decision::CatchUpOrdered { .. });
-        told.is_empty() || told.iter().any(better)
+        decisions.is_empty() || decisions.iter().any(better)
     }
 
     /// Returns whether a predicate holds for a member now and for the state that a crash would leave. The predicate must be one
@@ -247,10 +248,10 @@ impl ClusterModel {
     }
 
     /// Returns whether a member knows the highest term that the bounds allow, or is not a candidate.
-    fn stands_no_more(&self, mind: &Mind) -> bool {
-        let l = mind.view();
-        let known = l.term_seen().max(l.voting.released);
-        known.0 >= self.bounds.terms || !Bounds::within(self.bounds.candidates, l.me())
+    fn runs_no_more(&self, mind: &Mind) -> bool {
+        let view = mind.view();
+        let known = view.term_seen().max(view.voting.released);
+        known.0 >= self.bounds.terms || !Bounds::within(self.bounds.candidates, view.me())
     }
 
     /// Returns whether a message would change nothing if it arrived now.
@@ -264,18 +265,18 @@ impl ClusterModel {
 
 /// Returns whether a request to freeze or to vote in a term is refused permanently, whatever happens to the process.
 fn refuses_for_good(mind: &Mind, term: Term, ask: Option<&LeaseAsk>) -> bool {
-    let l = mind.view();
-    let voted = l.voting.voted.is_some_and(|v| v.ask.term >= term && Some(&v.ask) != ask);
+    let view = mind.view();
+    let voted = view.voting.voted.is_some_and(|v| v.ask.term >= term && Some(&v.ask) != ask);
     voted
-        || l.voting.term_frozen > term
-        || l.voting.released >= term
-        || l.winners.history.iter().any(|a| a.term >= term)
+        || view.voting.term_frozen > term
+        || view.voting.released >= term
+        || view.winners.history.iter().any(|a| a.term >= term)
 }
 
 /// Returns whether a lease request is refused permanently.
 fn refuses_lease_for_good(mind: &Mind, from: MemberId, term: Term) -> bool {
-    let l = mind.view();
-    l.voting.released >= term || l.winners.history.iter().any(|a| a.term >= term && a.primary != from)
+    let view = mind.view();
+    view.voting.released >= term || view.winners.history.iter().any(|a| a.term >= term && a.primary != from)
 }
 
 /// Returns whether a member's last promise is to `holder` in `term`.

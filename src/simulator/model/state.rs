@@ -160,7 +160,7 @@ impl Postgres {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Task {
     /// Report that the postmaster is gone.
-    TellItIsGone,
+    ReportGone,
     Fence,
     Freeze(Term),
     /// Promote the PostgreSQL instance with this start time.
@@ -171,7 +171,7 @@ pub enum Task {
     /// Let open transactions end before a switchover.
     Drain,
     /// Seal the primary and stop it cleanly.
-    StopInOrder,
+    StopCleanly,
     /// Determine the primary and stop PostgreSQL for a rejoin.
     Rejoin,
     /// Start PostgreSQL again with the data of the given member.
@@ -302,7 +302,7 @@ pub(super) struct Spent {
     pub(super) promotion_faults: u8,
     pub(super) outages: u8,
     pub(super) reloads: u8,
-    pub(super) wishes: u8,
+    pub(super) voter_requests: u8,
     pub(super) switchovers: u8,
     pub(super) pauses: u8,
     pub(super) rejoins: u8,
@@ -379,13 +379,13 @@ impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at {} ms, {} messages", self.now / 1_000_000, self.network.len())?;
         for (i, host) in self.hosts.iter().enumerate() {
-            let l = host.mind.view();
+            let view = host.mind.view();
             let writes = host.postgres.map(|p| (p.up, p.in_recovery, p.line.0, p.lsn));
             let doing = host.mind.promoter().activity();
             write!(
                 f,
                 "; member {i}: {:?}, {doing}, {:?}, tenure {:?}, {writes:?}",
-                l.primary_status.verdict, host.tasks, l.leadership.tenure
+                view.primary_status.verdict, host.tasks, view.leadership.tenure
             )?;
         }
         write!(f, "; {:?}", self.ghosts)

@@ -112,7 +112,7 @@ impl ClusterModel {
                 s.hosts[usize::from(id.0)].durable = Some(left);
             }
         }
-        for decision in &thought.told {
+        for decision in &thought.decisions {
             self.judge_decision(s, id, decision);
             if let Decision::CandidacyOpened { term, .. } = decision {
                 let may = Bounds::within(self.bounds.candidates, id);
@@ -160,7 +160,7 @@ impl ClusterModel {
                 return;
             }
             Effect::PrepareSwitchover { .. } => Task::Drain,
-            Effect::SwitchOver { .. } => Task::StopInOrder,
+            Effect::SwitchOver { .. } => Task::StopCleanly,
             Effect::Rejoin(_) => Task::Rejoin,
             Effect::Fence { .. } => Task::Fence,
             Effect::Freeze { term } => Task::Freeze(*term),
@@ -173,7 +173,7 @@ impl ClusterModel {
             | Effect::Start { .. }
             | Effect::Restart { .. }
             | Effect::AnswerRejoin { .. }
-            | Effect::StartAnew
+            | Effect::RestartWithNewLog
             | Effect::ChangeMembers(_) => return,
         };
         s.touched |= host.tasks.insert(task);
@@ -182,12 +182,12 @@ impl ClusterModel {
     fn send(&self, s: &mut State, id: MemberId, to: MemberId, message: &Message) {
         match message {
             // Heartbeats and pre-vote responses are received in one action or not at all. No member acts on a refused lease.
-            Message::Heartbeat(_) | Message::Testified(_) => {}
+            Message::Heartbeat(_) | Message::PreVoteAnswered(_) => {}
             // A refusal has the same effect as a deadline, only earlier.
             m if is_idle_refusal(m) => {}
             // Messages to a host that is gone are dropped once the exploration has begun and the state has an `id`.
             _ if Bounds::within(self.bounds.gone, to) && s.id > 0 => {}
-            Message::TestimonyRequested { number, about, .. } => {
+            Message::PreVoteAsked { number, about, .. } => {
                 let asking = Some((*number, *about));
                 let host = &mut s.hosts[usize::from(id.0)];
                 s.touched |= host.asking != asking;
@@ -223,15 +223,15 @@ impl ClusterModel {
         for id in self.bounds.there() {
             let host = &s.hosts[usize::from(id.0)];
             let boot = host.boot(s.now);
-            let l = host.mind.view();
+            let view = host.mind.view();
             // A deadline that is about to fire needs no clock step.
             let far = |at: &BootNanos| at.0 >= boot.0 + MOMENT / 2;
             let deadlines = host.mind.deadlines.iter().map(|d| d.1).filter(far);
             let ends = [
-                l.voting.promise.map(|p| p.until),
-                l.leadership.lease.map(|l| l.until),
+                view.voting.promise.map(|p| p.until),
+                view.leadership.lease.map(|l| l.until),
                 host.guard.armed().map(|a| a.1),
-                Some(l.voting.silent_until),
+                Some(view.voting.silent_until),
             ];
             for at in ends.into_iter().flatten().filter(|at| *at > boot).chain(deadlines) {
                 let after = self.moment(id, at).max(s.now) + MOMENT;

@@ -157,13 +157,14 @@ impl Clients {
     /// Connects so many, and returns once each has written.
     pub(crate) fn start(port: u16, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (tell, news) = channel();
-        let told = stop.clone();
+        let (notify, news) = channel();
+        let reported = stop.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async move {
-                let clients: Vec<_> =
-                    (0..count).map(|n| tokio::spawn(work(port, n, told.clone(), tell.clone()))).collect();
+                let clients: Vec<_> = (0..count)
+                    .map(|n| tokio::spawn(work(port, n, reported.clone(), notify.clone())))
+                    .collect();
                 let mut steps = Vec::new();
                 for client in clients {
                     steps.push(client.await.unwrap());
@@ -193,7 +194,7 @@ impl Clients {
 }
 
 /// Connects anew after each error, as applications do.
-async fn work(port: u16, number: usize, stop: Arc<AtomicBool>, tell: Sender<u16>) -> Vec<Step> {
+async fn work(port: u16, number: usize, stop: Arc<AtomicBool>, notify: Sender<u16>) -> Vec<Step> {
     let write =
         format!("BEGIN; INSERT INTO pooled VALUES ({number}); SELECT current_setting('port'); COMMIT");
     let (mut steps, mut session) = (Vec::<Step>::new(), None);
@@ -205,7 +206,9 @@ async fn work(port: u16, number: usize, stop: Arc<AtomicBool>, tell: Sender<u16>
         };
         match &answer {
             Err(_) => session = None,
-            Ok(new) if !steps.iter().any(|step| step.answer.as_ref() == Ok(new)) => tell.send(*new).unwrap(),
+            Ok(new) if !steps.iter().any(|step| step.answer.as_ref() == Ok(new)) => {
+                notify.send(*new).unwrap()
+            }
             Ok(_) => {}
         }
         steps.push(Step { begun, ended: Instant::now(), answer });

@@ -20,10 +20,10 @@ pub(crate) fn never_two_primaries<T>(cluster: &Cluster, story: impl FnOnce() -> 
             }
             seen
         });
-        let told = std::panic::catch_unwind(std::panic::AssertUnwindSafe(story));
+        let reported = std::panic::catch_unwind(std::panic::AssertUnwindSafe(story));
         over.store(true, Ordering::Relaxed);
         let seen = watching.join().unwrap();
-        match told {
+        match reported {
             Ok(value) => {
                 assert!(seen.is_empty(), "two primaries at one instant: {seen:?}");
                 value

@@ -12,7 +12,7 @@ const WIDTH: usize = 80;
 pub(crate) struct Watcher(Mutex<String>);
 
 impl Audience for Watcher {
-    fn tell(&self, line: &str) {
+    fn print(&self, line: &str) {
         let line = anstream::adapter::strip_str(line).to_string() + "\n";
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push_str(&line);
     }
@@ -27,9 +27,9 @@ impl Audience for Watcher {
 impl Watcher {
     /// Returns what was told of each act, all of which has to fit a terminal.
     pub(crate) fn short_acts(&self) -> Vec<String> {
-        let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (acts, verdict) = told.trim_end().rsplit_once('\n').unwrap();
-        assert!(verdict.ends_with("acts succeeded"), "{told}");
+        let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (acts, verdict) = reported.trim_end().rsplit_once('\n').unwrap();
+        assert!(verdict.ends_with("acts succeeded"), "{reported}");
         let acts: Vec<String> = acts.split("Act ").skip(1).map(str::to_owned).collect();
         for act in &acts {
             assert!(act.lines().count() <= LINES_MAX, "{act}");

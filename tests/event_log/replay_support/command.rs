@@ -29,7 +29,7 @@ pub fn replay(args: &ReplayArgs) -> (Exit, String, String) {
         false => replay::run_to(args, &mut out, &mut err),
     };
     let exit = exit.unwrap();
-    let [out, err] = [out, err].map(|told| String::from_utf8(told.into_inner()).unwrap());
+    let [out, err] = [out, err].map(|reported| String::from_utf8(reported.into_inner()).unwrap());
     (exit, out, err)
 }
 

@@ -5,8 +5,8 @@ use pgfo_core::core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
 use pgfo_core::events::{
     Actor, Announcement, Answer, BootId, CandidacyKind, Deadline, Decision, Event, FenceOutcome, FlushedMark,
     FreezeOutcome, Heartbeat, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, Observation,
-    PauseId, Position, PostgresState, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart,
-    Refusal, Roster, Settings, SystemId, Term, Testimony, Timeline, Unelectable, Verdict, VoteAsk,
+    PauseId, Position, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity,
+    ProcessStart, Refusal, Roster, Settings, SystemId, Term, Timeline, Unelectable, Verdict, VoteAsk,
 };
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
 use pgfo_simulator::simulator::Scenario;
@@ -119,7 +119,7 @@ impl Member {
     }
 
     /// A primary that nobody ever announced, heard by all, as it asks for the votes of the first term.
-    pub fn that_stands_first() -> (Self, LeaseAsk) {
+    pub fn first_candidate() -> (Self, LeaseAsk) {
         let mut first = Self::new(A, false);
         first.see(Observation::PostmasterSeen { pid: 1, sealed: false });
         first.probe_own(answer(false, 5));
@@ -253,14 +253,14 @@ impl Member {
 
     /// `A` leads in term 1, on timeline 1, all are registered, and its PostgreSQL answers.
     pub fn led_by_a(&mut self) {
-        self.told_of_a();
+        self.learn_that_a_is_primary();
         if self.me != A {
             self.probe(A, ProbeReport::Answered(answer(false, 1)));
         }
     }
 
     /// The others say that `A` leads.
-    pub fn told_of_a(&mut self) {
+    pub fn learn_that_a_is_primary(&mut self) {
         self.hear(A, Message::RosterCommitted(roster(1)));
         let announced = Some(announcement(1, A, lineage(1, 1)));
         for peer in self.peers() {
@@ -276,9 +276,9 @@ impl Member {
     }
 
     /// `A`, which led, is gone, and this member opens a candidacy: the term.
-    pub fn stand(&mut self) -> Term {
+    pub fn run_for_election(&mut self) -> Term {
         self.plan();
-        let opened = self.pass(Deadline::StandDue);
+        let opened = self.pass(Deadline::CandidacyDue);
         let term = opened.iter().find_map(|d| match d {
             Decision::CandidacyOpened { term, .. } => Some(*term),
             _ => None,
@@ -291,7 +291,7 @@ impl Member {
         self.probe_own(Answer { streaming: true, ..answer(true, 5) });
         let asked = self.a_confirms_down();
         self.see(Observation::PeerDisconnected { member: A, refused: false });
-        self.testifies(C, &asked, Verdict::ConfirmedDown)
+        self.answers_pre_vote(C, &asked, Verdict::ConfirmedDown)
     }
 
     /// `A`, which led, is silent: massage after massage, until this member asks the others.
@@ -300,7 +300,7 @@ impl Member {
         let probes = std::iter::once(ProbeKind::Heartbeat).chain((1..=10).map(ProbeKind::Massage));
         for kind in probes {
             let said = self.probe_as(A, kind, report);
-            if said.iter().any(|d| matches!(d, Decision::TestimonyRequested { .. })) {
+            if said.iter().any(|d| matches!(d, Decision::PreVoteAsked { .. })) {
                 return said;
             }
         }
@@ -309,8 +309,8 @@ impl Member {
 
     /// `C` answers what was asked in those decisions, and this member stands: its request for votes.
     pub fn asks_for_votes(&mut self, asked: &[Decision]) -> LeaseAsk {
-        self.testifies(C, asked, Verdict::ConfirmedDown);
-        let opened = self.pass(Deadline::StandDue);
+        self.answers_pre_vote(C, asked, Verdict::ConfirmedDown);
+        let opened = self.pass(Deadline::CandidacyDue);
         let term = opened.iter().find_map(|d| match d {
             Decision::CandidacyOpened { term, .. } => Some(*term),
             _ => None,
@@ -322,12 +322,17 @@ impl Member {
     }
 
     /// What somebody answers who was asked in those decisions; it can't be promoted.
-    pub fn testifies(&mut self, from: MemberId, asked: &[Decision], verdict: Verdict) -> Vec<Decision> {
+    pub fn answers_pre_vote(
+        &mut self,
+        from: MemberId,
+        asked: &[Decision],
+        verdict: Verdict,
+    ) -> Vec<Decision> {
         let number = asked.iter().find_map(|d| match d {
-            Decision::TestimonyRequested { number, .. } => Some(*number),
+            Decision::PreVoteAsked { number, .. } => Some(*number),
             _ => None,
         });
-        let testimony = Testimony {
+        let response = PreVoteResponse {
             nonce: self.nonce.unwrap_or(process(self.me).nonce),
             number: number.expect("it asks the others"),
             about: Term(1),
@@ -340,7 +345,7 @@ impl Member {
             priority: 0,
             roster_number: 1,
         };
-        self.hear(from, Message::Testified(Box::new(testimony)))
+        self.hear(from, Message::PreVoteAnswered(Box::new(response)))
     }
 
     /// That deadline is over by a second.
@@ -522,8 +527,8 @@ pub fn leads() -> Member {
 }
 
 /// What an operator asks for who pauses the cluster.
-pub fn wish(seconds: u64) -> Arc<pgfo_core::events::PauseWish> {
-    Arc::new(pgfo_core::events::PauseWish {
+pub fn pause_request(seconds: u64) -> Arc<pgfo_core::events::PauseRequest> {
+    Arc::new(pgfo_core::events::PauseRequest {
         lasts: Nanos(seconds * SECOND),
         by: "dba".to_owned(),
         why: "kernel".to_owned(),

@@ -91,7 +91,7 @@ impl Reach {
 
 /// What an exploration found.
 #[derive(Debug)]
-pub struct Found {
+pub struct Exploration {
     pub name: &'static str,
     pub distinct: usize,
     pub generated: usize,
@@ -105,7 +105,7 @@ pub struct Found {
 }
 
 /// Explores a model breadth first, until something breaks or all is seen.
-pub fn explore(cluster: ClusterModel, marks: &'static [&'static str], reach: Reach) -> Found {
+pub fn explore(cluster: ClusterModel, marks: &'static [&'static str], reach: Reach) -> Exploration {
     for mark in marks {
         let unseen = PASSING.contains(mark);
         assert!(unseen || Marks::named(mark).is_some(), "no mark {mark:?}");
@@ -120,13 +120,13 @@ pub fn explore(cluster: ClusterModel, marks: &'static [&'static str], reach: Rea
         .target_max_depth(reach.depth.saturating_add(2))
         .target_state_count(reach.generated_max);
     if reach.deep {
-        Found::of(name, begun, marks, reach, &builder.spawn_dfs().join())
+        Exploration::of(name, begun, marks, reach, &builder.spawn_dfs().join())
     } else {
-        Found::of(name, begun, marks, reach, &builder.spawn_bfs().join())
+        Exploration::of(name, begun, marks, reach, &builder.spawn_bfs().join())
     }
 }
 
-impl Found {
+impl Exploration {
     fn of(
         name: &'static str,
         begun: Instant,
@@ -153,7 +153,7 @@ impl Found {
     }
 
     /// Prints what was explored, and the way to what broke.
-    pub fn tell(&self) {
+    pub fn print(&self) {
         let seconds = self.took.as_secs_f64();
         println!(
             "{}: {} distinct states, {} generated, depth {}, {seconds:.1} s, {:.0} generated/s, {}",
@@ -236,7 +236,7 @@ pub fn log_lost() -> Bounds {
 
 /// The operator has the primary alone vote, while the others lose sight of it.
 pub fn voters() -> Bounds {
-    Bounds { name: "voters change", wishes: vec![0b001], beats: 1, ticks: 1, crashes: 0, ..leases() }
+    Bounds { name: "voters change", voter_requests: vec![0b001], beats: 1, ticks: 1, crashes: 0, ..leases() }
 }
 
 /// Of two standbys, the one that may not be promoted has more WAL.
@@ -288,7 +288,7 @@ pub fn paused_at_the_witness(action: &Action) -> bool {
         },
         Action::Does(member, _) => *member == MemberId(1),
         Action::Beats(member) => *member == MemberId(0),
-        Action::Streams(_) | Action::LooksAtOwn(_) | Action::Hears(..) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) | Action::Hears(..) => false,
         _ => true,
     }
 }
@@ -319,7 +319,7 @@ pub fn rejoined_at_the_witness(action: &Action) -> bool {
             | Message::PrimaryAnnounced(_)
             | Message::ConfirmedDown { .. }
             | Message::LeaseReleased { .. }
-            | Message::RejoinWished(_) => true,
+            | Message::RejoinRequestRelayed(_) => true,
             _ => false,
         },
         Action::WantsRejoin { at, .. } => *at == MemberId(2),

@@ -74,7 +74,12 @@ pub fn cases() -> Vec<Case> {
             votes_and_leases,
         ),
         case(Plant::PositionNotCompared, "S6", Bounds { behind: vec![0, 1, 0, 0], ..one_candidate() }, any),
-        case(Plant::PreVotePositionCounts, "S6", Bounds { looks: false, ..lagging() }, votes_alone),
+        case(
+            Plant::PreVotePositionCounts,
+            "S6",
+            Bounds { sees_changes_at_once: false, ..lagging() },
+            votes_alone,
+        ),
         case(Plant::FreezeLeftOut, "S6", lagging(), votes_alone),
         case(Plant::FreezeNotObserved, "S6", Bounds { prompt: false, ..lagging() }, frozen_late),
         case(Plant::SeatLeftOut, "S7", one_candidate(), any),
@@ -161,7 +166,7 @@ fn heard_by_one(action: &Action) -> bool {
         },
         Action::Does(member, _) => *member == MemberId(1),
         Action::Beats(member) => *member == MemberId(0),
-        Action::Streams(_) | Action::LooksAtOwn(_) | Action::Hears(..) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) | Action::Hears(..) => false,
         _ => true,
     }
 }
@@ -177,7 +182,7 @@ fn votes_and_leases(action: &Action) -> bool {
                 | Message::LeaseRequested(_)
                 | Message::RenewalRequested(_)
         ),
-        Action::Streams(_) | Action::LooksAtOwn(_) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) => false,
         _ => true,
     }
 }
@@ -198,9 +203,9 @@ fn at_the_witness(action: &Action) -> bool {
             let matters = matches!(e.message, Message::VoteRequested(_) | Message::RosterCommitted(_));
             e.to == MemberId(3) && matters
         }
-        Action::Deadline(_, d) => !matches!(d, Deadline::TestimonyEnds | Deadline::CandidacyEnds),
+        Action::Deadline(_, d) => !matches!(d, Deadline::PreVoteEnds | Deadline::CandidacyEnds),
         Action::Hears(one, other) => [*one, *other].iter().all(|m| [1, 3].contains(&m.0)),
-        Action::LooksAtOwn(_) | Action::Streams(_) | Action::Beats(_) => false,
+        Action::ProbesOwn(_) | Action::Streams(_) | Action::Beats(_) => false,
         _ => true,
     }
 }
@@ -216,7 +221,7 @@ fn at_the_voter(action: &Action) -> bool {
         Action::Does(member, _) => *member == MemberId(1),
         Action::Beats(member) => *member == MemberId(0),
         Action::Crashes { keeps_all, .. } => *keeps_all,
-        Action::Streams(_) | Action::LooksAtOwn(_) | Action::Hears(..) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) | Action::Hears(..) => false,
         _ => true,
     }
 }
@@ -230,7 +235,7 @@ fn one_after_the_other(action: &Action) -> bool {
             Message::LeaseReleased { .. } | Message::VoteGranted(_) => true,
             _ => false,
         },
-        Action::LooksAtOwn(_) | Action::Streams(_) | Action::Beats(_) => false,
+        Action::ProbesOwn(_) | Action::Streams(_) | Action::Beats(_) => false,
         _ => true,
     }
 }
@@ -297,7 +302,7 @@ fn at_the_third(action: &Action) -> bool {
             _ => false,
         },
         Action::Beats(m) => *m == MemberId(0),
-        Action::Deadline(_, d) => matches!(d, Deadline::FreezeEnds | Deadline::StandDue),
+        Action::Deadline(_, d) => matches!(d, Deadline::FreezeEnds | Deadline::CandidacyDue),
         Action::Does(..) | Action::PostmasterDies(_) | Action::PostgresStarts(_) => true,
         _ => false,
     }
@@ -314,7 +319,7 @@ fn apart(action: &Action) -> bool {
             }
             _ => false,
         },
-        Action::Streams(_) | Action::LooksAtOwn(_) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) => false,
         _ => true,
     }
 }
@@ -329,7 +334,7 @@ fn repeated(action: &Action) -> bool {
             Message::LeaseRequested(_) | Message::CandidacyEnded { .. } => e.to == MemberId(3),
             _ => false,
         },
-        Action::Streams(_) | Action::LooksAtOwn(_) | Action::Does(..) => false,
+        Action::Streams(_) | Action::ProbesOwn(_) | Action::Does(..) => false,
         _ => true,
     }
 }

@@ -141,7 +141,7 @@ fn whatever_arrives_after_the_deadline_the_fence_comes_first() {
         Input::Asked(asker(SUCCESSOR), Request::Hello { incarnation: SECOND }),
         Input::ClientGone(DAEMON),
         Input::TerminationAsked,
-        Input::Looked { sealed: Some(false), postmaster: None },
+        Input::DataDirChecked { sealed: Some(false), postmaster: None },
         Input::HostStalled(Nanos(1)),
     ];
     for input in inputs {
@@ -253,24 +253,25 @@ fn a_fenced_term_is_never_armed_again_and_a_higher_one_may_be() {
 
 /// Every event log of the cluster was lost. While a tenure is armed, the guard's terms are those of the log that armed it.
 #[test]
-fn a_log_that_was_begun_anew_counts_terms_from_the_first() {
-    let anew = |mut guard: Guard| {
+fn a_log_that_was_recreated_counts_terms_from_the_first() {
+    let rearm = |mut guard: Guard| {
         guard.hello(4_900, SUCCESSOR, SECOND);
         reply(&guard.arm_as(4_900, SUCCESSOR, SECOND, 1, 9_000))
     };
-    assert_eq!(anew(Guard::fenced(3)), Reply::Ok);
-    assert_eq!(anew(Guard::armed(3, 6_000)), refused(Refusal::TermLower { highest: Term(3) }));
+    assert_eq!(rearm(Guard::fenced(3)), Reply::Ok);
+    assert_eq!(rearm(Guard::armed(3, 6_000)), refused(Refusal::TermLower { highest: Term(3) }));
 }
 
 /// The data directory is checked and marked once per tenure, not at each extension of the lease.
 #[test]
-fn a_guard_looks_around_when_a_tenure_is_armed() {
-    let looks = |actions: &[Action]| actions.contains(&Action::Mark) && actions.contains(&Action::Look);
+fn a_guard_checks_the_data_directory_when_a_tenure_is_armed() {
+    let checks =
+        |actions: &[Action]| actions.contains(&Action::Mark) && actions.contains(&Action::CheckDataDir);
     let mut guard = Guard::idle();
     guard.hello(1_000, DAEMON, FIRST);
-    assert!(looks(&guard.arm_as(1_000, DAEMON, FIRST, 3, 5_000)));
+    assert!(checks(&guard.arm_as(1_000, DAEMON, FIRST, 3, 5_000)));
     assert_eq!(guard.arm_as(1_100, DAEMON, FIRST, 3, 6_000), [Action::Reply(asker(DAEMON), Reply::Ok)]);
-    assert!(looks(&guard.arm_as(1_200, DAEMON, FIRST, 4, 6_000)));
+    assert!(checks(&guard.arm_as(1_200, DAEMON, FIRST, 4, 6_000)));
 }
 
 #[test]
@@ -325,8 +326,8 @@ fn a_fenced_term_is_released_also_when_a_read_only_postgres_runs_again() {
     let mut guard = Guard::fenced(3);
     assert_eq!(guard.release(5_000, 3, true, 7), Reply::Ok);
     assert_eq!(guard.0.state(), &GuardState::Idle);
-    let looked = Input::Looked { sealed: Some(false), postmaster: Some(postmaster(7)) };
-    assert!(!fences(&guard.step(5_100, looked)), "a rewind may now remove the seal");
+    let checked = Input::DataDirChecked { sealed: Some(false), postmaster: Some(postmaster(7)) };
+    assert!(!fences(&guard.step(5_100, checked)), "a rewind may now remove the seal");
 }
 
 #[test]
@@ -344,7 +345,7 @@ fn an_incomplete_fence_is_repeated_and_excludes_standing_down_and_release() {
     let again = guard.step(4_800, Input::Instant);
     assert_eq!(again, [Action::Fence { why: FenceReason::Incomplete, by: None }]);
     // The same outcome is not reported twice, but a better one is.
-    assert_eq!(guard.step(4_900, Input::FenceEnded(outcome(false, 1))), [Action::Look]);
+    assert_eq!(guard.step(4_900, Input::FenceEnded(outcome(false, 1))), [Action::CheckDataDir]);
     guard.step(5_200, Input::Instant);
     let done = guard.step(5_300, Input::FenceEnded(outcome(true, 0)));
     assert!(done.contains(&Action::Notify(Notice::Fenced { outcome: outcome(true, 0) })));
@@ -352,7 +353,7 @@ fn an_incomplete_fence_is_repeated_and_excludes_standing_down_and_release() {
 }
 
 #[test]
-fn what_a_fence_has_sealed_is_known_before_the_next_look() {
+fn what_a_fence_has_sealed_is_known_before_the_next_check() {
     let mut guard = Guard::armed(3, 5_000);
     guard.step(4_500, Input::Instant);
     let sealed = |guard: &mut Guard, after: FenceOutcome| {
@@ -367,14 +368,14 @@ fn what_a_fence_has_sealed_is_known_before_the_next_look() {
 fn what_comes_back_unsealed_after_a_fence_is_fenced_again() {
     let mut guard = Guard::fenced(3);
     let alive = Some(postmaster(7));
-    assert!(!fences(&guard.step(6_000, Input::Looked { sealed: Some(true), postmaster: alive })));
-    assert!(!fences(&guard.step(6_000, Input::Looked { sealed: None, postmaster: alive })));
-    let lost = guard.step(6_100, Input::Looked { sealed: Some(false), postmaster: alive });
+    assert!(!fences(&guard.step(6_000, Input::DataDirChecked { sealed: Some(true), postmaster: alive })));
+    assert!(!fences(&guard.step(6_000, Input::DataDirChecked { sealed: None, postmaster: alive })));
+    let lost = guard.step(6_100, Input::DataDirChecked { sealed: Some(false), postmaster: alive });
     assert_eq!(
         lost,
         [Action::Notify(Notice::SealLost), Action::Fence { why: FenceReason::SealLost, by: None }]
     );
-    assert!(!fences(&guard.step(6_200, Input::Looked { sealed: Some(false), postmaster: alive })));
+    assert!(!fences(&guard.step(6_200, Input::DataDirChecked { sealed: Some(false), postmaster: alive })));
     guard.step(6_300, Input::FenceEnded(outcome(true, 0)));
     assert!(matches!(guard.0.state(), GuardState::Fenced { why: FenceReason::Deadline { .. }, .. }));
 }
@@ -384,7 +385,7 @@ fn an_armed_guard_lets_a_promotion_take_the_seal_off() {
     let mut guard = Guard::fenced(3);
     assert_eq!(guard.arm(5_000, 4, 9_000), Reply::Ok);
     assert!(!fences(
-        &guard.step(5_100, Input::Looked { sealed: Some(false), postmaster: Some(postmaster(7)) })
+        &guard.step(5_100, Input::DataDirChecked { sealed: Some(false), postmaster: Some(postmaster(7)) })
     ));
 }
 
@@ -438,23 +439,23 @@ fn a_standstill_fences_only_when_long_and_armed() {
 }
 
 #[test]
-fn the_postmaster_is_told_of_once_when_seen_and_once_when_gone() {
+fn the_postmaster_is_reported_once_when_seen_and_once_when_gone() {
     let mut guard = Guard::idle();
-    let look = |p| Input::Looked { sealed: Some(false), postmaster: p };
+    let check = |p| Input::DataDirChecked { sealed: Some(false), postmaster: p };
     let seen = |pid| Action::Notify(Notice::PostmasterSeen { postmaster: postmaster(pid) });
     let gone = |pid, at| Action::Notify(Notice::PostmasterGone { postmaster: postmaster(pid), at: ms(at) });
-    assert_eq!(guard.step(1, look(None)), []);
-    assert_eq!(guard.step(2, look(Some(postmaster(7)))), [seen(7)]);
-    assert_eq!(guard.step(3, look(Some(postmaster(7)))), []);
-    assert_eq!(guard.step(4, Input::PostmasterEnded(postmaster(7))), [gone(7, 4), Action::Look]);
+    assert_eq!(guard.step(1, check(None)), []);
+    assert_eq!(guard.step(2, check(Some(postmaster(7)))), [seen(7)]);
+    assert_eq!(guard.step(3, check(Some(postmaster(7)))), []);
+    assert_eq!(guard.step(4, Input::PostmasterEnded(postmaster(7))), [gone(7, 4), Action::CheckDataDir]);
     assert_eq!(guard.step(5, Input::PostmasterEnded(postmaster(7))), []);
-    guard.step(6, look(Some(postmaster(8))));
-    assert_eq!(guard.step(7, look(Some(postmaster(9)))), [gone(8, 7), seen(9)]);
+    guard.step(6, check(Some(postmaster(8))));
+    assert_eq!(guard.step(7, check(Some(postmaster(9)))), [gone(8, 7), seen(9)]);
     let watch = guard.ask(8, SUCCESSOR, Request::Watch);
     assert!(
         watch.contains(&Action::NotifyOne(SUCCESSOR, Notice::PostmasterSeen { postmaster: postmaster(9) }))
     );
-    assert!(watch.contains(&Action::Subscribe(SUCCESSOR)) && watch.contains(&Action::Look));
+    assert!(watch.contains(&Action::Subscribe(SUCCESSOR)) && watch.contains(&Action::CheckDataDir));
 }
 
 #[test]

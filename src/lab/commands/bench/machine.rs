@@ -20,7 +20,7 @@ fn load() -> f64 {
 
 impl Machine {
     /// Inspects the machine, and the PostgreSQL installation if the benchmark needs one.
-    pub(super) fn look(bench: &Bench, with_postgres: bool) -> anyhow::Result<Self> {
+    pub(super) fn inspect(bench: &Bench, with_postgres: bool) -> anyhow::Result<Self> {
         let mut postgres = "no PostgreSQL".to_owned();
         if with_postgres {
             let found = PostgresBin::find(bench.sandbox.postgres_bin.as_deref())?;

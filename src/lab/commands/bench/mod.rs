@@ -100,7 +100,7 @@ struct Bench {
     /// use the first entry.
     settings: Vec<String>,
     /// Whether to print progress. Progress goes to standard error, so that standard output contains only the table or the JSON.
-    tell: bool,
+    shows_progress: bool,
 }
 
 /// The result of one benchmark.
@@ -117,7 +117,7 @@ const HEALTHY_WITHIN_SECS: u64 = 60;
 
 impl Bench {
     fn say(&self, line: &str) {
-        if self.tell {
+        if self.shows_progress {
             anstream::eprintln!("{line}");
         }
     }
@@ -173,11 +173,11 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     if settings.is_empty() {
         settings.push(String::new());
     }
-    let bench = Bench { pgfo, sandbox, settings, tell: !args.json };
+    let bench = Bench { pgfo, sandbox, settings, shows_progress: !args.json };
     let wants = |what: What| {
         args.what == what || args.what == What::All && ![What::Endurance, What::Noise].contains(&what)
     };
-    let machine = machine::Machine::look(&bench, args.what != What::Simulate)?;
+    let machine = machine::Machine::inspect(&bench, args.what != What::Simulate)?;
     let kinds = [
         (What::Outage, outage::POSTMASTER),
         (What::Node, outage::NODE),

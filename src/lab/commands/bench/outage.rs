@@ -6,7 +6,7 @@ use super::spread::Spread;
 use super::{Bench, Measured, row, word};
 use crate::lab::testbed::Deadline;
 use crate::lab::testbed::floor;
-use crate::lab::testbed::takeover::{self, Fault, Takeover};
+use crate::lab::testbed::takeover::{self, Takeover, TakeoverFault};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use std::time::Duration;
 pub(super) struct Kind {
     key: &'static str,
     name: &'static str,
-    fault: Fault,
+    fault: TakeoverFault,
     /// The maximum outage in excess of the floor, in milliseconds.
     over_max_ms: u64,
 }
 
 /// The target is a delay that a client would not notice.
 pub(super) const POSTMASTER: Kind =
-    Kind { key: "postmaster", name: "postmaster killed", fault: Fault::Postmaster, over_max_ms: 100 };
+    Kind { key: "postmaster", name: "postmaster killed", fault: TakeoverFault::Postmaster, over_max_ms: 100 };
 /// The target is the default lease duration plus a margin.
 pub(super) const NODE: Kind =
-    Kind { key: "node", name: "node killed", fault: Fault::Node, over_max_ms: 4_000 + 300 };
+    Kind { key: "node", name: "node killed", fault: TakeoverFault::Node, over_max_ms: 4_000 + 300 };
 
 pub(super) const SWITCHOVER: Kind =
-    Kind { key: "switchover", name: "switchover", fault: Fault::Switchover, over_max_ms: 200 };
+    Kind { key: "switchover", name: "switchover", fault: TakeoverFault::Switchover, over_max_ms: 200 };
 
 /// A manual promotion that takes longer than this ran into PostgreSQL's `wal_retrieve_retry_interval`, which is 5 s by default.
 /// pgfo shortens that interval, so the comparison would flatter pgfo. Such runs do not count toward the floor.
@@ -41,11 +41,11 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
     let (mut floors, mut stops) = (Vec::new(), Vec::new());
     let mut all: Vec<Vec<(Takeover, Timeline)>> = kinds.iter().map(|_| Vec::new()).collect();
     for run in 1..=runs {
-        floors.push(floor::measure(Fault::Postmaster, 3, None, clients, &bench.sandbox)?.outage);
+        floors.push(floor::measure(TakeoverFault::Postmaster, 3, None, clients, &bench.sandbox)?.outage);
         let mut line = format!("run {run} of {runs}: floor {:.1} ms", ms(floors[floors.len() - 1]));
         for (kind, runs) in kinds.iter().zip(&mut all) {
-            if kind.fault == Fault::Switchover {
-                let stop = floor::measure(Fault::Stop, 3, None, clients, &bench.sandbox)?.outage;
+            if kind.fault == TakeoverFault::Switchover {
+                let stop = floor::measure(TakeoverFault::Stop, 3, None, clients, &bench.sandbox)?.outage;
                 line += &format!(", manual stop and promotion {:.1} ms", ms(stop));
                 stops.push(stop);
             }
@@ -112,7 +112,7 @@ fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-fn one_run(bench: &Bench, fault: Fault, clients: u16) -> anyhow::Result<(Takeover, Timeline)> {
+fn one_run(bench: &Bench, fault: TakeoverFault, clients: u16) -> anyhow::Result<(Takeover, Timeline)> {
     let (cluster, primary) = bench.cluster(clients)?;
     let old = cluster.node(&primary);
     takeover::prepare(&cluster, old)?;

@@ -39,7 +39,7 @@ const MILESTONES: &[Milestone] = milestones! {
     New "first suspicion at the new primary" Decided(Decision::SuspicionRaised { .. }),
     New "told to the new primary" Observed(Observation::MessageReceived { message: Message::ConfirmedDown { .. }, .. }),
     New "verdict down" Decided(Decision::VerdictChanged { to: Verdict::Unreachable | Verdict::ConfirmedDown, .. }),
-    New "others asked" Decided(Decision::TestimonyRequested { .. }),
+    New "others asked" Decided(Decision::PreVoteAsked { .. }),
     New "candidacy opened" Decided(Decision::CandidacyOpened { .. }),
     New "frozen" Observed(Observation::FreezeCompleted { .. }),
     New "votes asked" Decided(Decision::VoteRequested(_)),

@@ -17,7 +17,7 @@ const FOLLOWED: &str =
     "SELECT NOT pg_is_in_recovery() AND count(*) > 0 FROM pg_stat_replication WHERE state = 'streaming'";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum RejoinFault {
     Host,
     Postmaster,
     Frozen,
@@ -25,7 +25,7 @@ enum Fault {
     Network,
 }
 
-impl Fault {
+impl RejoinFault {
     const ALL: [Self; 5] = [Self::Host, Self::Postmaster, Self::Frozen, Self::Isolated, Self::Network];
 
     const fn name(self) -> &'static str {
@@ -74,12 +74,12 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
         .toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"1TB\"\nloss_span_max = \"1h\"\n")
         .pgfo(&bench.pgfo)
         .sandbox(bench.sandbox.clone());
-    let mut faults = Fault::ALL.to_vec();
+    let mut faults = RejoinFault::ALL.to_vec();
     if networks_possible() {
         builder = builder.networks();
     } else {
         bench.say("rejoin: skipping network faults, because they require root and iproute2");
-        faults.retain(|fault| !matches!(fault, Fault::Isolated | Fault::Network));
+        faults.retain(|fault| !matches!(fault, RejoinFault::Isolated | RejoinFault::Network));
     }
     let cluster = builder.build()?;
     let first = cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?.primary.unwrap_or_default();

@@ -10,7 +10,7 @@ use crate::events::MemberId;
 use crate::exit::Exit;
 use crate::lab::commands::simulate::progress::Progress;
 use crate::lab::ordered_parallel::in_order;
-use crate::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_told};
+use crate::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_narrated};
 use crate::story::grouped;
 use anyhow::{Context, bail};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 /// The maximum number of failing seeds that are listed individually.
-const TOLD_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// In a time-limited campaign, one in this many seeds is run twice.
 const TWICE_ONE_IN: u64 = 20;
@@ -191,7 +191,7 @@ pub(super) fn many(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::R
     let plan = Plan { seeds, threads: args.threads(), twice: if args.twice { Twice::All } else { sampled } };
     let progress = Progress::of(seeds);
     let interrupted = interrupted()?;
-    let mut told = Ok(());
+    let mut reported = Ok(());
     let made = campaign(
         plan,
         |seed| scenario_of(args, seed),
@@ -202,44 +202,49 @@ pub(super) fn many(args: &SimulateArgs, out: &mut Pipe<impl Write>) -> anyhow::R
                 progress.say(&format!("{} was violated: {}", broken.id, again(args, scenario.seed)));
             }
             if args.json {
-                told = writeln!(out, "{}", json(scenario, outcome, &again(args, scenario.seed)));
+                reported = writeln!(out, "{}", json(scenario, outcome, &again(args, scenario.seed)));
             }
             // Stop if the reader has closed the pipe or the output cannot be written.
-            let ends = told.is_err() || out.is_closed() || interrupted.load(Ordering::Relaxed);
+            let ends = reported.is_err() || out.is_closed() || interrupted.load(Ordering::Relaxed);
             if ends { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         },
     );
     progress.clear();
-    told?;
+    reported?;
     let asked = Asked::of(args.require_marks, args.minutes);
     if args.json {
         writeln!(out, "{}", summary_json(&made, plan, asked))?;
     } else {
-        tell(&made, plan, out)?;
+        print_result(&made, plan, out)?;
         for line in complaints(&made.missed(asked), made.seeds) {
             writeln!(out, "{line}")?;
         }
         if let Some((seed, wrong)) = made.wrong.first() {
-            tell_again(&scenario_of(args, *seed), wrong, &again(args, *seed), out)?;
+            print_first_failure(&scenario_of(args, *seed), wrong, &again(args, *seed), out)?;
         }
     }
     Ok(made.exit(asked))
 }
 
 /// Prints the end of the first failing seed's run. The last line is the command that reproduces it.
-fn tell_again(scenario: &Scenario, wrong: &Wrong, reproduce: &str, out: &mut impl Write) -> io::Result<()> {
+fn print_first_failure(
+    scenario: &Scenario,
+    wrong: &Wrong,
+    reproduce: &str,
+    out: &mut impl Write,
+) -> io::Result<()> {
     match wrong {
         Wrong::Broken(_) => {
             let started = Instant::now();
-            super::report::run(scenario, &run_told(scenario), started.elapsed(), false, out)?;
+            super::report::run(scenario, &run_narrated(scenario), started.elapsed(), false, out)?;
             writeln!(out, "{reproduce}")
         }
         Wrong::Differs(..) => writeln!(out, "{reproduce} --twice"),
     }
 }
 
-fn tell(made: &Campaign, plan: Plan, out: &mut impl Write) -> io::Result<()> {
-    for (seed, wrong) in made.wrong.iter().take(TOLD_MAX) {
+fn print_result(made: &Campaign, plan: Plan, out: &mut impl Write) -> io::Result<()> {
+    for (seed, wrong) in made.wrong.iter().take(LISTED_MAX) {
         match wrong {
             Wrong::Broken(b) => {
                 let how = b.how.lines().next().unwrap_or_default();
@@ -250,9 +255,9 @@ fn tell(made: &Campaign, plan: Plan, out: &mut impl Write) -> io::Result<()> {
             }
         }
     }
-    let untold = made.wrong.len().saturating_sub(TOLD_MAX);
-    if untold > 0 {
-        writeln!(out, "and {untold} more seeds")?;
+    let unlisted = made.wrong.len().saturating_sub(LISTED_MAX);
+    if unlisted > 0 {
+        writeln!(out, "and {unlisted} more seeds")?;
     }
     writeln!(out, "{}", made.coverage.reached.table())?;
     for line in made.coverage.lines() {
@@ -306,7 +311,7 @@ mod tests {
     use crate::simulator::{Fault, TimedFault, swarm};
 
     #[test]
-    fn a_seed_that_broke_is_told_with_its_last_events_and_the_command() {
+    fn a_seed_that_broke_is_reported_with_its_last_events_and_the_command() {
         let fault = Fault::StopPostgres { member: MemberId(0), for_ms: 100 };
         let faults = vec![TimedFault { at_ms: 29_900, fault }];
         // No member can have taken over by this time.
@@ -316,7 +321,7 @@ mod tests {
         let made = campaign(plan, cut_short, |_, _| ControlFlow::Continue(()));
         let (seed, wrong) = &made.wrong[0];
         let mut out = Vec::new();
-        tell_again(&cut_short(*seed), wrong, "pgfo simulate --seed 7", &mut out).unwrap();
+        print_first_failure(&cut_short(*seed), wrong, "pgfo simulate --seed 7", &mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(text.contains("all remaining faults end") && text.contains("V1 was violated at"), "{text}");
         assert_eq!(text.lines().last(), Some("pgfo simulate --seed 7"));

@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_reached_is_not_missed_and_its_first_seed_is_told() {
+    fn what_was_reached_is_not_missed_and_its_first_seed_is_reported() {
         let reached = after(3, all());
         assert_eq!(reached.missed(Asked::All), []);
         assert!(reached.all().all(|(_, seeds, first)| seeds == 3 && first == Some(0)));
     }
 
     #[test]
-    fn short_scenarios_ask_for_none_unless_told() {
+    fn short_scenarios_ask_for_none_unless_asked() {
         assert_eq!(Asked::of(false, Some(MINUTES_MIN - 1)), Asked::None);
         assert_eq!(Asked::of(true, Some(MINUTES_MIN - 1)), Asked::All);
         assert_eq!(Asked::of(false, Some(MINUTES_MIN)), Asked::Likely);

@@ -60,7 +60,7 @@ pub(super) fn run(args: &SimulateArgs, name: &str, out: &mut Pipe<impl Write>) -
     let caught = |plant: &Plant| catch(args, *plant, seeds);
     let results = all_in_order(args.threads(), plants.iter(), caught, || bar.inc(1));
     bar.finish_and_clear();
-    tell(args, &plants, &results, out)?;
+    print_result(args, &plants, &results, out)?;
     Ok(if results.iter().all(Option::is_some) { Exit::Ok } else { Exit::Degraded })
 }
 
@@ -73,7 +73,7 @@ fn catch(args: &SimulateArgs, plant: Plant, (from, to): (u64, u64)) -> Option<Ca
     })
 }
 
-fn tell(
+fn print_result(
     args: &SimulateArgs,
     plants: &[Plant],
     results: &[Option<Caught>],

@@ -2,7 +2,7 @@
 
 use crate::cli::replay::text::{BAD, BOLD, DIM, WARNING};
 use crate::events::MemberId;
-use crate::simulator::{Outcome, Scenario, Told, World, named};
+use crate::simulator::{NarratedLine, Outcome, Scenario, World, named};
 use crate::story::{Level, grouped};
 use anstyle::Style;
 use std::io::{self, Write};
@@ -24,19 +24,19 @@ pub(super) fn run(
     all: bool,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let told = &outcome.told;
+    let story_line = &outcome.narrated;
     if all || outcome.broken.is_some() {
-        let from = if all { 0 } else { told.len().saturating_sub(LAST_LINES) };
+        let from = if all { 0 } else { story_line.len().saturating_sub(LAST_LINES) };
         members(scenario, out)?;
         if from > 0 {
             writeln!(
                 out,
                 "{DIM}the last {LAST_LINES} of {} lines; --story prints all lines{DIM:#}",
-                told.len()
+                story_line.len()
             )?;
         }
-        for line in told.iter().skip(from) {
-            tell(scenario, line, out)?;
+        for line in story_line.iter().skip(from) {
+            print_line(scenario, line, out)?;
         }
     }
     let end_s = outcome.end.0 as f64 / 1e9;
@@ -101,29 +101,29 @@ fn members(scenario: &Scenario, out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Returns one line of the story as JSON.
-pub(super) fn json(scenario: &Scenario, told: &Told) -> serde_json::Value {
+pub(super) fn json(scenario: &Scenario, line: &NarratedLine) -> serde_json::Value {
     let settings = scenario.settings(MemberId(0));
     serde_json::json!({
-        "at_s": told.at.0 as f64 / 1e9,
-        "member": told.member.map(|member| settings.name(member)),
-        "term": told.term,
-        "level": told.level.word(),
-        "text": told.text,
+        "at_s": line.at.0 as f64 / 1e9,
+        "member": line.member.map(|member| settings.name(member)),
+        "term": line.term,
+        "level": line.level.word(),
+        "text": line.text,
     })
 }
 
-fn tell(scenario: &Scenario, told: &Told, out: &mut impl Write) -> io::Result<()> {
+fn print_line(scenario: &Scenario, line: &NarratedLine, out: &mut impl Write) -> io::Result<()> {
     let settings = scenario.settings(MemberId(0));
-    let (mark, style) = match (told.member, told.level) {
+    let (mark, style) = match (line.member, line.level) {
         (None, _) => ("--", BOLD),
         (_, Level::Critical) => ("!!", BAD),
         (_, Level::Warning) => ("! ", WARNING),
         (_, Level::Info) => ("  ", Style::new()),
         (_, Level::Debug) => (". ", DIM),
     };
-    let at_s = told.at.0 as f64 / 1e9;
-    let who = told.member.map_or("", |member| settings.name(member));
-    let none = if told.member.is_some() { "-" } else { "" };
-    let term = told.term.map_or(none.to_owned(), |term| format!("t{term}"));
-    writeln!(out, "{at_s:>10.3} {mark} {who:<8} {term:<3} {style}{}{style:#}", told.text)
+    let at_s = line.at.0 as f64 / 1e9;
+    let who = line.member.map_or("", |member| settings.name(member));
+    let none = if line.member.is_some() { "-" } else { "" };
+    let term = line.term.map_or(none.to_owned(), |term| format!("t{term}"));
+    writeln!(out, "{at_s:>10.3} {mark} {who:<8} {term:<3} {style}{}{style:#}", line.text)
 }

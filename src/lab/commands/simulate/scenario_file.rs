@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use std::path::Path;
 
 /// The maximum number of errors reported for one file.
-const TOLD_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// Reads a scenario file, and returns the scenario with its warnings.
 ///
@@ -34,9 +34,9 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Scenario, Vec<ScenarioFinding
 }
 
 fn list(found: &[String]) -> String {
-    let more = found.len().saturating_sub(TOLD_MAX);
-    let told: String = found.iter().take(TOLD_MAX).map(|line| format!("\n  {line}")).collect();
-    if more > 0 { format!("{told}\n  and {more} more") } else { told }
+    let more = found.len().saturating_sub(LISTED_MAX);
+    let reported: String = found.iter().take(LISTED_MAX).map(|line| format!("\n  {line}")).collect();
+    if more > 0 { format!("{reported}\n  and {more} more") } else { reported }
 }
 
 fn parse(text: &str) -> Result<Scenario, Vec<String>> {
@@ -85,7 +85,7 @@ fn top(key: &str, value: &Value, found: &mut Vec<String>) {
             }
         }
         ("timings", timings) => keys::<Timings>("timings", timings, "{\"heartbeat_ms\": 1000}", found),
-        _ => look::<Scenario>(key, key, &one(key, value), found),
+        _ => check_value::<Scenario>(key, key, &one(key, value), found),
     }
 }
 
@@ -95,7 +95,7 @@ fn keys<T: DeserializeOwned>(place: &str, value: &Value, example: &str, found: &
         return found.push(format!("{place}: expected an object, such as {example}"));
     };
     for (key, value) in map {
-        look::<T>(&format!("{place}.{key}"), key, &one(key, value), found);
+        check_value::<T>(&format!("{place}.{key}"), key, &one(key, value), found);
     }
 }
 
@@ -108,7 +108,7 @@ fn timed_fault(place: &str, value: &Value, found: &mut Vec<String>) {
         let path = format!("{place}.{key}");
         match key.as_str() {
             "fault" => fault(&path, value, found),
-            _ => look::<TimedFault>(&path, key, &one(key, value), found),
+            _ => check_value::<TimedFault>(&path, key, &one(key, value), found),
         }
     }
     for (key, what) in [("at_ms", "the start time in milliseconds"), ("fault", "the fault to inject")] {
@@ -131,7 +131,7 @@ fn fault(place: &str, value: &Value, found: &mut Vec<String>) {
         }
     };
     let Some((_, fields)) = Fault::KINDS.iter().find(|(known, _)| known == kind) else {
-        return look::<Fault>(place, kind, &Value::String(kind.clone()), found);
+        return check_value::<Fault>(place, kind, &Value::String(kind.clone()), found);
     };
     if fields.is_empty() {
         found.extend(body.map(|_| format!("{place}: {kind} takes no parameters; write \"{kind}\"")));
@@ -148,7 +148,7 @@ fn fault(place: &str, value: &Value, found: &mut Vec<String>) {
         let path = format!("{place}.{kind}.{field}");
         match (kind.as_str(), field.as_str(), value) {
             ("Retime", "timings", Value::Object(_)) => keys::<Timings>(&path, value, "{}", found),
-            _ => look::<Fault>(&path, field, &one(kind, &one(field, value)), found),
+            _ => check_value::<Fault>(&path, field, &one(kind, &one(field, value)), found),
         }
     }
     for field in fields.iter().filter(|f| !body.contains_key(**f)) {
@@ -161,7 +161,7 @@ fn one(key: &str, value: &Value) -> Value {
 }
 
 /// Reports why a value is not a `T`. Missing fields are reported separately, for the whole object.
-fn look<T: DeserializeOwned>(place: &str, word: &str, value: &Value, found: &mut Vec<String>) {
+fn check_value<T: DeserializeOwned>(place: &str, word: &str, value: &Value, found: &mut Vec<String>) {
     let why = T::deserialize(value).err().map(|error| error.to_string());
     found.extend(why.filter(|why| !why.starts_with("missing field")).map(|why| say(place, word, &why)));
 }
@@ -201,17 +201,20 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn told(text: &str) -> String {
+    fn problems_of(text: &str) -> String {
         parse(text).unwrap_err().join("\n")
     }
 
     #[test]
-    fn what_was_meant_is_told_at_its_place() {
+    fn what_was_meant_is_reported_at_its_place() {
         let kind = r#"{"faults": [{"at_ms": 1, "fault": "KillPrimary"}, {"at_ms": 1, "fault": {"KilPostgres": {"member": 0}}}]}"#;
-        assert_eq!(told(kind), "faults[1].fault: unknown value `KilPostgres`; did you mean `KillPostgres`?");
+        assert_eq!(
+            problems_of(kind),
+            "faults[1].fault: unknown value `KilPostgres`; did you mean `KillPostgres`?"
+        );
         let key =
             r#"{"faults": [{"at_ms": 1, "fault": {"Split": {"group": [0], "other": [1], "for_ms": 1}}}]}"#;
-        let said = told(key);
+        let said = problems_of(key);
         assert!(
             said.starts_with(
                 "faults[0].fault.Split.group: unknown key `group`; expected one of: one, other, for_ms"
@@ -223,46 +226,49 @@ mod tests {
             "{said}"
         );
         assert_eq!(
-            told(r#"{"timings": {"heartbeat": 5}}"#),
+            problems_of(r#"{"timings": {"heartbeat": 5}}"#),
             "timings.heartbeat: unknown key `heartbeat`; did you mean `heartbeat_ms`?"
         );
-        assert_eq!(told(r#"{"member": []}"#), "member: unknown key `member`; did you mean `members`?");
+        assert_eq!(problems_of(r#"{"member": []}"#), "member: unknown key `member`; did you mean `members`?");
         assert_eq!(
-            told(r#"{"members": [{}, {"witnes": true}]}"#),
+            problems_of(r#"{"members": [{}, {"witnes": true}]}"#),
             "members[1].witnes: unknown key `witnes`; did you mean `witness`?"
         );
         let word = r#"{"faults": [{"at_ms": 1, "fault": {"Promotion": {"member": 0, "fault": "vetoed", "for_ms": 1}}}]}"#;
         assert_eq!(
-            told(word),
+            problems_of(word),
             "faults[0].fault.Promotion.fault: unknown value `vetoed`; did you mean `Vetoed`?"
         );
         let nested =
             r#"{"faults": [{"at_ms": 1, "fault": {"Retime": {"member": 0, "timings": {"leas_ms": 1}}}}]}"#;
         assert_eq!(
-            told(nested),
+            problems_of(nested),
             "faults[0].fault.Retime.timings.leas_ms: unknown key `leas_ms`; did you mean `lease_ms`?"
         );
     }
 
     #[test]
-    fn a_fault_that_is_no_object_is_told_how_to_write_one() {
+    fn a_fault_that_is_no_object_is_informed_how_to_write_one() {
         let text = r#"{"faults": [{"at_ms": 1, "fault": "KillDaemon"}]}"#;
         let said = "faults[0].fault: KillDaemon takes member, for_ms; write {\"KillDaemon\": {\"member\": …, \"for_ms\": …}}";
-        assert_eq!(told(text), said);
-        let alone = told(r#"{"faults": [{"at_ms": 1, "fault": {"KillPrimary": {"member": 0}}}]}"#);
+        assert_eq!(problems_of(text), said);
+        let alone = problems_of(r#"{"faults": [{"at_ms": 1, "fault": {"KillPrimary": {"member": 0}}}]}"#);
         assert_eq!(alone, "faults[0].fault: KillPrimary takes no parameters; write \"KillPrimary\"");
-        assert!(told(r#"{"faults": ["KillPrimary"]}"#).starts_with("faults[0]: expected an object, such as"));
-        let said = told(r#"{"faults": [{"fault": "KillPrimary"}, {"at_ms": "1s"}]}"#);
+        assert!(
+            problems_of(r#"{"faults": ["KillPrimary"]}"#)
+                .starts_with("faults[0]: expected an object, such as")
+        );
+        let said = problems_of(r#"{"faults": [{"fault": "KillPrimary"}, {"at_ms": "1s"}]}"#);
         assert!(said.contains("faults[0]: missing key \"at_ms\""), "{said}");
         assert!(said.contains("faults[1].at_ms: invalid type: string"), "{said}");
         assert!(said.contains("faults[1]: missing key \"fault\""), "{said}");
     }
 
     #[test]
-    fn what_is_no_json_is_told_by_line() {
-        assert!(told("{\n\"seed\": }").contains("line 2"), "{}", told("{\n\"seed\": }"));
-        assert!(told("[]").contains("--print-scenario"));
-        assert!(told(r#"{"seed": 1, "seed": 2}"#).contains("duplicate field `seed`"));
-        assert!(told(r#"{"seed": -1}"#).starts_with("seed: invalid value"));
+    fn what_is_no_json_is_reported_by_line() {
+        assert!(problems_of("{\n\"seed\": }").contains("line 2"), "{}", problems_of("{\n\"seed\": }"));
+        assert!(problems_of("[]").contains("--print-scenario"));
+        assert!(problems_of(r#"{"seed": 1, "seed": 2}"#).contains("duplicate field `seed`"));
+        assert!(problems_of(r#"{"seed": -1}"#).starts_with("seed: invalid value"));
     }
 }

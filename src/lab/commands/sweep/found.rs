@@ -18,7 +18,7 @@ const AFTER_NANOS: i64 = 2_000_000_000;
 
 /// All transient faults that were found.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Found {
+pub(super) struct TransientFaults {
     /// The period that the logs cover, in milliseconds.
     pub(super) length_ms: u64,
     pub(super) passing: Vec<Passing>,
@@ -34,7 +34,7 @@ pub(super) struct Kind {
     longest_ms: u64,
 }
 
-impl Found {
+impl TransientFaults {
     /// Searches all logs of a cluster.
     pub(super) fn of(logs: &[Gathered]) -> Self {
         let times = logs.iter().flat_map(|log| [log.begin(), log.end()].into_iter().flatten());
@@ -42,7 +42,7 @@ impl Found {
         let still: Vec<Vec<Still>> = logs.iter().map(stills).collect();
         let mut passing = Vec::new();
         for (log, still) in logs.iter().zip(&still) {
-            passing.extend(still.iter().filter(|s| !s.is_restart).map(|s| stood_still(logs, log, s)));
+            passing.extend(still.iter().filter(|s| !s.is_restart).map(|s| classify_stall(logs, log, s)));
             passing.extend(no_answers(log, still));
         }
         passing.extend(together(lost(logs, &still)));
@@ -94,7 +94,7 @@ fn millis(from: i64, to: i64) -> u64 {
 
 /// Classifies a stall. If other members got responses from this member's PostgreSQL meanwhile, only the daemon stalled.
 /// Otherwise the whole host stalled.
-fn stood_still(logs: &[Gathered], log: &Gathered, still: &Still) -> Passing {
+fn classify_stall(logs: &[Gathered], log: &Gathered, still: &Still) -> Passing {
     let for_ms = millis(still.from, still.to);
     let within = still.from + SLOW_NANOS..still.to;
     let is_answer = |other: &Gathered| {
@@ -115,7 +115,7 @@ fn no_answers(log: &Gathered, still: &[Still]) -> Vec<Passing> {
     let others: Vec<Seq> = log
         .kept
         .iter()
-        .filter(|k| !k.deed.heard && is_other(k.deed.what, &k.record.event))
+        .filter(|k| !k.action.heard && is_other(k.action.what, &k.record.event))
         .map(|k| k.record.seq)
         .collect();
     let mut found = Vec::new();
@@ -152,7 +152,7 @@ fn lost(logs: &[Gathered], still: &[Vec<Still>]) -> Vec<Lost> {
         let Some(me) = log.me() else { continue };
         let audit = log.audit();
         for kept in &log.kept {
-            let What::Lost(peer) = kept.deed.what else { continue };
+            let What::Lost(peer) = kept.action.what else { continue };
             let gone = kept.record.seq;
             let Some(back) = log.met.iter().find(|met| met.peer == peer && met.seq > gone) else { continue };
             let of_peer = || audit.receipts.iter().filter(|receipt| receipt.from == peer);
@@ -164,11 +164,11 @@ fn lost(logs: &[Gathered], still: &[Vec<Still>]) -> Vec<Lost> {
             let is_restart = last.process != next.process
                 || audit.processes.iter().any(|(seq, _)| (gone..=back.seq).contains(seq));
             let (from, to) = (log.at(last.seq), log.at(next.seq));
-            let stood = |other: &Gathered, stills: &Vec<Still>| {
+            let stalled = |other: &Gathered, stills: &Vec<Still>| {
                 [Some(me), Some(peer)].contains(&other.me())
                     && stills.iter().any(|still| still.touches(from - AFTER_NANOS, to))
             };
-            if !is_restart && !logs.iter().zip(still).any(|(other, stills)| stood(other, stills)) {
+            if !is_restart && !logs.iter().zip(still).any(|(other, stills)| stalled(other, stills)) {
                 found.push(Lost { ends: [me.min(peer), me.max(peer)], from, to });
             }
         }

@@ -1,7 +1,7 @@
 //! Derives a cluster's environment from its event logs: the members, the message delays and the transient faults. This module
 //! must report what it measured, so that the table is not mistaken for one about another cluster.
 
-use super::found::{Found, Kind};
+use super::found::{Kind, TransientFaults};
 use crate::analysis::incidents::{Gathered, usual_delay};
 use crate::analysis::span;
 use crate::events::{MemberId, Settings};
@@ -22,7 +22,7 @@ pub(super) struct Measured {
     /// The transient faults in that period.
     passed: Vec<Kind>,
     #[serde(skip)]
-    found: Found,
+    found: TransientFaults,
 }
 
 impl Measured {
@@ -41,7 +41,7 @@ impl Measured {
             ),
             (None, None) => return Err("cannot measure network delays from these logs".to_owned()),
         };
-        let found = Found::of(logs);
+        let found = TransientFaults::of(logs);
         Ok(Self { delay_us: nanos / 1_000, how, length_ms: found.length_ms, passed: found.kinds(), found })
     }
 

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The timeout for all members to stream again, including a rewind.
-const WHOLE_WITHIN_SECS: u64 = 120;
+const RECOVERED_WITHIN_SECS: u64 = 120;
 /// An action that has a duration takes between a quarter of a second and 16 s.
 const SHORTEST: Duration = Duration::from_millis(250);
 const DOUBLINGS: u64 = 7;
@@ -38,7 +38,8 @@ struct Step {
     to_primary: bool,
     lasts_ms: u64,
     /// The time from the end of the action until all members were streaming.
-    whole_after_ms: u64,
+    #[serde(rename = "whole_after_ms")]
+    healthy_after_ms: u64,
     /// The longest time without a commit.
     outage_ms: u64,
     acked: usize,
@@ -109,8 +110,8 @@ impl Run<'_> {
     }
 
     fn step(&mut self) -> anyhow::Result<()> {
-        self.client.wait_acks(BACK_COMMITS, Deadline::secs(WHOLE_WITHIN_SECS))?;
-        let before = self.cluster.wait_healthy(Deadline::secs(WHOLE_WITHIN_SECS))?;
+        self.client.wait_acks(BACK_COMMITS, Deadline::secs(RECOVERED_WITHIN_SECS))?;
+        let before = self.cluster.wait_healthy(Deadline::secs(RECOVERED_WITHIN_SECS))?;
         let primary = before.primary.unwrap_or_default();
         let draw = self.draws.draw(1_u64, &[self.steps.len() as u64]);
         let act = self.acts[draw.below(self.acts.len() as u64) as usize];
@@ -140,8 +141,8 @@ impl Run<'_> {
         if act.acts_late() {
             std::thread::sleep(GUARD_INSTANT);
         }
-        let after = self.whole()?;
-        let whole_after = ended.elapsed();
+        let after = self.await_healthy()?;
+        let healthy_after = ended.elapsed();
         let new = after.primary.unwrap_or_default();
         let outage = self.client.outage(fault).service;
         let (ledger, lost) = self.client.settle(self.cluster.node(&new))?;
@@ -172,7 +173,7 @@ impl Run<'_> {
             member,
             to_primary,
             lasts_ms: ms(lasts),
-            whole_after_ms: ms(whole_after),
+            healthy_after_ms: ms(healthy_after),
             outage_ms: ms(outage),
             acked: ledger.acked(),
             lost: lost.len(),
@@ -182,7 +183,7 @@ impl Run<'_> {
         self.bench.say(&format!(
             "{at_s:>5} s  {what}: recovered after {:.1} s, no writes for {} ms, {} commits lost, {unasked} \
              unexpected takeovers; {new} is the primary in term {}",
-            whole_after.as_secs_f64(),
+            healthy_after.as_secs_f64(),
             step.outage_ms,
             step.lost,
             step.term
@@ -190,12 +191,12 @@ impl Run<'_> {
         self.steps.push(step);
         self.lost.extend(lost);
         self.ledger.append(ledger);
-        self.held.look(&self.cluster, self.begun.elapsed().as_secs());
+        self.held.sample(&self.cluster, self.begun.elapsed().as_secs());
         Ok(())
     }
 
     /// Waits until every daemon is running and healthy, and both standbys are streaming.
-    fn whole(&mut self) -> anyhow::Result<crate::lab::testbed::Status> {
+    fn await_healthy(&mut self) -> anyhow::Result<crate::lab::testbed::Status> {
         let ended: Vec<&str> =
             self.cluster.nodes().iter().filter(|n| n.daemon_pid().is_none()).map(|n| n.name()).collect();
         if !ended.is_empty() {
@@ -203,9 +204,9 @@ impl Run<'_> {
             self.fail(&ended);
             self.cluster.start_daemons()?;
         }
-        let status = self.cluster.wait_healthy(Deadline::secs(WHOLE_WITHIN_SECS))?;
+        let status = self.cluster.wait_healthy(Deadline::secs(RECOVERED_WITHIN_SECS))?;
         let primary = self.cluster.node(status.primary.as_deref().unwrap_or_default());
-        self.cluster.wait_streaming(primary, 2, Deadline::secs(WHOLE_WITHIN_SECS))?;
+        self.cluster.wait_streaming(primary, 2, Deadline::secs(RECOVERED_WITHIN_SECS))?;
         Ok(status)
     }
 
@@ -216,7 +217,7 @@ impl Run<'_> {
         let written = primary.query_one("SELECT pg_current_wal_flush_lsn()")?;
         let sql = format!("SELECT count(*) FROM pg_stat_replication WHERE flush_lsn >= '{written}'");
         let all = "both standbys to receive the primary's WAL";
-        self.cluster.wait_until(all, Deadline::secs(WHOLE_WITHIN_SECS), || {
+        self.cluster.wait_until(all, Deadline::secs(RECOVERED_WITHIN_SECS), || {
             match primary.query_one(&sql).map_err(|error| error.to_string())?.as_str() {
                 "2" => Ok(()),
                 count => Err(format!("{count} have received it")),
@@ -227,7 +228,7 @@ impl Run<'_> {
 
     fn finish(mut self, seed: u64) -> anyhow::Result<Measured> {
         if self.failures.is_empty() {
-            let status = self.whole()?;
+            let status = self.await_healthy()?;
             let primary = self.cluster.node(status.primary.as_deref().unwrap_or_default());
             let later = self.ledger.lost(&read_back(primary, &BTreeMap::new())?);
             let later = later.iter().filter(|key| !self.lost.contains(key)).count();
@@ -254,7 +255,7 @@ impl Run<'_> {
             };
             let name = format!("{what} ({})", if to_primary { "primary" } else { "standby" });
             let lost: usize = steps.iter().map(|step| step.lost).sum();
-            text += &format!("{name:<30}{:>7}{:>20}", steps.len(), spread(|step| step.whole_after_ms));
+            text += &format!("{name:<30}{:>7}{:>20}", steps.len(), spread(|step| step.healthy_after_ms));
             text += &format!("{:>22}{lost:>7}\n", spread(|step| step.outage_ms));
         }
         let unasked: u64 = self.steps.iter().map(|step| step.unasked).sum();
