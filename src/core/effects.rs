@@ -236,6 +236,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::PreVoteAnswered { .. }
         | Decision::AdoptionForwarded { .. }
         | Decision::RosterShared { .. }
+        | Decision::RosterNumberTaken { .. }
         | Decision::HistoryShared { .. }
         | Decision::AdoptionRefused { .. }
         | Decision::ForcedAdoptionRefused { .. }
@@ -389,6 +390,9 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::RollbackDetected { .. } => out.push(Effect::RestartWithNewLog),
         Decision::RosterProposed(roster) => everybody(Message::RosterProposed(roster.clone()), out),
         Decision::RosterCommitted(roster) => everybody(Message::RosterCommitted(roster.clone()), out),
+        Decision::RosterNumberTaken { to, number } => {
+            unless_me(*to, Message::RosterNumberTaken(*number), out)
+        }
         Decision::RosterShared { to, roster } => {
             unless_me(*to, Message::RosterCommitted(roster.clone()), out)
         }

@@ -505,6 +505,11 @@ pub enum Decision {
     ForcedAdoptionRefused {
         why: NoAdoption,
     },
+    /// The primary proposed a roster number below the one that this member has accepted, and is sent the accepted number (M1).
+    RosterNumberTaken {
+        to: MemberId,
+        number: u32,
+    },
 }
 
 impl Decision {

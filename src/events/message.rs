@@ -289,4 +289,6 @@ pub enum Message {
     RestartNotice(Arc<super::RestartNotice>),
     /// The lost commits that the sender knows of, acknowledged or not (R5).
     Losses(Arc<Vec<LostCommits>>),
+    /// The sender has accepted a roster with this number, so a proposal needs a higher one (M1).
+    RosterNumberTaken(u32),
 }

@@ -73,6 +73,8 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         Message::RestartNotice(_) => return None,
         // Earlier releases do not show lost commits. A member receives the list when it connects after its upgrade.
         Message::Losses(_) => return None,
+        // A primary of an earlier release raises the number of its proposal one at a time.
+        Message::RosterNumberTaken(_) => return None,
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }

@@ -138,7 +138,14 @@ impl World {
         } else {
             self.network.latency(started, id, target, number)
         };
-        self.for_daemon(id, latency, Happening::ProbeArrives(Probe { target, kind, started }, number));
+        let probe = Probe { target, kind, started };
+        let timeout = Nanos::from_millis(self.scenario.timings.probe_ms);
+        // The prober's timeout does not wait for a congested link.
+        if latency > timeout {
+            let report = self.reports.put(ProbeReport::Failed(ProbeFailure::TimedOut));
+            return self.for_daemon(id, timeout, Happening::ProbeEnds(probe, report));
+        }
+        self.for_daemon(id, latency, Happening::ProbeArrives(probe, number));
     }
 
     fn probe_arrives(&mut self, id: MemberId, probe: Probe, number: u64) {

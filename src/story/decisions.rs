@@ -333,6 +333,14 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
                 "{me} withdrew from the election in term {term}: the votes for it no longer bind the voters"
             ),
         ),
+        Decision::RosterNumberTaken { to, number } => description(
+            Level::Info,
+            "roster number taken",
+            format!(
+                "{me} has accepted list {number} already, so {} must propose a higher number",
+                w.name(*to)
+            ),
+        ),
         Decision::RosterShared { to, roster } => description(
             Level::Info,
             "roster shared",

@@ -118,6 +118,7 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
         | Message::RosterProposed(_)
         | Message::RosterAccepted { .. }
         | Message::RosterAgreed { .. }
+        | Message::RosterNumberTaken(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)
@@ -149,6 +150,7 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
         Decision::MembersProposed(listed) => repeats("members proposed", no_member, listed),
         Decision::MembersShared { to, listed } => repeats("members told", *to, listed),
         Decision::PauseNoticeSent { to, planned } => repeats("pause told", *to, planned),
+        Decision::RosterNumberTaken { to, number } => repeats("roster number taken", *to, number),
         Decision::RosterShared { to, roster } => repeats("roster shared", *to, roster),
         Decision::ResumeRepeated { to, pause } => repeats("resume repeated", *to, pause),
         Decision::HistoryShared { to, history } => repeats("history shared", *to, history),

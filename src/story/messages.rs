@@ -153,6 +153,11 @@ pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Messa
         ),
         Message::RejoinRequestRelayed(request) => rejoin::describe_request(scene, peer, request),
         Message::RejoinReported(report) => rejoin::reported(peer, &report.news),
+        Message::RosterNumberTaken(number) => {
+            let text =
+                format!("{peer} has accepted list {number} already, so the proposal needs a higher number");
+            description(Level::Debug, "roster number taken heard", text)
+        }
         Message::Losses(losses) => super::losses::shared(peer, losses),
         Message::PausePlanned(planned) => pause::announced(scene, planned),
         Message::ResumeRequestRelayed(_) => pause::resumed(scene, false, Some(from)),

@@ -221,6 +221,7 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::RosterProposed(_)
         | Message::RosterAccepted { .. }
         | Message::RosterAgreed { .. }
+        | Message::RosterNumberTaken(_)
         | Message::MembersRequestRelayed(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
@@ -322,6 +323,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::HistoryRequested
         | Decision::ReadinessSent { .. }
         | Decision::RosterShared { .. }
+        | Decision::RosterNumberTaken { .. }
         | Decision::MembersForwarded { .. }
         | Decision::MembersProposed(_)
         | Decision::MembersAccepted { .. }

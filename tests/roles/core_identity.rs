@@ -2,8 +2,8 @@
 
 use crate::member_support;
 
-use member_support::{A, Member, SECOND, answer};
-use pgfo_core::events::{Decision, FenceReason, Observation, PostgresIdentity};
+use member_support::{A, B, Member, SECOND, answer};
+use pgfo_core::events::{Decision, FenceReason, Observation, PostgresIdentity, ProbeFailure, ProbeReport};
 
 fn is_seen_as(member: &mut Member, postmaster_started: i64, identity: PostgresIdentity) {
     member.see(Observation::PostgresIdentified { postmaster_started, identity });
@@ -41,4 +41,20 @@ fn a_postgresql_elsewhere_lives_whatever_ended_here() {
         a.view.local.runs == Some(true)
     };
     assert!(lives(true) && !lives(false));
+}
+
+/// I1: a fence can kill PostgreSQL during its identification, whose failure is then reported after the postmaster's end.
+#[test]
+fn a_failed_identification_ends_when_no_instance_listens() {
+    let remains = |identity: PostgresIdentity| {
+        let mut b = Member::new(B, false);
+        b.led_by_a();
+        b.see(Observation::PostmasterGone { sealed: true });
+        is_seen_as(&mut b, 5, identity);
+        assert!(b.view.is_unidentified());
+        b.probe(B, ProbeReport::Failed(ProbeFailure::Refused));
+        b.view.is_unidentified()
+    };
+    assert!(!remains(PostgresIdentity::Unknown { why: String::new() }));
+    assert!(remains(PostgresIdentity::OutOfSight { why: String::new() }));
 }

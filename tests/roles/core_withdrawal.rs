@@ -78,3 +78,20 @@ fn only_a_lease_holder_replaces_a_newer_list_in_the_file() {
     };
     assert!(!is_replaced(None) && is_replaced(Some(Nanos(1))));
 }
+
+/// M1: the successor of a primary that repeated its proposal many times does not need as many repetitions.
+#[test]
+fn a_proposal_skips_the_numbers_that_a_voter_has_accepted() {
+    let (mut a, removal) = proposes_removal_of_c();
+    let mut earlier = (*removal).clone();
+    earlier.roster.number = 40;
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    b.hear(A, Message::MembersProposed(Arc::new(earlier)));
+    let said = b.hear(A, Message::MembersProposed(removal));
+    assert_eq!(said, [Decision::RosterNumberTaken { to: A, number: 40 }]);
+
+    a.hear(B, Message::RosterNumberTaken(40));
+    let repeated: Vec<_> = (0..3).filter_map(|_| proposed(&a.flushed())).collect();
+    assert_eq!(repeated.iter().map(|listed| listed.roster.number).max(), Some(41));
+}

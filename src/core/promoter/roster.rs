@@ -31,6 +31,9 @@ pub(super) struct Proposal {
     /// The members that come with the proposal, or `None` if the members in the configurations apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     list: Option<Box<MemberList>>,
+    /// The highest number above this proposal's that a voter has accepted from an earlier primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    taken: Option<u32>,
 }
 
 impl Proposal {
@@ -66,6 +69,11 @@ impl Registrar {
             Some((from, Message::MembersAgreed { listed, voted })) => {
                 self.accepted_by(from, &listed.roster, Some(&listed.list), *voted);
             }
+            Some((_, Message::RosterNumberTaken(number))) => {
+                if let Some(p) = self.proposal.as_mut().filter(|p| *number > p.roster.number) {
+                    p.taken = p.taken.max(Some(*number));
+                }
+            }
             _ => {}
         }
     }
@@ -86,7 +94,8 @@ impl Registrar {
         }
         let member = changed_member(view, roster).or_else(|| list.is_none().then(|| view.me()));
         let (roster, list) = (roster.clone(), list.cloned().map(Box::new));
-        self.proposal = Some(Proposal { roster, member, accepted: BTreeMap::new(), sent: 1, list });
+        self.proposal =
+            Some(Proposal { roster, member, accepted: BTreeMap::new(), sent: 1, list, taken: None });
     }
 
     pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
@@ -145,7 +154,7 @@ impl Promoter {
         if let Some(p) = &self.registrar.proposal {
             let mut roster = p.roster.clone();
             if p.sent >= SENT_MAX {
-                roster.number = roster.number.saturating_add(1);
+                roster.number = p.taken.unwrap_or(roster.number).saturating_add(1);
             }
             return propose(roster, p.list.as_deref().cloned(), out);
         }

@@ -5,7 +5,7 @@
 use super::MemberView;
 use crate::core::{Plant, planted};
 use crate::events::{
-    FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport, Unelectable,
+    FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport, Unelectable, Verdict,
 };
 
 impl MemberView {
@@ -62,6 +62,19 @@ impl MemberView {
             // The postmaster that could not be inspected has exited. That says nothing about the next postmaster.
             Observation::PostmasterGone { .. }
                 if matches!(self.instance.unidentified, Some(PostgresIdentity::Unknown { .. })) =>
+            {
+                self.instance.unidentified = None;
+            }
+            // The failed identification can be reported after the postmaster's end. The announced primary keeps it until it is fenced.
+            Observation::ProbeCompleted {
+                target,
+                report: ProbeReport::Failed(ProbeFailure::Refused),
+                ..
+            } if self.revision >= 7
+                && *target == self.me()
+                && matches!(self.instance.unidentified, Some(PostgresIdentity::Unknown { .. }))
+                && (self.primary() != Some(self.me())
+                    || self.primary_status.verdict == Verdict::ConfirmedDown) =>
             {
                 self.instance.unidentified = None;
             }

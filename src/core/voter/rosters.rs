@@ -17,6 +17,7 @@ impl Voter {
             let voted = view.term_seen();
             out.push(Event::Decided(Decision::RosterAccepted { to: from, roster: roster.clone(), voted }));
         }
+        self.report_taken_number(from, roster, out);
     }
 
     /// M6: the primary derived the next list from the one that it has in force, or leaves that list unchanged to register a
@@ -30,6 +31,20 @@ impl Voter {
         if follows && self.may_accept(from, &listed.roster, Some(listed)) {
             let (listed, voted) = (Arc::clone(listed), view.term_seen());
             out.push(Event::Decided(Decision::MembersAccepted { to: from, listed, voted }));
+        }
+        self.report_taken_number(from, &listed.roster, out);
+    }
+
+    /// M1: an earlier primary may have repeated a proposal many times, each with a higher number. Its successor would need as many
+    /// repetitions to get past the number that this member accepted.
+    fn report_taken_number(&self, from: MemberId, proposed: &Roster, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let Some(number) = view.membership.roster_agreed.as_ref().map(|agreed| agreed.number) else { return };
+        if from != view.me()
+            && view.primary() == Some(from)
+            && number > proposed.number.max(view.membership.roster.number)
+        {
+            out.push(Event::Decided(Decision::RosterNumberTaken { to: from, number }));
         }
     }
 

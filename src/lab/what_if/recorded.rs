@@ -399,6 +399,7 @@ const fn is_answer(message: &Message) -> bool {
             | Message::VoteRefused(..)
             | Message::RosterAccepted { .. }
             | Message::RosterAgreed { .. }
+            | Message::RosterNumberTaken(_)
             | Message::MembersAgreed { .. }
             | Message::PauseAgreed(_)
     )
@@ -423,6 +424,7 @@ fn is_of_substance(event: &Event) -> bool {
             | Decision::PreVoteAsked { .. }
             | Decision::PreVoteAnswered { .. }
             | Decision::RosterShared { .. }
+            | Decision::RosterNumberTaken { .. }
             | Decision::MembersShared { .. }
             | Decision::HistoryShared { .. }
             | Decision::ResumeRepeated { .. }
