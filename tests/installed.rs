@@ -1,5 +1,4 @@
-//! pgfo as it is installed: from its Debian package, on hosts with systemd and `apt`'s PostgreSQL, by the very commands that
-//! docs/quick-start.md tells.
+//! Tests of the Debian package on hosts with systemd and `apt`'s PostgreSQL, using the exact commands in docs/quick-start.md.
 
 mod hosts;
 
@@ -8,16 +7,16 @@ use std::process::Command;
 use std::time::Duration;
 
 const QUICK_START: &str = include_str!("../docs/quick-start.md");
-/// Who the quick start has.
+/// The hosts of the quick start.
 const MADE: [&str; 3] = ["node1", "node2", "witness1"];
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 const CONFIG: &str = "/etc/pgfo/pgfo.toml";
-/// A restart of PostgreSQL and all that follows, on a loaded machine.
+/// The time for a restart of PostgreSQL and the cluster's recovery, on a loaded machine.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
 const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
                   passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
-/// The steps of the set-up: on which hosts, and what is typed there.
+/// Returns the setup steps of the quick start, each with its hosts and its commands.
 fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
     let section = QUICK_START.split("\n## ").find(|section| section.starts_with("Set up a cluster")).unwrap();
     let mut steps = Vec::new();
@@ -34,12 +33,12 @@ fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
     steps
 }
 
-/// Types the quick start.
+/// Runs the commands of the quick start.
 fn set_up(hosts: &Hosts) {
     for (on, block) in steps() {
         for host in on {
             for line in block.lines() {
-                // It asks whoever sits at a terminal.
+                // `pgfo init` asks for confirmation on a terminal.
                 match line.strip_prefix("pgfo init ") {
                     Some(_) => hosts.run(host, &format!("echo y | script -qec '{line}' /dev/null")),
                     None => hosts.run(host, line),
@@ -58,7 +57,7 @@ fn carry(hosts: &Hosts, from: &str, to: &str) {
     hosts.run(to, &format!("cat > {to}.invite <<'END'\n{text}\nEND"));
 }
 
-/// Invites a host, and has it join with these options.
+/// Invites a host, and joins it to the cluster with these options.
 fn invite(hosts: &Hosts, host: &str, options: &str) {
     let address = host.replace("node", "10.0.0.");
     hosts.run("node1", &format!("pgfo invite {host} --address {address} > {host}.invite"));
@@ -88,7 +87,7 @@ fn postmaster(hosts: &Hosts, host: &str) -> String {
     hosts.run(host, "head -n 1 /var/lib/postgresql/15/main/postmaster.pid")
 }
 
-/// Has the primary write what nobody receives, and die; returns another host.
+/// Makes the primary write WAL that no standby receives, and then kills it. Returns another host.
 fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != past).collect();
     for standby in &left {
@@ -121,9 +120,9 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
         hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
     }
 
-    // A third host takes the witness's place.
+    // A third data member replaces the witness.
     hosts.run("node3", "apt install ./pgfo_*.deb");
-    // Another tool may bring the copy.
+    // Another tool can provide the base backup.
     let copy = "--copy-command 'PGPASSFILE=/etc/pgfo/pgpass pg_basebackup -h 10.0.0.1 -U pgfo -c fast -D %d'";
     invite(&hosts, "node3", copy);
     hosts.run("node2", "pgfo member remove witness1");
@@ -157,15 +156,15 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     hosts.join(third);
     await_healthy(&hosts, "the network was gone");
 
-    // A primary that wrote what nobody received.
+    // A primary fails with WAL that no standby received.
     let past = primary(&hosts, &NODES);
     past_the_fork(&hosts, past);
-    // The `[rejoin]` of `pgfo join` lets it come back by itself.
+    // The `[rejoin]` section that `pgfo join` writes makes it rejoin automatically.
     await_healthy(&hosts, "an old primary rejoined");
     let reported = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
     assert!(reported.contains("public.lost"), "{reported}");
 
-    // Where it may not, the runbook's one command does it, from another host.
+    // In manual mode, the command from the runbook rejoins it from another host.
     let past = primary(&hosts, &NODES);
     hosts.run(
         past,
@@ -185,7 +184,7 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     );
     await_healthy(&hosts, "an old primary was rejoined");
 
-    // Planned work: another one leads, and the old primary is its standby.
+    // Planned maintenance: a standby becomes the primary, and the former primary follows it.
     let gives = primary(&hosts, &NODES);
     let reported = hosts.run(gives, "pgfo switchover");
     assert!(reported.contains("is the primary of term"), "{reported}");
@@ -202,13 +201,13 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     await_healthy(&hosts, "PostgreSQL was restarted within a pause");
     assert_eq!(primary(&hosts, &NODES), stays);
 
-    // What the scripts of Debian's package do when `apt` upgrades it.
+    // Run the commands that Debian's package scripts run when `apt` upgrades PostgreSQL.
     let fourth = primary(&hosts, &NODES);
     hosts.run(fourth, "deb-systemd-invoke stop 'postgresql@15-*'");
     hosts.run(fourth, "systemctl daemon-reload; invoke-rc.d postgresql start");
     await_healthy(&hosts, "PostgreSQL was upgraded");
 
-    // pgfo itself, member by member: PostgreSQL goes on, and so does its primary.
+    // Upgrade pgfo member by member. PostgreSQL keeps running, and the primary stays the same.
     let newer = package(dir.path(), Some("99"));
     let leads = primary(&hosts, &NODES);
     for host in NODES {
@@ -221,7 +220,8 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     }
     assert_eq!(primary(&hosts, &NODES), leads);
 
-    // Whoever wants to begin anew removes all that is pgfo's own. The file of node1 names node1 alone: it would lead a cluster beside.
+    // An operator who wants to start over deletes all of pgfo's state. The configuration file of node1 lists only node1, so
+    // node1 could become the primary of a second cluster.
     if leads != "node1" {
         hosts.run(leads, "pgfo switchover --to node1");
         await_healthy(&hosts, "node1 leads");
@@ -231,15 +231,16 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     primary(&hosts, &NODES);
 }
 
-/// A command that ends with this code, and says this.
+/// Asserts that a command exits with `code` and prints `says` to standard error.
 fn refused(hosts: &Hosts, host: &str, script: &str, code: i32, says: &str) {
     let output = hosts.try_run(host, script);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.code() == Some(code) && said.contains(says), "{host}: {script}: {output:?}");
 }
 
-/// Has node3 leave and lose its data. It keeps a backup, an archive, and a tool that restores as pgBackRest does: what it writes for
-/// PostgreSQL names the directory that it filled. Returns the WAL file that the backup begins with.
+/// Removes node3 from the cluster and deletes its data. The host keeps a backup, a WAL archive, and a restore script. As with
+/// pgBackRest, the settings that the script writes name the directory that it restored to. Returns the first WAL file of the
+/// backup.
 fn old_backup(hosts: &Hosts) -> String {
     hosts.run("node1", "pgfo member remove node3");
     let lose = "pgfo init --undo --yes; pg_dropcluster --stop 15 main; rm -rf /var/lib/postgresql/15/main* /srv/fast/*; \
@@ -293,13 +294,13 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     assert!(hosts.run("node1", init).contains("is already set up: nothing to do"));
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1:99 --yes", 5, "pgfo member set node1 address=");
 
-    // Standbys need more than the data.
+    // Standbys also need the tablespaces and the entries in pg_hba.conf.
     hosts.run("node1", "install -d -o postgres /srv/fast");
     hosts.sql("node1", "create tablespace fast location '/srv/fast'").unwrap();
     hosts.run("node1", "echo 'host all app all scram-sha-256' >> /etc/postgresql/15/main/pg_hba.conf");
     hosts.sql("node1", "create table t tablespace fast as select generate_series(1, 1000) n").unwrap();
 
-    // An invitation is for one host, for a while.
+    // An invitation is valid for one host and for a limited time.
     hosts.run("node1", "pgfo invite node2 --address 10.0.0.2 --for 1s > node2.invite; sleep 1.1");
     carry(&hosts, "node1", "node2");
     refused(&hosts, "node2", "pgfo join node2.invite", 2, "expired at");
@@ -310,11 +311,11 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node3", &format!("cat > node2.invite <<'END'\n{text}\nEND"));
     refused(&hosts, "node3", "pgfo join node2.invite", 5, "10.0.0.2 is not an address of this host");
 
-    // Nobody's data is replaced.
+    // Existing data is never replaced.
     hosts.sql("node2", "create table mine as select 1").unwrap();
     refused(&hosts, "node2", "pgfo join node2.invite", 5, "is in use");
     hosts.sql("node2", "drop table mine").unwrap();
-    // Killed while the data is copied, as by a power cut.
+    // The join is killed during the base backup, as by a power failure.
     let copying = "(pgfo join node2.invite &) ; until ls -d /var/lib/postgresql/15/main.pgfo/new; do sleep 0.01; done; \
                    pkill -KILL 'pgfo|pg_basebackup'";
     hosts.run("node2", copying);
@@ -325,7 +326,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node2", "grep ' app ' /etc/postgresql/15/main/pg_hba.conf");
     refused(&hosts, "node1", "pgfo init --undo --yes", 5, "pgfo member remove node1");
 
-    // A standby that streams already is taken as it is.
+    // A standby that is already streaming joins with its current data.
     hosts.sql("node1", "create role rep login replication password 'rep'").unwrap();
     hosts
         .run("node1", "echo 'host replication rep all scram-sha-256' >> /etc/postgresql/15/main/pg_hba.conf");
@@ -337,7 +338,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     await_healthy(&hosts, "all joined");
     hosts.run("node3", "test -e /var/lib/postgresql/15/main/mine");
 
-    // Who left may come back, also with the data that it had.
+    // A removed member can join again, even with its old data.
     hosts.run("node1", "pgfo member remove node2");
     hosts.run("node2", "pgfo init --undo --yes");
     hosts.sql("node1", "insert into t select generate_series(1, 1000)").unwrap();
@@ -353,9 +354,9 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node3", "systemctl stop archive");
     hosts.sql("node1", "select pg_drop_replication_slot('archive')").unwrap();
 
-    // And all is taken back.
+    // Finally, undo the whole setup.
     for host in ["node3", "node2"] {
-        // One of two voters can be removed though it is gone.
+        // One of two voters can be removed while it is down.
         hosts.kill(host);
         hosts.run("node1", &format!("pgfo member remove {host}"));
         hosts.boot_one(host);
@@ -387,7 +388,8 @@ fn unit_file(hosts: &Hosts, host: &str, name: &str, text: &str) {
     );
 }
 
-/// L11. The daemon of node1 cannot query systemd, because that host has no D-Bus. That of node2 can, where D-Bus is installed.
+/// L11. The daemon of node1 cannot query systemd, because that host has no D-Bus. The daemon of node2 can, if D-Bus is
+/// installed.
 #[test]
 fn every_unit_that_starts_postgresql_runs_the_guard_or_is_reported() {
     if !hosts::possible() {
@@ -433,7 +435,7 @@ fn every_unit_that_starts_postgresql_runs_the_guard_or_is_reported() {
     hosts.run("node1", &format!("{remove_reset}; {init}"));
     assert_eq!(drop_ins("node1"), format!("{debian}.d/pgfo.conf"));
 
-    // A unit of the site's own starts PostgreSQL with a script. Debian's unit for the same data is still enabled.
+    // A custom unit starts PostgreSQL with a script. Debian's unit for the same data is still enabled.
     let script = format!("#!/bin/sh\nexec {by_hand} \\$1");
     hosts.run("node2", &format!("systemctl stop {debian}; echo \"{script}\" > /srv/db; chmod +x /srv/db"));
     let oneshot =
@@ -498,7 +500,8 @@ fn the_package_never_stops_a_running_postgresql() {
         "inactive\ninactive"
     );
 
-    // The only member of its cluster. Other tests keep the machine busy, so its daemon may take longer to be back.
+    // This host is the only member of its cluster. The lease is longer because other tests load the machine, which can delay a
+    // daemon restart.
     let config = "[cluster]\nname = \"one\"\n[lease]\nduration = \"10s\"\n[node]\nname = \"node1\"\n[postgres]\n\
         conninfo = \"host=/var/run/postgresql user=postgres dbname=postgres\"\n\
         data_directory = \"/var/lib/postgresql/15/main\"\nbin_directory = \"/usr/lib/postgresql/15/bin\"\n[tls]\n\
@@ -515,13 +518,13 @@ fn the_package_never_stops_a_running_postgresql() {
     let leads = "systemctl show -P StatusText pgfo; test -e /var/lib/postgresql/15/main/pgfo.guarded";
     hosts.await_run("node1", "guarded", leads, HEALTHY_WITHIN);
     assert_eq!(hosts.run("node1", drop_ins), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
-    // A host whose kernel gives no real time has a guard all the same.
+    // The guard also runs on a host whose kernel refuses real-time scheduling.
     let policies =
         "chrt --all-tasks --pid $(systemctl show -P MainPID pgfo-guard); chrt --rr 10 true || echo refused";
     let policies = hosts.run("node1", policies);
     assert!(policies.ends_with("refused") || !policies.contains("SCHED_OTHER"), "{policies}");
 
-    // The guard is killed, and stopped, and the units are read again beside a stopped one.
+    // The guard is killed and then stopped, and systemd reloads its units while the guard is stopped.
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-guard");
     hosts.await_run(
         "node1",
@@ -529,7 +532,8 @@ fn the_package_never_stops_a_running_postgresql() {
         "systemctl is-active pgfo-guard && pgfo status",
         HEALTHY_WITHIN,
     );
-    // It is not back yet when both are told to end, and then systemd does not start it: the daemon ends without it.
+    // Both units are stopped before the guard has restarted. systemd then does not start the guard, and the daemon exits
+    // without it.
     let stop = "systemctl kill --signal=KILL pgfo-guard; time timeout 15 systemctl stop pgfo pgfo-guard";
     hosts.run("node1", &format!("{stop} && systemctl daemon-reload"));
     assert_eq!(hosts.run("node1", "pgrep -u postgres -f '[p]gfo guard' || true"), "");
@@ -550,7 +554,8 @@ fn the_package_never_stops_a_running_postgresql() {
         HEALTHY_WITHIN,
     );
 
-    // A daemon that does not end in order is killed, beside an armed guard: nothing is removed, and it is back in time.
+    // A daemon that does not shut down cleanly is killed while the guard is armed. The package is not removed, and the daemon
+    // restarts in time.
     let deaf = "/run/systemd/system/pgfo.service.d";
     let text = "[Service]\\nKillSignal=SIGWINCH\\nTimeoutStopSec=2\\n";
     hosts.run(
@@ -570,7 +575,7 @@ fn the_package_never_stops_a_running_postgresql() {
     assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("f"));
     hosts.run("node1", &format!("rm -r {deaf}; systemctl daemon-reload"));
 
-    // Back to the shadow, and out of it again: PostgreSQL's unit is then as if there were no pgfo.
+    // Switch to shadow mode and back. In shadow mode, PostgreSQL's unit has no pgfo drop-in.
     let mode = "pgfo status --json | grep -o '\"mode\": *\"[a-z]*\"'";
     hosts.run("node1", "pgfo pause --for 1m && systemctl start pgfo-shadow");
     hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), HEALTHY_WITHIN);
@@ -597,6 +602,6 @@ fn the_package_never_stops_a_running_postgresql() {
     hosts.run("node1", "apt install ./pgfo_*.deb && apt purge -y pgfo");
     assert_eq!(pids(), before);
     assert_eq!(hosts.run("node1", "systemctl --failed --no-legend"), "");
-    // Who stays behind is not pgfo's business any more.
+    // After the package is purged, PostgreSQL restarts without pgfo.
     hosts.run("node1", "systemctl restart postgresql@15-main");
 }

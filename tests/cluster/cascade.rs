@@ -1,4 +1,4 @@
-//! Cascaded standbys: one streams from the standby that `upstream` names, for as long as that one follows the primary.
+//! Cascading replication: a standby streams from the member that `upstream` names, as long as that member follows the primary.
 
 use crate::support::{self, await_primary_above, within};
 use pgfo::lab::testbed::{Cluster, Node};
@@ -35,7 +35,7 @@ fn a_standby_streams_from_another_while_that_one_follows_the_primary() {
     two.start_daemon().unwrap();
     streams_from(&cluster, three, two);
 
-    // An election comes first, and then the cascade is as before.
+    // After the failover, the cascade is restored unless node3 itself was promoted.
     let before = one.status().unwrap().term;
     one.kill_node().unwrap();
     let status = await_primary_above(&cluster, before.0, false, within(60));

@@ -1,6 +1,6 @@
-//! An operator's own commands take part in a failover: what they say is believed only as far as
-//! PostgreSQL shows it. A promotion that fails, hangs or dies is left to the next member, and one that
-//! succeeds too late never makes a second primary.
+//! Failovers with user-defined commands. pgfo verifies the result of each command against the state of PostgreSQL. If a
+//! promotion fails, hangs or is killed, the next member is promoted. A promotion that succeeds too late never creates a second
+//! primary.
 
 use crate::support;
 
@@ -28,8 +28,8 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
     let cluster = builder.toml(PROMOTE).build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(before.primary.as_deref(), Some("node1"));
-    // Equally placed, they are tried in the order of their names.
-    // This one says that it failed, while PostgreSQL has begun another timeline.
+    // The standbys have equal WAL and priority, so they are tried in name order. The first command reports a failure although
+    // PostgreSQL has started a new timeline.
     let begins = "until [ -e \"$PGDATA/pg_wal/00000002.history\" ]; do sleep 0.02; done; exit 1";
     let begins = format!("{}\n{begins}\n", pg_ctl_promote(&cluster).replace("--wait", "--no-wait"));
     script(cluster.node("node2"), "promote", &begins);
@@ -41,7 +41,7 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
     client.wait_acks(50, within(20)).unwrap();
     let mark = cluster.node("node2").log_mark();
 
-    // A commit that is under way at the kill would reach only some of them.
+    // Stop writes first, because a commit in progress during the kill would reach only some standbys.
     let primary = cluster.node("node1");
     primary.query("ALTER SYSTEM SET default_transaction_read_only = on").unwrap();
     primary.query("SELECT pg_reload_conf()").unwrap();
@@ -61,19 +61,19 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
     for (name, postmaster) in postmasters {
         let node = cluster.node(name);
         assert!(!matches!(node.is_in_recovery(), Ok(false)), "{name} is writable");
-        // A promotion of unknown outcome is stopped, so that it cannot happen later.
+        // A promotion with an unknown outcome is fenced, so that it cannot complete later.
         assert!(!is_run_by(node, postmaster), "{name} was not fenced");
         assert!(node.data_directory().unwrap().join("standby.signal").exists(), "{name} is not sealed");
     }
     await_said(&cluster, cluster.node("node2"), mark, "promote_command exited with 1");
-    // Whose data is where it was may be promoted again; whose is not, never by itself.
+    // A member whose data is unchanged may be promoted again. A member whose data has changed is never promoted automatically.
     let failed = |name| {
         let log = std::fs::read_to_string(cluster.node(name).daemon_log()).unwrap();
         log.contains("\"promotion failed\"")
     };
     assert_eq!((failed("node2"), failed("node4")), (false, true));
     let node5 = cluster.node("node5");
-    // Back at the fork, it is not past it, and on a line of its own all the same.
+    // After the restart, node2 has no WAL past the fork point, but it is on a timeline of its own.
     cluster.node("node2").start_postgres().unwrap();
     let refused = cluster.wait_until("node2 to be told as diverged", within(20), || {
         let said = node5.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
@@ -87,26 +87,26 @@ fn the_next_member_is_promoted_when_a_promotion_fails() {
     finish(cluster);
 }
 
-/// A DBA may rely on this: what takes writes is not stopped because the daemon beside it died before it could say so; and nobody
-/// asks any more whether it may be promoted.
+/// A promoted instance is not stopped if its daemon dies before it can report the promotion. The validation command does not
+/// run again.
 #[test]
 fn a_promotion_outlives_the_daemon_that_ordered_it() {
     outlives("test -e \"$PGDATA/standby.signal\"", false);
 }
 
-/// Nor because it became writable while it was asked.
+/// The instance is not stopped if it becomes writable while the validation command runs.
 #[test]
 fn a_promotion_outlives_a_veto_that_comes_too_late() {
     outlives("sleep 3; test -e \"$PGDATA/standby.signal\"", true);
 }
 
-/// Nor because PostgreSQL still said that it recovers when it was asked.
+/// The instance is not stopped if it was still in recovery when the validation command ran.
 #[test]
 fn a_promotion_outlives_a_veto_while_recovery_ends() {
     outlives("test -e \"$PGDATA/standby.signal\"", true);
 }
 
-/// The daemon is back before recovery ends, or after the first write.
+/// Kills the daemon during a promotion. With `early`, it restarts before recovery ends, otherwise after the first write.
 fn outlives(validate: &str, early: bool) {
     let validate = format!("[failover]\nmode = \"automatic\"\nvalidation_command = '{validate}'\n");
     let builder = support::quick_cluster().data(2).witness(1).toml(&validate);
@@ -137,8 +137,8 @@ fn outlives(validate: &str, early: bool) {
     finish(cluster);
 }
 
-/// A DBA may rely on this: a validation that hangs is a veto. It stops nothing, and the only standby is promoted once the command
-/// is mended.
+/// A validation command that hangs counts as a veto. PostgreSQL keeps running, and the only standby is promoted once the
+/// command is fixed.
 #[test]
 fn a_promotion_that_a_command_held_up_may_be_tried_again() {
     let validate = "[failover]\nmode = \"automatic\"\npromote_timeout = \"3s\"\n\
@@ -157,8 +157,8 @@ fn a_promotion_that_a_command_held_up_may_be_tried_again() {
     finish(cluster);
 }
 
-/// A DBA may rely on this: what PostgreSQL was never told does not count against its data. The only standby, fenced while a command
-/// held its promotion up, may be promoted.
+/// A promotion that never reached PostgreSQL does not change its data. The only standby can therefore still be promoted after
+/// it was fenced while a command delayed its promotion.
 #[test]
 fn a_fence_before_the_promotion_leaves_the_data_where_it_is() {
     let validate = "[failover]\nmode = \"automatic\"\nvalidation_command = 'sh \"$PGDATA/../validate\"'\n";
@@ -168,7 +168,7 @@ fn a_fence_before_the_promotion_leaves_the_data_where_it_is() {
     let mark = standby.log_mark();
     cluster.node("node1").kill_postmaster().unwrap();
     await_said(&cluster, standby, mark, "promotion ordered");
-    // Nobody renews its lease.
+    // Without the other daemons, the lease is not renewed.
     for other in cluster.nodes().iter().filter(|node| node.name() != "node2") {
         other.kill_daemon().unwrap();
     }
@@ -181,8 +181,8 @@ fn a_fence_before_the_promotion_leaves_the_data_where_it_is() {
     finish(cluster);
 }
 
-/// A DBA may rely on this: a report on the standby that holds up replay does not hold up its promotion either, by a command
-/// or without, whatever `max_standby_streaming_delay` allows it.
+/// A query on the standby that blocks replay does not delay the promotion, with or without `promote_command`, and regardless of
+/// `max_standby_streaming_delay`.
 #[test]
 fn a_report_on_the_standby_does_not_hold_up_its_promotion() {
     let builder = support::quick_cluster().data(2).witness(1).setting("max_standby_streaming_delay = -1");
@@ -222,7 +222,7 @@ fn a_promotion_after_its_deadline_makes_no_second_primary() {
     let before = cluster.wait_healthy(within(60)).unwrap();
     let promote = pg_ctl_promote(&cluster);
     let (late, next) = (cluster.node("node2"), cluster.node("node3"));
-    // It says that it has failed, and promotes whatever runs a second after the deadline, whatever is killed.
+    // The command reports a failure, but leaves a detached process that promotes PostgreSQL one second after the deadline.
     let promote_late = pg_ctl_promote(&cluster).replace("--wait", "--no-wait");
     let slow = format!(
         "setsid sh -c 'sleep 7; until {promote_late}; do sleep 0.1; done' >/dev/null 2>&1 &\nexit 1\n"
@@ -234,7 +234,7 @@ fn a_promotion_after_its_deadline_makes_no_second_primary() {
     let after = await_primary_above(&cluster, before.term.0 + 1, false, within(60));
     assert_eq!(after.primary.as_deref(), Some("node3"));
 
-    // It was fenced and started again, read-only; promoted past pgfo it has no lease, and is fenced anew.
+    // node2 was fenced and restarted read-only. It has no lease when the detached process promotes it, so it is fenced again.
     await_said(&cluster, late, mark, "without a valid lease");
     let sealed = || match late.is_in_recovery() {
         Ok(true) => Ok(()),
@@ -253,7 +253,7 @@ fn a_vetoed_member_follows_the_next_one_by_command() {
     let before = cluster.wait_healthy(within(60)).unwrap();
     let bin = cluster.sandbox().postgres().dir().display().to_string();
     for node in cluster.data_nodes() {
-        // Who asks first depends on the machine's load, and is vetoed whenever it asks.
+        // The first candidate depends on the machine's load. The script vetoes that candidate on every attempt.
         script(
             node,
             "validate",
@@ -282,7 +282,7 @@ fn a_vetoed_member_follows_the_next_one_by_command() {
     let mark = marks[4 - number];
     await_said(&cluster, vetoed, mark, "validation_command exited with 1");
     assert!(vetoed.is_postgres_running(), "a veto stops nothing");
-    // The old primary stays down: only the vetoed one follows.
+    // The former primary stays down, so only the vetoed member follows.
     support::await_follower(&cluster, vetoed, mark, after.term.0);
     cluster.wait_streaming(promoted, 1, within(30)).unwrap();
     let asked = std::fs::read_to_string(promoted.dir().join("validate.arguments")).unwrap();
@@ -295,7 +295,7 @@ fn a_vetoed_member_follows_the_next_one_by_command() {
     assert!(given.starts_with(&format!("{number} {} ", promoted.name())), "{given}");
     let port = promoted.postgres_port().unwrap();
     assert!(given.contains(&format!("port={port}")), "{given}");
-    // What the freeze changed is as before.
+    // The settings that the freeze changed are restored.
     for node in [vetoed, promoted] {
         cluster
             .wait_until("the settings to be put back", within(20), || {

@@ -1,5 +1,5 @@
-//! What of pgfo itself does not work is told while PostgreSQL does: by every member, with the one thing to do, and no more once
-//! it is mended.
+//! Failures of pgfo's own components while PostgreSQL is healthy. Every member reports the failure and its remedy until it is
+//! fixed.
 
 use crate::support;
 
@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use support::{finish, healthy, signal, within};
 
-/// Waits until each daemon complains in these words, and of nothing else.
+/// Waits until each daemon reports exactly one fault, which contains all of `words`.
 fn all_complain(cluster: &Cluster, words: &[&str]) {
     for node in cluster.nodes() {
         let found = cluster.wait_until(&format!("{} to say {words:?}", node.name()), within(40), || {
@@ -29,7 +29,7 @@ fn set_mode(hook: &Path, mode: u32) {
     std::fs::set_permissions(hook, std::fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// A DBA may rely on this: a member without a guard is no healthy one, whoever is asked.
+/// Every member reports that a member without a working guard is not healthy.
 #[test]
 fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_reported_by_every_member() {
     let hooks = tempfile::tempdir().unwrap();
@@ -38,7 +38,8 @@ fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_reported_by_every_member() 
     std::fs::write(&hook, "#!/bin/sh\n").unwrap();
     set_mode(&hook, 0o755);
     let line = format!("[failover]\nvalidation_command = \"{} %a\"\n", hook.display());
-    // A guard that hangs for longer than the lease fences as it wakes: it is told of sooner.
+    // A guard that hangs for longer than the lease fences PostgreSQL when it resumes. The long lease lets the report come
+    // first.
     let builder = support::cluster_with_daemons().data(2).witness(1).toml("[lease]\nduration = \"20s\"\n");
     let cluster = healthy(builder.node_toml("node2", &line));
     for name in ["node1", "node2"] {
@@ -60,7 +61,7 @@ fn a_guard_that_hangs_and_a_hook_that_cannot_run_are_reported_by_every_member() 
     );
     set_mode(&hook, 0o755);
     cluster.wait_healthy(within(60)).unwrap();
-    // A witness has none of these, and looks at the others all the same.
+    // A witness has no guard and no commands, but it still checks the other members.
     let node = cluster.node("node2");
     let hba = node.data_directory().unwrap().join("pg_hba.conf");
     let rejected =

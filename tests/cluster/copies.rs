@@ -182,7 +182,7 @@ fn a_standby_that_is_ahead_of_its_primary_is_a_fault() {
             "{member}"
         );
     }
-    // The runbook's way out.
+    // Apply the remedy from the runbook.
     primary.stop_postgres(StopMode::Fast).unwrap();
     assert_eq!(run(standby, &["resume"]).0, 0);
     await_primary_above(&cluster, 1, false, within(60));

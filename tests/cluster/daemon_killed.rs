@@ -1,15 +1,14 @@
-//! Whatever step of a failover a daemon dies at, and on every member at once: once it is started
-//! again, exactly one primary comes out of it. No term is won twice, no vote is changed, and no
-//! promotion is repeated from memory.
+//! The daemons of all members die at each step of a failover. After they restart, the cluster has exactly one primary. No term
+//! is won twice, no vote changes, and no promotion is repeated from a stored decision.
 
 use crate::support;
 
 use pgfo::lab::testbed::Node;
 use support::{await_followers, await_primary_above, finish, rebuild, within};
 
-/// What is decided in a failover, in about this order, and when a daemon dies of it: nothing of the decision is stored, it was
-/// handed to the log, it is stored, or it is being carried out. What binds a member dies with it where forgetting would do the
-/// most harm; the simulator draws every other moment (`CrashAt`).
+/// The decisions of a failover, in approximate order, each with the moment at which the daemon dies: before the decision is
+/// stored, after it is passed to the log, after it is stored, or while it is performed. For a binding decision, the moment is
+/// the one at which losing it would do the most harm. The simulator covers the other moments (`CrashAt`).
 const STEPS: [(&str, &str); 13] = [
     ("BEFORE", "SuspicionRaised"),
     ("APPENDED", "VerdictChanged"),
@@ -40,7 +39,7 @@ fn every_member_dies_at_each_step_of_a_failover() {
         for order in &orders {
             std::fs::write(order, format!("{moment}:{step}")).unwrap();
         }
-        // The daemon beside a dead postmaster confirms it: suspicion is for when it is gone, too, and stays so.
+        // A running daemon confirms that its postmaster is dead. A suspicion is raised only if that daemon stays down too.
         if step == "SuspicionRaised" {
             old.kill_node().unwrap();
             let struck =

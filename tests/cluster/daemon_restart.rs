@@ -1,6 +1,6 @@
-//! A healthy cluster does not notice its daemons: stopped, crashed and started again, on any member,
-//! nothing changes: no term, no primary, and PostgreSQL is not stopped. Only a crashed daemon of the
-//! primary that stays away costs the primary its office, since nobody else could know that it lives.
+//! Daemon restarts do not affect a healthy cluster. When any daemon stops or crashes and then restarts, the term and the
+//! primary stay the same, and PostgreSQL keeps running. A failover happens only if the primary's daemon crashes and stays down,
+//! because the other members then cannot know that the primary is alive.
 
 use crate::support;
 
@@ -37,7 +37,7 @@ fn restarts_change_nothing() {
         assert!(status.raw["paused"].is_null(), "{what}: still paused");
     };
 
-    // In order: the daemon is away for longer than a lease, and the primary goes on writing.
+    // After a clean shutdown, the daemon stays down for longer than a lease, and the primary keeps accepting writes.
     for node in cluster.nodes() {
         let status = node.stop_daemon().unwrap();
         assert_eq!(status.code(), Some(0), "{}: {}", node.name(), node.daemon_log_tail());
@@ -45,14 +45,14 @@ fn restarts_change_nothing() {
         node.start_daemon().unwrap();
         unchanged(&format!("after an orderly restart of {}", node.name()));
     }
-    // Crashed, and back within the lease.
+    // Each daemon crashes and restarts within the lease.
     for node in cluster.nodes() {
         node.kill_daemon().unwrap();
         node.start_daemon().unwrap();
         writes_for(&client, A_LEASE);
         unchanged(&format!("a lease after the crash of the daemon of {}", node.name()));
     }
-    // The guard alone: the daemon starts another one, and arms it.
+    // Only the guard is killed. The daemon starts and arms a new one.
     let old_guard = guard_pid(primary);
     let mark = primary.log_mark();
     signal(old_guard, Signal::KILL);
@@ -66,7 +66,7 @@ fn restarts_change_nothing() {
     await_said(&cluster, primary, mark, "guard armed");
     unchanged("after the guard was killed");
 
-    // Crashed, and not back: the new guard fences at the deadline, and the other standby takes over.
+    // The daemon crashes and stays down. The new guard fences at the deadline, and the standby takes over.
     let fault = std::time::Instant::now();
     let postmaster = postmaster_pid(primary);
     primary.kill_daemon().unwrap();
@@ -83,13 +83,13 @@ fn restarts_change_nothing() {
 
 #[test]
 fn an_orderly_stop_without_a_quorum_is_refused_once() {
-    // The lease outlives the wait for a quorum, so that the refusal is not the fence's doing.
+    // The lease is longer than the wait for a quorum, so that a fence cannot cause the refusal.
     let cluster =
         support::cluster_with_daemons().data(3).toml("[lease]\nduration = \"10s\"\n").build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();
     let primary = cluster.node(before.primary.as_deref().unwrap());
     let others: Vec<&Node> = cluster.nodes().iter().filter(|n| n.name() != primary.name()).collect();
-    // Killed, not stopped: what is asked of them meanwhile must not be heard later, when nobody waits any more.
+    // The daemons are killed rather than suspended, so that they cannot receive the request after it has timed out.
     for node in &others {
         node.kill_daemon().unwrap();
     }
@@ -101,7 +101,7 @@ fn an_orderly_stop_without_a_quorum_is_refused_once() {
     assert_eq!(cluster.writable_nodes().len(), 1, "and the primary goes on");
     let ended = primary.stop_daemon().unwrap();
     assert_eq!(ended.code(), Some(130));
-    // Now nobody extends the deadline that the guard holds.
+    // The guard's deadline is no longer extended.
     await_end(&cluster, primary, postmaster);
     assert!(primary.data_directory().unwrap().join("standby.signal").exists());
     for node in &others {
@@ -112,10 +112,10 @@ fn an_orderly_stop_without_a_quorum_is_refused_once() {
     finish(cluster);
 }
 
-/// What systemd does when a host shuts down, in the order of the units: PostgreSQL first, then at once the daemon.
+/// Mimics systemd during a host shutdown: PostgreSQL stops first, and the daemon immediately afterwards.
 #[test]
 fn a_host_that_shuts_down_switches_over() {
-    // Longer than the others are given: they need not wait for its end.
+    // The lease is longer than the test's deadline, which shows that the other members do not wait for it to expire.
     let cluster = support::cluster_with_daemons()
         .data(2)
         .witness(1)
@@ -134,7 +134,7 @@ fn a_host_that_shuts_down_switches_over() {
     finish(cluster);
 }
 
-/// Two faults at once: who shall fence at the lease's end hangs just then.
+/// Two simultaneous faults: the primary is isolated, and its guard hangs when the lease expires.
 #[test]
 fn a_primary_that_is_cut_off_beside_a_guard_that_hangs_is_fenced_all_the_same() {
     let cluster = support::quick_cluster().data(2).witness(1).build().unwrap();
@@ -159,8 +159,8 @@ fn a_primary_that_is_cut_off_beside_a_guard_that_hangs_is_fenced_all_the_same() 
     finish(cluster);
 }
 
-/// A DBA may rely on this: a log knows the members by number, in the order of their names. A list of members that gives the
-/// numbers to others is refused before anything is done; one that a single member has is told by the others' status.
+/// The event log identifies members by number, in name order. The daemon refuses to start with a member list that would
+/// reassign these numbers. If only one member has a different list, the status of the other members reports it.
 #[test]
 fn a_changed_list_of_members_is_reported() {
     let cluster = support::healthy(support::quick_cluster().data(1).witness(2));

@@ -1,5 +1,5 @@
-//! The demo's acts, played with a script in the daemon's place: what the demo measures and how it
-//! judges must not depend on the daemon being right.
+//! Runs the demo's acts with a script instead of the daemon. The demo's measurements and verdicts must not depend on a correct
+//! daemon.
 
 use crate::support::watch_demo::Watcher;
 
@@ -7,8 +7,8 @@ use pgfo::lab::testbed::acts::{ACTS, DemoOptions, run, run_acts};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Takes over blindly: `node2` promotes its PostgreSQL as soon as `node1` refuses connections.
-/// `replay` finds what `PGFO_FAKE_REPLAY` says.
+/// A fake pgfo without safety checks: `node2` promotes its PostgreSQL as soon as `node1` refuses connections. `replay` exits
+/// with the code in the file `replay-exit`.
 const FAKE_PGFO: &str = r#"#!/bin/bash
 psql=$(ls /usr/lib/postgresql/*/bin/psql 2>/dev/null | tail -n 1); psql=${psql:-psql}
 config=$3
@@ -80,7 +80,7 @@ fn every_act_is_played_measured_and_judged() {
     assert_eq!(reported.len(), ACTS.len());
     for (reported, act) in reported.iter().zip(&report.acts) {
         let outage = format!("node2 took over in term 2; write outage {} ms\n", act.outage_ms.unwrap());
-        // This daemon has no `explain`.
+        // The fake pgfo has no `explain` command.
         assert!(
             reported.contains("could not determine which members detected the fault and voted: pgfo explain")
                 && reported.contains(&outage),
@@ -90,7 +90,7 @@ fn every_act_is_played_measured_and_judged() {
     let json = serde_json::to_value(&report).unwrap();
     assert_eq!(json["acts"][1]["fault"], "node_killed");
 
-    // The same takeover with a log that does not replay is no success.
+    // The same takeover fails if the event log does not replay.
     std::fs::write(fake.dir.join("replay-exit"), "1").unwrap();
     let report = run_acts(&options, &ACTS[3..], None).unwrap();
     assert!(!report.good);

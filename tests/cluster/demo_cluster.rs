@@ -1,5 +1,4 @@
-//! The harness itself, on real PostgreSQL: what it builds, what its faults do, what it measures, and
-//! that nothing stays behind.
+//! Tests of the harness on real PostgreSQL: cluster setup, fault injection, measurements and cleanup.
 
 use crate::support;
 
@@ -13,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Returns the processes that run below `dir`, as the process table has them.
+/// Returns the working directories below `dir` of all running processes.
 fn processes_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir("/proc").unwrap().flatten();
     entries
@@ -74,7 +73,7 @@ fn the_client_measures_an_outage_and_a_split_brain() {
     assert!(lost.len() < 30, "asynchronous, but not that much: {}", lost.len());
     assert!(client.split_brain(new).unwrap().is_empty());
 
-    // The old primary comes back unfenced: the probers must see both taking writes.
+    // The former primary restarts without a fence. The probers must see that both instances accept writes.
     old.start_postgres().unwrap();
     assert_eq!(cluster.writable_nodes().len(), 2);
     cluster
@@ -149,7 +148,7 @@ fn scram_asks_for_the_password_and_no_output_has_it() {
     assert!(!format!("{cluster:?}{}", cluster.evidence()).contains(password));
 }
 
-/// Stands for the daemon: writes a log line, ends on SIGTERM, and has a guard in a session of its own.
+/// A fake daemon that writes a log line, exits on SIGTERM, and starts a guard in a separate session.
 const FAKE_PGFO: &str = r#"#!/bin/sh
 case "$1" in
 daemon)
@@ -214,7 +213,7 @@ fn the_floor_is_measured() {
     assert!(runs.iter().all(|run| run.lost < 100), "{runs:?}");
 }
 
-/// Prints the floor as the benchmark compares with it. Judges nothing: the figures are the machine's.
+/// Prints the baseline for the benchmark. The figures depend on the machine, so the test asserts nothing.
 #[test]
 #[ignore = "a measurement of a minute or two"]
 fn the_floor_over_many_runs() {

@@ -1,10 +1,9 @@
-//! `pgfo bench endurance`, for less than a minute of its hour.
+//! A short run of `pgfo bench endurance`, which normally takes an hour.
 
 use serde_json::Value;
 use std::process::Command;
 
-/// A DBA may rely on this: whatever fails, one thing after the other, all members stream again by themselves, and nothing is lost
-/// but what no standby had received.
+/// After each fault in a series, all members stream again automatically. Only commits that no standby had received are lost.
 #[test]
 fn a_cluster_endures_one_fault_after_the_other() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pgfo"));

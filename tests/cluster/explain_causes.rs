@@ -1,4 +1,4 @@
-//! A DBA who asks afterwards is told why the primary failed, and for how long clients waited, as they saw it themselves.
+//! `pgfo explain` reports why the primary failed, and an outage that matches what clients measured.
 
 use crate::support;
 
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::{finish, healthy, wait_member, within, writing};
 
-/// The page that all members' logs make, while their daemons run.
+/// Builds the incident report from the logs of all members while their daemons run.
 fn page(cluster: &Cluster) -> Page {
     let logs: Vec<PathBuf> = cluster.nodes().iter().map(|node| node.event_log()).collect();
     let logs = gather(&logs).unwrap();
@@ -17,7 +17,8 @@ fn page(cluster: &Cluster) -> Page {
     Page::of(&logs, &found[at], at + 1)
 }
 
-/// Whether the page names this cause for sure, and an outage that holds the one that clients saw, as finely as they look.
+/// Asserts that the report names this cause as certain, and that its outage covers the clients' outage within their measurement
+/// resolution.
 fn assert_reports(page: &Page, why: Why, clients: Outage) {
     let cause = page.cause.as_ref().unwrap();
     println!("{}\n{cause:?}; clients: {clients:?}", page.headline);
@@ -58,7 +59,7 @@ fn a_host_that_stalled_is_named() {
     finish(&cluster);
 }
 
-/// Its own writes are no service: nobody has them any more.
+/// Writes to the isolated primary are lost, so they do not count as service.
 #[test]
 fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
     if !support::networks_possible() {
@@ -92,7 +93,7 @@ fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
     wait_member(&cluster, (new, "node1"), "sealed", within(20), |m| m["sealed"] == true);
     let page = page(&cluster);
     assert_reports(&page, Why::CutOff, outage);
-    // The client goes over all hosts, and is on no side.
+    // The client can reach every host, on both sides of the partition.
     let near = page.write_outage.as_ref().unwrap().within_reach.as_ref().unwrap();
     let (least, most) = (near.at_least_ns, near.at_most_ns);
     let waited = i64::try_from(outage.service.as_nanos()).unwrap();
@@ -100,7 +101,7 @@ fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
     finish(&cluster);
 }
 
-/// With fencing off nothing keeps an old primary that was cut off from writing on: whoever reads the page learns it first.
+/// With fencing off, an isolated former primary keeps accepting writes. The report shows this split brain first.
 #[test]
 fn two_primaries_are_the_first_thing_on_the_page() {
     if !support::networks_possible() {

@@ -1,5 +1,5 @@
-//! A primary that dies is replaced: within a second or two when its daemon can say that nothing is
-//! left of it, within the lease when the whole node is gone.
+//! A dead primary is replaced: within a second or two if its daemon confirms that no process is left, and within the lease if
+//! the whole node is lost.
 
 use crate::support;
 
@@ -10,9 +10,9 @@ use support::{
     await_said, finish, healthy, member_status, pgfo, wait_followed, wait_member, within, writing,
 };
 
-/// `lease.duration`, whose default the tests run with.
+/// The default `lease.duration`, which these tests use.
 const LEASE: Duration = Duration::from_secs(5);
-/// Escalation, election, promotion, and a loaded machine.
+/// The allowance for escalation, election and promotion on a loaded machine.
 const A_BIT: Duration = Duration::from_secs(10);
 
 fn three_data() -> Builder {
@@ -29,8 +29,8 @@ fn rest<'a>(cluster: &'a Cluster, primary: &Node, gone: &[&str]) -> Vec<&'a str>
     names.filter(|name| *name != primary.name() && !gone.contains(name)).collect()
 }
 
-/// A DBA may rely on this: when PostgreSQL dies and its host lives, another one takes over at once,
-/// the third follows it, clients write again, and the dead one can only come back read-only.
+/// If PostgreSQL dies while its host keeps running, a standby takes over immediately, the other standby follows it, and clients
+/// can write again. The former primary can only restart read-only.
 fn a_killed_postmaster_is_replaced(shape: Builder) {
     let cluster = healthy(shape);
     let old = cluster.node("node1");
@@ -54,8 +54,7 @@ fn a_killed_postmaster_is_replaced(shape: Builder) {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: what happened can be cut out of the log of a daemon that runs, and the file proves it
-/// by itself, anywhere.
+/// An incident can be exported from the log of a running daemon, and the exported file replays on its own.
 fn an_incident_of_a_live_log_replays(new: &Node) {
     let file = new.dir().join("exported.incident");
     let (log, file) = (new.dir().join("log"), file.to_str().unwrap());
@@ -80,8 +79,7 @@ fn a_killed_postmaster_of_two_with_a_witness_is_replaced() {
     a_killed_postmaster_is_replaced(two_data_and_a_witness());
 }
 
-/// A DBA may rely on this: when a whole node is gone, another one takes over as soon as the lease of
-/// the old one has run out, and not before.
+/// If a whole node is lost, a standby takes over as soon as the former primary's lease has expired, and not earlier.
 fn a_killed_node_is_replaced(shape: Builder) {
     let cluster = healthy(shape);
     let client = writing(&cluster);
@@ -112,8 +110,8 @@ fn a_killed_node_of_two_with_a_witness_is_replaced() {
     a_killed_node_is_replaced(two_data_and_a_witness());
 }
 
-/// A DBA may rely on this: a PostgreSQL that was stopped, by whomever, is replaced, too; started
-/// again it is read-only and follows by itself, since a clean stop leaves nothing past the fork.
+/// A primary that was stopped is also replaced. It restarts read-only and follows automatically, because a clean shutdown
+/// leaves no WAL past the fork point.
 #[test]
 fn a_stopped_postgres_is_replaced_and_comes_back_as_a_standby() {
     let cluster = healthy(three_data());
@@ -134,14 +132,13 @@ fn a_stopped_postgres_is_replaced_and_comes_back_as_a_standby() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: one failover does not use the protection up. Each next primary that dies
-/// is replaced, as long as a quorum lives.
+/// Failovers can be repeated: each new primary that dies is replaced, as long as a quorum is running.
 #[test]
 fn a_second_failover_follows_the_first() {
     let cluster = healthy(three_data());
     let client = writing(&cluster);
     never_two_primaries(&cluster, || {
-        // The first: its old primary comes back read-only, and follows.
+        // First failover: the former primary restarts read-only and follows.
         cluster.node("node1").stop_postgres(StopMode::Fast).unwrap();
         let second = cluster.wait_primary(Some("node1"), within(15)).unwrap();
         cluster.node("node1").start_postgres().unwrap();
@@ -149,7 +146,7 @@ fn a_second_failover_follows_the_first() {
         let before = cluster.wait_healthy(within(20)).unwrap();
         client.wait_acks(50, within(10)).unwrap();
 
-        // The second, in a row.
+        // Second failover.
         second.kill_postmaster().unwrap();
         let third = cluster.wait_primary(Some(second.name()), within(15)).unwrap();
         client.wait_acks(50, within(10)).unwrap();
@@ -162,7 +159,7 @@ fn a_second_failover_follows_the_first() {
     finish(&cluster);
 }
 
-/// Has `standby` stream over a replication slot of its name, as `pg_basebackup --create-slot --slot` sets it up.
+/// Makes `standby` stream through a replication slot with its name, as `pg_basebackup --create-slot --slot` does.
 fn stream_over_a_slot(primary: &Node, standby: &Node) {
     let name = standby.name();
     primary.query(&format!("SELECT pg_create_physical_replication_slot('{name}')")).unwrap();
@@ -170,7 +167,7 @@ fn stream_over_a_slot(primary: &Node, standby: &Node) {
     standby.query("SELECT pg_reload_conf()").unwrap();
 }
 
-/// Waits until the replication slots of `node` are these, with whether each is in use.
+/// Waits until the replication slots of `node`, each with its `active` flag, match `wanted`.
 fn wait_slots(cluster: &Cluster, node: &Node, wanted: &str) {
     let sql = "SELECT coalesce(string_agg(slot_name || ' ' || active, ', ' ORDER BY slot_name), '') \
                FROM pg_replication_slots";
@@ -183,8 +180,8 @@ fn wait_slots(cluster: &Cluster, node: &Node, wanted: &str) {
     found.unwrap();
 }
 
-/// A DBA may rely on this: standbys that stream over replication slots follow the new primary over slots of the same names,
-/// and those that the old primary still has for them do not fill its disk once it is back.
+/// Standbys that use replication slots follow the new primary through slots with the same names. The former primary drops its
+/// old slots when it returns, so that they do not fill its disk.
 #[test]
 fn standbys_with_replication_slots_follow() {
     let cluster = healthy(support::quick_cluster().data(3));
@@ -214,8 +211,7 @@ fn crowd(node: &Node) -> Vec<Session> {
     (0..free).map(|_| node.session().unwrap()).collect()
 }
 
-/// A DBA may rely on this: a standby that lets nobody in any more, since applications hold every connection, is promoted
-/// all the same, and stays the primary.
+/// A standby whose connections are all taken by applications is still promoted, and remains the primary.
 #[test]
 fn a_standby_at_its_connection_limit_takes_over() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("max_connections = 20"));
@@ -237,20 +233,20 @@ fn a_standby_at_its_connection_limit_takes_over() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a standby that had more to replay than `promote_timeout` allows is stopped, since nobody knows
-/// what becomes of its promotion; started anew it replays the rest, and is promoted after all.
+/// A standby that cannot finish replay within `promote_timeout` is stopped, because the outcome of its promotion is unknown.
+/// After a restart, it replays the remaining WAL and is promoted.
 #[test]
 fn a_promotion_that_was_cut_short_is_made_up_for() {
     let patience = "[failover]\npromote_timeout = \"3s\"\n";
     let cluster = healthy(support::quick_cluster().data(2).witness(1).toml(patience));
     let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
-    // Who does not get on has much to replay.
+    // A suspended startup process simulates a long replay.
     let replay =
         standby.query_one("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'").unwrap();
     let replay = rustix::process::Pid::from_raw(replay.parse().unwrap()).unwrap();
     rustix::process::kill_process(replay, rustix::process::Signal::STOP).unwrap();
     let mark = standby.log_mark();
-    // Killed, it would be started again, and win meanwhile.
+    // A killed primary would be restarted and would win the election in the meantime.
     old.stop_postgres(StopMode::Fast).unwrap();
     await_said(&cluster, standby, mark, "PostgreSQL was stopped before it left recovery");
     let said = std::fs::read_to_string(standby.dir().join("postgres.log")).unwrap();
@@ -262,7 +258,7 @@ fn a_promotion_that_was_cut_short_is_made_up_for() {
     finish(&cluster);
 }
 
-/// The same with five members, where nobody comes back in between: two of five may be lost.
+/// Two consecutive failovers with five members, where no failed member returns: the cluster tolerates the loss of two.
 #[test]
 fn two_of_five_may_be_lost_in_a_row() {
     let cluster = healthy(support::cluster_with_daemons().data(3).witness(2));

@@ -1,4 +1,4 @@
-//! Lag decides, priority prefers: which standby is promoted.
+//! The choice of the standby to promote: replication lag decides, and priority breaks ties.
 
 use crate::support;
 
@@ -17,15 +17,14 @@ fn node3_preferred() -> Builder {
     builder.node_toml("node3", "[failover]\npriority = 100")
 }
 
-/// A DBA may rely on this: the standby with the most WAL is promoted, whatever the priorities say,
-/// and the other one catches up from it.
+/// The standby with the most WAL is promoted regardless of priority, and the other standby catches up from it.
 #[test]
 fn the_most_advanced_standby_is_promoted_despite_its_priority() {
     let cluster = healthy(node3_preferred());
     let (primary, ahead, behind) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
     primary.query("CREATE TABLE kept (id int)").unwrap();
     wait_received(&cluster, primary, behind);
-    // The preferred one receives nothing any more.
+    // The preferred standby stops receiving WAL.
     behind.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     behind.query("SELECT pg_reload_conf()").unwrap();
     cluster.wait_streaming(primary, 1, within(10)).unwrap();
@@ -48,8 +47,7 @@ fn the_most_advanced_standby_is_promoted_despite_its_priority() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: of standbys with the same WAL, the one with the higher priority is
-/// promoted.
+/// Among standbys with the same WAL, the one with the higher priority is promoted.
 #[test]
 fn of_equals_the_higher_priority_is_promoted() {
     let cluster = healthy(node3_preferred());
@@ -64,8 +62,8 @@ fn of_equals_the_higher_priority_is_promoted() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a standby that must never be promoted (priority 0) is not, although it
-/// has the most WAL; what it has more is not lost, since the one that is promoted streams it first.
+/// A standby with priority 0 is not promoted even if it has the most WAL. Its additional WAL is not lost, because the promoted
+/// standby streams that WAL first.
 #[test]
 fn what_a_priority_zero_standby_has_more_is_fetched_first() {
     let builder = support::quick_cluster().data(3).setting("log_statement = 'all'");
@@ -73,7 +71,7 @@ fn what_a_priority_zero_standby_has_more_is_fetched_first() {
     let (primary, behind, ahead) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
     primary.query("CREATE TABLE kept (id int)").unwrap();
     wait_received(&cluster, primary, behind);
-    // Where it only catches up, its slot must not hold back WAL for ever.
+    // The slot on the member from which node2 only catches up must not retain WAL indefinitely.
     behind.query("ALTER SYSTEM SET primary_slot_name = 'node2'").unwrap();
     behind.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     behind.query("SELECT pg_reload_conf()").unwrap();
@@ -98,14 +96,14 @@ fn what_a_priority_zero_standby_has_more_is_fetched_first() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a standby that runs with a recovery target has not replayed what came after, and would lose it by
-/// a promotion. It is preferred, stands and is not promoted; its daemon says which setting that is, and another one takes over.
+/// A standby with a recovery target has not replayed the WAL after that target, and a promotion would lose that WAL. The
+/// preferred standby runs for election but is not promoted. Its daemon names the setting, and another standby takes over.
 #[test]
 fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
     let cluster = healthy(node3_preferred());
     let (primary, stuck) = (cluster.node("node1"), cluster.node("node3"));
     let mark = stuck.log_mark();
-    // It must be consistent before it stops at a commit.
+    // The standby must reach a consistent state before it stops at a commit.
     primary.query("CHECKPOINT").unwrap();
     let written = primary.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
     let replayed = cluster.wait_until("the checkpoint to be replayed", within(10), || {
@@ -122,7 +120,7 @@ fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
         wait_received(&cluster, primary, cluster.node(standby));
     }
     await_said(&cluster, stuck, mark, "stops replaying at recovery_target_time");
-    // Whichever daemon is asked, before it comes to a failover.
+    // Every daemon reports the problem before a failover.
     for node in cluster.data_nodes() {
         wait_member(&cluster, (node, "node3"), "one that can't be promoted", within(10), |member| {
             member["electable"] == false
@@ -143,14 +141,14 @@ fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a standby on which `max_connections` was not raised with its primary's is not promoted, since
-/// PostgreSQL would end at that and not start again. It is preferred, and another one takes over.
+/// A standby whose `max_connections` is lower than its primary's is not promoted, because PostgreSQL would exit and fail to
+/// restart. Another standby takes over, although it is not the preferred one.
 #[test]
 fn a_standby_with_too_low_settings_is_not_promoted() {
     let cluster = healthy(node3_preferred());
     let (primary, stuck) = (cluster.node("node1"), cluster.node("node3"));
     for raised in [cluster.node("node2"), primary] {
-        // The primary's within a pause.
+        // Stopping the primary's daemon pauses the cluster during the restart.
         assert!(raised.stop_daemon().unwrap().success());
         raised.query("ALTER SYSTEM SET max_connections = 90").unwrap();
         raised.restart_postgres().unwrap();
@@ -172,7 +170,7 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
     for standby in ["node2", "node3"] {
         wait_received(&cluster, primary, cluster.node(standby));
     }
-    // Whichever daemon is asked, before it comes to a failover; nothing else is wrong.
+    // Every daemon reports the problem before a failover, and reports no other fault.
     for node in cluster.data_nodes() {
         let reported = cluster.wait_until("the setting that is too low to be told", within(20), || {
             let status = node.status().map_err(|e| e.to_string())?;
@@ -194,15 +192,15 @@ fn a_standby_with_too_low_settings_is_not_promoted() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a PostgreSQL that got into the cluster by mistake (another `initdb`) is
-/// never promoted, says so, and stops nobody else from being promoted.
+/// A PostgreSQL instance from another `initdb` is never promoted. Its daemon reports the reason, and it does not block the
+/// promotion of another standby.
 #[test]
 fn a_standby_of_another_cluster_is_never_promoted() {
     let builder = support::quick_cluster().data(3);
     let cluster = healthy(builder.node_toml("node3", "[failover]\npriority = 1000"));
     let outsider = cluster.node("node3");
     {
-        // No turn of its own: whoever holds one and waits for another can wait for ever.
+        // This cluster does not wait for a slot: waiting for a second slot while holding one could deadlock.
         let other = Cluster::builder().slots(u16::MAX).data(1).own_system_id().build().unwrap();
         other.node("node1").stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
         outsider.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();

@@ -1,5 +1,5 @@
-//! A PostgreSQL that accepts and never answers, and a host that stands still, are down as much as
-//! dead ones: the old one is fenced, another is promoted.
+//! A PostgreSQL instance that accepts connections but never responds counts as down, and so does a suspended host. The former
+//! primary is fenced, and a standby is promoted.
 
 use crate::support;
 
@@ -8,20 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use support::{await_end, finish, healthy, postmaster_pid, wait_followed, wait_member, within, writing};
 
-/// So many clients have a commit under way when the host stands still.
+/// The number of clients with a commit in progress when the host is suspended.
 const WRITERS: usize = 8;
-/// Those clients wait for an answer as patiently as any without a time-out does.
+/// The statement timeout of those clients. It is long enough to simulate clients without a timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Commits of one of them between the thaw and the fence: 3 were seen on a quiet machine.
+/// The maximum number of commits per client between the resume and the fence. An idle machine showed 3.
 const LATE_EACH_MAX: usize = 20;
-/// From the thaw to the last write of the old primary: its guard's first instant on a loaded machine.
+/// The maximum time from the resume to the former primary's last write: the guard's reaction time on a loaded machine.
 const GUARD_INSTANT: Duration = Duration::from_secs(1);
 
-/// A DBA may rely on this: a postmaster that hangs is found out although old sessions still work,
-/// its node is fenced, and another is promoted.
+/// A hung postmaster is detected although existing sessions still work. Its node is fenced, and a standby is promoted.
 #[test]
 fn a_frozen_postmaster_is_fenced_and_replaced() {
-    // A kept connection is served for ever: it is its renewal that finds a hung postmaster.
+    // An existing connection keeps working, so only a reconnect detects a hung postmaster.
     let renewal = "[heartbeat]\nreconnect_interval = \"3s\"\n";
     let cluster = healthy(support::cluster_with_daemons().data(3).toml(renewal));
     let old = cluster.node("node1");
@@ -41,17 +40,17 @@ fn a_frozen_postmaster_is_fenced_and_replaced() {
     finish(&cluster);
 }
 
-/// An acknowledgement by the frozen host, seen from its thaw on.
+/// The time from the resume of the suspended host to a commit that it acknowledged.
 type Late = Duration;
 
-/// Writes to the old primary alone, over `WRITERS` patient sessions, while `story` goes on; returns
-/// what was acknowledged after the instant that `story` returns.
+/// Writes only to the former primary, through `WRITERS` sessions, while `story` runs. Returns the commits that were
+/// acknowledged after the instant that `story` returns.
 fn patient_writers(cluster: &Cluster, story: impl FnOnce(&dyn Fn(Deadline)) -> Instant) -> Vec<Late> {
     let old = cluster.node("node1");
     old.query("CREATE TABLE patient (writer int, id int)").unwrap();
     let over = AtomicBool::new(false);
     let acked = std::sync::Mutex::new(Vec::<Instant>::new());
-    // All of them before anything stands still: some may write enough before others are connected.
+    // Open all sessions before the host is suspended: some sessions could otherwise write enough before the others connect.
     let sessions: Vec<_> = (0..WRITERS).map(|_| old.session().unwrap()).collect();
     std::thread::scope(|scope| {
         for (writer, mut session) in sessions.into_iter().enumerate() {
@@ -81,9 +80,8 @@ fn patient_writers(cluster: &Cluster, story: impl FnOnce(&dyn Fn(Deadline)) -> I
     })
 }
 
-/// A DBA may rely on this: a host that stood still (a paused virtual machine) is fenced in the first
-/// instant after it goes on. What its backends do within that instant is the one exception that
-/// pgfo states: at most what was under way, and nothing after it.
+/// A suspended host, such as a paused virtual machine, is fenced immediately after it resumes. Commits within that instant are
+/// the one documented exception: only commits that were in progress may complete, and none afterwards.
 #[test]
 fn a_thawed_node_is_fenced_at_once() {
     let cluster = healthy(support::cluster_with_daemons().data(3));

@@ -86,7 +86,7 @@ fn copy(cluster: &Cluster, node: &Node, from: &Path, to: &Path) {
     program(cluster, node, Path::new("cp"), &["-a", from.to_str().unwrap(), to.to_str().unwrap()]);
 }
 
-/// Acknowledges the commits that the rejoins gave up, and waits until every member is healthy.
+/// Acknowledges the commits that the rejoins discarded, and waits until every member is healthy.
 fn await_healthy(cluster: &Cluster) {
     for node in cluster.nodes() {
         done(node, "acknowledge");

@@ -1,4 +1,4 @@
-//! Data from another history is never electable (R3), standbys keep off stray archive timelines (E13), and a failover leaves no
+//! Data from another history is never electable (R3), standbys avoid stray archive timelines (E13), and a failover leaves no
 //! gap in the WAL archive (A1).
 
 use crate::support;
@@ -212,7 +212,8 @@ fn segments_that_the_old_primary_did_not_archive_are_reported_and_archived() {
     let later = switch_wal(new);
     eventually(&cluster, "PostgreSQL to go on archiving", || is_archived(&later));
 
-    // After another promotion the former primary would offer them again, and the archive would refuse them for good.
+    // After another promotion, the former primary would archive these segments again, and the archive would reject them
+    // permanently.
     let data = old.data_directory().unwrap();
     shell(&cluster, &format!("touch {}/standby.signal", data.display()));
     old.start_postgres().unwrap();

@@ -1,4 +1,4 @@
-//! A member leads only with the PostgreSQL that it could fence, and speaks for no other (I1, I2).
+//! A member becomes the primary only with a PostgreSQL instance that it can fence, and reports on no other instance (I1, I2).
 
 use crate::support;
 
@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use support::{finish, healthy, wait_member, within};
 
-/// Has the configuration of a member name another data directory.
+/// Changes `data_directory` in the configuration of a member.
 fn name_directory(node: &Node, directory: &Path) {
     let file = node.config_file();
     let text = std::fs::read_to_string(&file).unwrap();
@@ -16,7 +16,7 @@ fn name_directory(node: &Node, directory: &Path) {
     std::fs::write(&file, text.replace(&own, &format!("data_directory = {directory:?}"))).unwrap();
 }
 
-/// Makes an empty directory beside the data of `node`, of the same owner.
+/// Creates an empty directory next to the data directory of `node`, with the same owner.
 fn directory_of_before(node: &Node) -> PathBuf {
     let (old, owner) = (node.dir().join("old"), std::fs::metadata(node.data_directory().unwrap()).unwrap());
     std::fs::create_dir(&old).unwrap();
@@ -24,13 +24,13 @@ fn directory_of_before(node: &Node) -> PathBuf {
     old
 }
 
-/// What the daemon of `node` finds wrong, once it has looked at its PostgreSQL.
+/// Returns the faults that the daemon of `node` reports once it has found its PostgreSQL instance unidentified.
 fn complaints(cluster: &Cluster, node: &Node) -> String {
     wait_member(cluster, (node, node.name()), "unidentified", within(30), |m| m["state"] == "unidentified");
     node.status().unwrap().raw["complaints"].to_string()
 }
 
-/// The preferred standby is passed over, and says why.
+/// Kills the primary, and asserts that the preferred standby is not promoted.
 fn is_passed_over(cluster: &Cluster, standby: &str) {
     cluster.node("node1").kill_postmaster().unwrap();
     let primary = cluster.wait_primary(Some("node1"), within(30)).unwrap();
@@ -42,8 +42,8 @@ fn preferred(builder: Builder) -> Builder {
     builder.data(3).node_toml("node2", "[failover]\npriority = 200")
 }
 
-/// A DBA may rely on this: after a move to another disk, a configuration that still names the old one is found out at once, and
-/// costs nothing but that member's part in a failover.
+/// If the configuration still names the old data directory after a move to another disk, the daemon reports it immediately. The
+/// only consequence is that this member cannot be promoted.
 #[test]
 fn a_standby_whose_data_directory_is_another_is_not_promoted() {
     let cluster = healthy(preferred(support::quick_cluster()));
@@ -58,7 +58,8 @@ fn a_standby_whose_data_directory_is_another_is_not_promoted() {
     finish(&cluster);
 }
 
-/// The same mistake on the primary: nothing may guard what writes, so it ends where it works, and another takes over.
+/// The same mistake on the primary: the writable instance could be unguarded, so it is fenced in its actual data directory, and
+/// a standby takes over.
 #[test]
 fn a_primary_whose_data_directory_is_another_is_fenced_where_it_works() {
     let cluster = healthy(support::quick_cluster().data(3));
@@ -77,8 +78,7 @@ fn a_primary_whose_data_directory_is_another_is_fenced_where_it_works() {
     finish(&cluster);
 }
 
-/// Whether the first process of the container that `container` started has children which ended, and whose end it never asked
-/// for.
+/// Returns whether the first process of the container that `container` started has children that exited and were never reaped.
 fn has_zombies(container: u32) -> bool {
     let listed = std::process::Command::new("ps").args(["-e", "-o", "pid=,ppid=,stat="]).output().unwrap();
     let text = String::from_utf8(listed.stdout).unwrap();
@@ -88,8 +88,8 @@ fn has_zombies(container: u32) -> bool {
     processes.iter().any(|p| p[1] == first && p[2].starts_with('Z'))
 }
 
-/// As with a sidecar container that has a PID namespace of its own. The daemon is the first process there, and inherits one that
-/// ends after a moment.
+/// Simulates a sidecar container with its own PID namespace. The daemon is the first process there, and inherits a child that
+/// exits shortly afterwards.
 #[test]
 fn a_standby_whose_daemon_sees_none_of_its_processes_is_not_promoted() {
     let dir = tempfile::tempdir().unwrap();

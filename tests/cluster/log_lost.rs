@@ -1,5 +1,5 @@
-//! A member whose event log is lost does not vote until the primary has registered its new one: it may
-//! have forgotten a vote. A log that can't be written costs a healthy primary nothing.
+//! A member that has lost its event log may have forgotten a vote, so it does not vote until the primary has registered its new
+//! log. An event log that cannot be written does not affect a healthy primary.
 
 use crate::support;
 
@@ -18,7 +18,7 @@ fn lose_log(node: &Node) {
     }
 }
 
-/// L9: once every log is lost no daemon remembers who was the primary; its data does.
+/// L9: after every event log is lost, only the data directory shows which member was the primary.
 #[test]
 fn after_every_log_is_lost_a_former_primary_starts_read_only() {
     let cluster = support::quick_cluster().data(2).witness(1).build().unwrap();
@@ -52,7 +52,8 @@ fn after_every_log_is_lost_a_former_primary_starts_read_only() {
         node.start_postgres().unwrap();
         assert!(node.is_in_recovery().unwrap(), "{} may be written", node.name());
     }
-    // The operator decides, also before the daemons know their PostgreSQL: his word is waited for.
+    // The operator can adopt a primary before the daemons have identified their PostgreSQL instances. The command waits for
+    // them.
     let (code, text) = support::pgfo(primary, &["adopt", primary.name(), "--config", &config]);
     assert_eq!(code, 0, "{text}");
     assert_eq!(primary.status().unwrap().primary.as_deref(), Some(primary.name()), "{text}");
@@ -67,7 +68,7 @@ fn a_lost_log_votes_once_it_is_registered() {
     assert_eq!(before.primary.as_deref(), Some("node1"));
     let lost = cluster.node("node3");
     assert_eq!(lost.stop_daemon().unwrap().code(), Some(0));
-    // Moved away, as an operator does it, it is the evidence still, whatever the daemon writes from now on.
+    // A log that the operator moves away still replays identically, regardless of what the daemon writes afterwards.
     let moved = lost.dir().join("log.old");
     std::fs::rename(lost.dir().join("log"), &moved).unwrap();
     let evidence = || support::pgfo(lost, &["replay", "--quiet", &moved.to_string_lossy()]);
@@ -76,11 +77,11 @@ fn a_lost_log_votes_once_it_is_registered() {
     let mark = lost.log_mark();
     lost.start_daemon().unwrap();
     await_said(&cluster, lost, mark, "registered event logs (list 2)");
-    // Healthy means that everybody can vote again, after the longest promise.
+    // The cluster is healthy once every member can vote again, which is after the longest possible promise has expired.
     let healthy = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(healthy.term, before.term);
     assert_eq!(evidence(), reported);
-    // Its vote is needed now, and comes.
+    // The failover needs the vote of node3, and gets it.
     cluster.node("node1").kill_node().unwrap();
     let after = await_primary_above(&cluster, before.term.0, false, within(60));
     assert_ne!(after.primary, before.primary);
@@ -99,7 +100,7 @@ fn a_lost_log_votes_once_it_is_registered() {
     finish_but(cluster, Some("node3"));
 }
 
-/// A file system of its own for a directory, unmounted when dropped.
+/// A separate file system for a directory, unmounted when dropped.
 struct SmallDisk<'a>(&'a Path);
 
 impl<'a> SmallDisk<'a> {
@@ -121,7 +122,7 @@ impl Drop for SmallDisk<'_> {
 
 #[test]
 fn a_full_disk_under_the_log_leaves_the_primary_alone() {
-    // Many heartbeats: the room that the log's file still has is used first.
+    // Frequent heartbeats use up the space that the log file has already allocated.
     let chatty = "[heartbeat]\ninterval = \"300ms\"\ntimeout = \"400ms\"\n[lease]\nduration = \"5s\"\n";
     let cluster = support::cluster_with_daemons().data(2).witness(1).toml(chatty).build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();
@@ -155,7 +156,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
             if named && status.exit_code == 1 { Ok(()) } else { Err(said) }
         })
         .unwrap();
-    // Several leases long it goes on.
+    // The primary keeps accepting writes for several lease durations.
     writes_for(&client, Duration::from_secs(15));
     let mark = primary.log_mark();
     std::fs::remove_file(&filler).unwrap();
@@ -163,7 +164,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     let after = cluster.wait_healthy(within(30)).unwrap();
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(50, within(20)).unwrap();
-    // Its daemon crashes on a full disk: it is back within the lease, and ends when it is told to.
+    // The daemon crashes while the disk is full. It restarts within the lease, and still shuts down on request.
     let mut file = std::fs::File::create(&filler).unwrap();
     std::io::copy(&mut std::io::repeat(7), &mut file).unwrap_err();
     primary.kill_daemon().unwrap();

@@ -1,4 +1,4 @@
-//! Clusters of real PostgreSQLs with real daemons.
+//! Tests with clusters of real PostgreSQL instances and real daemons.
 
 mod cascade;
 mod commands;

@@ -33,13 +33,13 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
     let (code, text) = run(two, &["member", "set", "nodr3", "votes=false"]);
     assert!(code == 2 && text.contains("did you mean node3?"), "{code}: {text}");
 
-    // From a member that is not the primary.
+    // The change is requested on a member that is not the primary.
     done(two, &["member", "set", "node3", "votes=false", "priority=7"]);
     let listed: Value = serde_json::from_str(&done(three, &["member", "list", "--json"])).unwrap();
     let third = &listed["members"][2];
     assert_eq!((&third["votes"], &third["priority"]), (&Value::from(false), &Value::from(7)), "{listed}");
     let [address, conninfo] = ["address", "conninfo"].map(|key| third[key].as_str().unwrap());
-    // As `pgfo join` makes one.
+    // Create the slot that `pgfo join` would create.
     one.query_one("select slot_name from pg_create_physical_replication_slot('pgfo_node3', true)").unwrap();
     done(one, &["member", "remove", "node3"]);
     let slots = || match one
@@ -84,7 +84,7 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
         })
         .unwrap();
 
-    // Through all this, clients wrote to one primary of one term, whose lease stood.
+    // Throughout these changes, the primary and the term stayed the same, and the lease remained valid.
     let after = one.status().unwrap();
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(20, within(20)).unwrap();
@@ -93,14 +93,15 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
     });
     assert!(fenced.is_err(), "{fenced:?}");
 
-    // Who came back votes, and a failover needs it.
+    // The member that was added again can vote, and this failover needs its vote.
     one.kill_node().unwrap();
     let status = await_primary_above(&cluster, before.term.0, false, within(40));
     assert_ne!(status.primary.as_deref(), Some("node1"));
     client.wait_acks(20, within(20)).unwrap();
 }
 
-/// Hosts' files are kept by hand: one may call a place otherwise, and its member may be away just when the members are changed.
+/// Configuration files are maintained by hand, so one file may use different locations and addresses. The member with that file
+/// may also be down while the membership changes.
 #[test]
 fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     let cluster = support::healthy(support::quick_cluster().data(1).witness(2));
@@ -113,7 +114,7 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     std::fs::write(away.config_file(), other).unwrap();
 
     let listed = |node| serde_json::from_str::<Value>(&done(node, &["member", "list", "--json"])).unwrap();
-    // The others connect anew.
+    // This change makes the other members reconnect.
     let conninfo =
         format!("conninfo={} connect_timeout=7", listed(primary)["members"][0]["conninfo"].as_str().unwrap());
     done(primary, &["member", "set", "node1", &conninfo]);
@@ -131,7 +132,7 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     learnt.unwrap();
     cluster.wait_healthy(within(40)).unwrap();
 
-    // Somebody removes the list beside the log: there is a copy with PostgreSQL's data.
+    // The member list next to the event log is deleted. The daemon restores it from the copy in the data directory.
     let file = pgfo::config::members_file(primary.event_log().parent().unwrap());
     primary.stop_daemon().unwrap();
     std::fs::remove_file(&file).unwrap();

@@ -1,5 +1,5 @@
-//! When nothing must happen, nothing does: a primary that is alive but can't be asked, a standby or
-//! a witness that dies.
+//! Situations that must not cause a failover: a primary that runs but cannot be queried, and the loss of a standby or a
+//! witness.
 
 use crate::support;
 
@@ -7,17 +7,17 @@ use pgfo::lab::testbed::{Auth, Client, ClientOptions, Cluster, Node, Session, St
 use std::time::{Duration, Instant};
 use support::{finish, healthy, member_status, postmaster_pid, wait_member, within, writing};
 
-/// So long a trouble with logging in lasts: three leases.
+/// The duration of a login problem: three leases.
 const LASTS: Duration = Duration::from_secs(15);
-/// So long a member is missed: more than a lease, and more than its heartbeats are believed.
+/// The time for which a member stays down: more than a lease, and more than its last heartbeat stays valid.
 const MISSED: Duration = Duration::from_secs(5);
-/// A status is asked so often meanwhile.
+/// The interval between status queries.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A kept connection is renewed so often, so that the trouble meets it.
+/// A short reconnect interval, so that the daemon runs into the login problem.
 const RENEWAL: &str = "[heartbeat]\nreconnect_interval = \"2s\"\n";
 
-/// Demands for so long that `node1` stays primary of its term, keeps its lease, and that its client
-/// writes.
+/// Asserts for the duration `lasts` that `node1` remains the primary in the same term, keeps its lease, and accepts the
+/// client's writes.
 fn stays_primary(cluster: &Cluster, client: &Client, before: &Status, lasts: Duration) {
     let primary = cluster.node("node1");
     let postmaster = postmaster_pid(primary);
@@ -38,7 +38,7 @@ fn stays_primary(cluster: &Cluster, client: &Client, before: &Status, lasts: Dur
     assert_eq!(postmaster_pid(primary), postmaster);
 }
 
-/// Opens sessions as superuser until PostgreSQL has no place left, not even a reserved one.
+/// Opens superuser sessions until PostgreSQL has no connection slot left, including the reserved ones.
 fn fill_with_sessions(node: &Node) -> Vec<Session> {
     let mut sessions = Vec::new();
     loop {
@@ -52,20 +52,20 @@ fn fill_with_sessions(node: &Node) -> Vec<Session> {
     }
 }
 
-/// A DBA may rely on this: "too many clients" is a sign of life. pgfo does not fail over a primary
-/// that is only busy, even when it can't log in itself.
+/// A "too many clients" error is a sign of life. pgfo does not fail over a primary that is only busy, even if pgfo cannot log
+/// in.
 #[test]
 fn too_many_clients_are_no_failover() {
     let cluster = support::cluster_with_daemons().data(3).toml(RENEWAL).setting("max_connections = 20");
     let cluster = healthy(cluster);
     let before = cluster.node("node1").status().unwrap();
-    // Whose session is given up over a slow disk gets no other one.
+    // A client that abandoned its session because of a slow disk could not open a new one.
     let patient = ClientOptions { statement_within: LASTS, ..ClientOptions::default() };
     let client = Client::start(&cluster, patient).unwrap();
     client.wait_acks(50, within(20)).unwrap();
     let mut sessions = fill_with_sessions(cluster.node("node1"));
     std::thread::scope(|scope| {
-        // A renewed connection leaves a place: it is taken at once, as applications do.
+        // A reconnect frees a connection slot. Take it immediately, as applications would.
         let begun = Instant::now();
         let (sessions, cluster) = (&mut sessions, &cluster);
         scope.spawn(move || {
@@ -80,8 +80,7 @@ fn too_many_clients_are_no_failover() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a password that was changed without telling pgfo is no outage, and makes
-/// none.
+/// A password that was changed without updating pgfo is not an outage, and does not cause one.
 #[test]
 fn a_wrong_password_is_no_failover() {
     let cluster = healthy(support::cluster_with_daemons().data(3).auth(Auth::Scram).toml(RENEWAL));
@@ -110,21 +109,20 @@ fn nothing_happens_when_a_member_dies(cluster: &Cluster, dies: &str) {
     finish(cluster);
 }
 
-/// A DBA may rely on this: a standby that dies costs nothing but itself.
+/// The loss of a standby does not affect the primary.
 #[test]
 fn a_dead_standby_is_no_failover() {
     nothing_happens_when_a_member_dies(&healthy(support::quick_cluster().data(3)), "node2");
 }
 
-/// A DBA may rely on this: the witness is a voter and no single point of failure.
+/// The witness is a voter, but not a single point of failure.
 #[test]
 fn a_dead_witness_is_no_failover() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
     nothing_happens_when_a_member_dies(&cluster, "witness1");
 }
 
-/// A DBA may rely on this: when PostgreSQL alone dies on a standby, its member still votes, and
-/// `pgfo status` names it.
+/// If only PostgreSQL dies on a standby, that member still votes, and `pgfo status` reports it as down.
 #[test]
 fn a_standby_whose_postgres_dies_is_reported() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));

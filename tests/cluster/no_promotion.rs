@@ -1,4 +1,4 @@
-//! When nobody may be promoted, nobody is, and the log says why.
+//! If no standby may be promoted, none is, and the log gives the reason.
 
 use crate::support;
 
@@ -10,7 +10,7 @@ fn with_failover(builder: Builder, node: &str, failover: &str) -> Builder {
     builder.node_toml(node, &format!("[failover]\n{failover}"))
 }
 
-/// Demands that no PostgreSQL of `cluster` leaves recovery, and that no daemon names a primary.
+/// Asserts that no PostgreSQL instance of `cluster` leaves recovery, and that no daemon reports a primary.
 fn assert_no_promotion(cluster: &Cluster) {
     let waited = cluster.wait_until::<()>("nobody to be promoted", Deadline::after(LONG_ENOUGH), || {
         assert_eq!(cluster.writable_nodes().len(), 0, "{}", cluster.evidence());
@@ -24,23 +24,22 @@ fn assert_no_promotion(cluster: &Cluster) {
     }
 }
 
-/// A DBA may rely on this: a standby with priority 0 is never promoted, not even when it is the only
-/// one left; it says so.
+/// A standby with priority 0 is never promoted, even if it is the only one left. Its daemon logs the reason.
 #[test]
 fn priority_zero_is_never_promoted() {
     let builder = support::quick_cluster().data(2).witness(1);
     let cluster = healthy(with_failover(builder, "node2", "priority = 0"));
     let standby = cluster.node("node2");
     let mark = standby.log_mark();
-    // Its host is lost: a PostgreSQL that dies alone is started again.
+    // Kill the whole node, because the daemon would restart a PostgreSQL instance that died alone.
     cluster.node("node1").kill_node().unwrap();
     wait_said(&cluster, standby, mark, Reason::PriorityZero, 15);
     assert_no_promotion(&cluster);
     finish(&cluster);
 }
 
-/// A DBA may rely on this: with `mode = "manual"` pgfo watches, says what it would have done, and
-/// does nothing; `pgfo adopt` has the last word.
+/// With `mode = "manual"`, pgfo monitors the cluster and logs what it would have done, but promotes a standby only on `pgfo
+/// adopt`.
 #[test]
 fn manual_mode_never_promotes() {
     let mut builder = support::quick_cluster().data(3);
@@ -54,7 +53,7 @@ fn manual_mode_never_promotes() {
         wait_said(&cluster, node, mark, Reason::Manual, 20);
     }
     assert_no_promotion(&cluster);
-    // Who is paged is told what to do, and it works.
+    // The status gives the remedy, and the remedy works.
     let chosen = cluster.node("node3");
     let said = chosen.status().unwrap().raw["complaints"].to_string();
     assert!(said.contains("node2: mode is manual") && said.contains("`pgfo adopt NAME`"), "{said}");
@@ -65,11 +64,11 @@ fn manual_mode_never_promotes() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: of two voters, one can't tell a dead host from a cut cable, so it never
-/// promotes; it says that a witness is missing.
+/// One of two voters cannot distinguish a dead host from a network partition, so it never promotes. The status recommends a
+/// witness.
 #[test]
 fn one_of_two_voters_never_promotes() {
-    // Never healthy in full: the status says that two voters are too few.
+    // This cluster is never healthy, because the status reports that two voters are too few.
     let cluster = support::quick_cluster().data(2).build().unwrap();
     let primary = cluster.wait_primary(None, within(40)).unwrap();
     assert_eq!(primary.name(), "node1");
@@ -84,7 +83,7 @@ fn one_of_two_voters_never_promotes() {
     finish(&cluster);
 }
 
-/// The same two fail over when the host lives, whose daemon says that its PostgreSQL is gone.
+/// Two voters can fail over if the primary's host keeps running, because its daemon confirms that PostgreSQL is down.
 #[test]
 fn two_voters_fail_over_when_the_host_lives() {
     let cluster = support::quick_cluster().data(2).build().unwrap();

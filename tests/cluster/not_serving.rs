@@ -1,4 +1,4 @@
-//! A primary that lives without serving is replaced, and left alone where nobody could take over (I4).
+//! A primary that runs but does not serve clients is replaced. It keeps running if no standby could take over (I4).
 
 use crate::support;
 
@@ -6,13 +6,13 @@ use pgfo::lab::testbed::{Cluster, Deadline, Node};
 use std::time::Instant;
 use support::{finish, healthy, postmaster_pid, within, writing};
 
-/// `archive_command` hangs as soon as somebody asks it to.
+/// Returns a builder whose `archive_command` hangs once the data directory contains the file `hang`.
 fn archiving() -> pgfo::lab::testbed::Builder {
     let cluster = support::cluster_with_daemons().setting("archive_mode = on");
     cluster.setting("archive_command = 'test ! -e hang || sleep 3600'")
 }
 
-/// Asks PostgreSQL to stop, as an operator does, and does not wait: its archiver hangs.
+/// Requests a fast shutdown without waiting for it. The shutdown does not complete, because the archiver hangs.
 fn stop_in_vain(cluster: &Cluster, node: &Node) {
     let data = node.data_directory().unwrap();
     std::fs::write(data.join("hang"), "").unwrap();
@@ -26,7 +26,7 @@ fn stop_in_vain(cluster: &Cluster, node: &Node) {
         .unwrap();
 }
 
-/// A DBA may rely on this: a planned stop hands over at once, whatever the archive does.
+/// After a planned shutdown, a standby takes over immediately, even if the archiver hangs.
 #[test]
 fn an_archiver_that_hangs_does_not_hold_up_a_switchover() {
     let cluster = healthy(archiving().data(3));
@@ -41,7 +41,7 @@ fn an_archiver_that_hangs_does_not_hold_up_a_switchover() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a PostgreSQL that nobody can log in to is not healthy, though its processes live.
+/// A PostgreSQL instance that accepts no logins is not healthy, even if its processes are running.
 #[test]
 fn a_deleted_data_directory_is_a_failed_primary() {
     let cluster =
@@ -54,7 +54,7 @@ fn a_deleted_data_directory_is_a_failed_primary() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: pgfo kills no PostgreSQL that nobody would replace, and says what is wrong with it.
+/// pgfo does not kill a primary that no standby could replace, and reports the problem instead.
 #[test]
 fn a_primary_that_no_member_could_replace_is_left_alone() {
     let manual = "[failover]\nmode = \"manual\"\n";
@@ -76,7 +76,7 @@ fn a_primary_that_no_member_could_replace_is_left_alone() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a hung file system is failed over, also on an idle cluster, and every member reports it meanwhile.
+/// A hung file system causes a failover, even on an idle cluster. Every member reports the problem in the meantime.
 #[test]
 fn a_hung_file_system_is_reported_by_all_and_failed_over() {
     let cluster =

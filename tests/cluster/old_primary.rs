@@ -1,4 +1,4 @@
-//! A primary that comes back: whenever it does, and whoever starts it, there is exactly one primary.
+//! A former primary returns. Regardless of when and how it is started, the cluster has exactly one primary.
 
 use crate::support;
 
@@ -12,24 +12,24 @@ use support::{
     wait_member, within, writing,
 };
 
-/// When the dead primary is started again: before anybody knows, while its node is being fenced,
-/// during the election, during the promotion.
+/// The delays before the dead primary is restarted: before its failure is detected, during the fence, during the election, and
+/// during the promotion.
 const RETURNS_AFTER_MS: [u64; 4] = [0, 30, 80, 160];
-/// How often a service manager starts what has ended.
+/// The interval at which a service manager restarts a stopped service.
 const SERVICE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts PostgreSQL whenever it does not run, as a service manager does.
 fn start_again_and_again(node: &Node, over: &AtomicBool) {
     while !over.load(Ordering::Relaxed) {
         if !node.is_postgres_running() {
-            // What fails now is tried again.
+            // A failed start is retried in the next round.
             let _again = node.start_postgres();
         }
         std::thread::sleep(SERVICE_INTERVAL);
     }
 }
 
-/// Waits until all agree on one primary that takes writes, and the others are in recovery.
+/// Waits until all members agree on one primary that accepts writes, and the other instances are in recovery.
 fn settled<'a>(cluster: &'a Cluster, client: &Client) -> &'a Node {
     let primary = cluster.wait_primary(None, within(30)).unwrap();
     client.wait_acks(50, within(20)).unwrap();
@@ -46,7 +46,7 @@ fn the_primary_returns_after(delay: Duration) {
     let primary = never_two_primaries(&cluster, || {
         old.kill_postmaster().unwrap();
         std::thread::sleep(delay);
-        // A start may meet the fence, and then fails: the next one counts.
+        // A start that coincides with the fence fails, and is retried.
         cluster
             .wait_until("the old primary to start", within(30), || {
                 old.start_postgres().map_err(|error| error.to_string())
@@ -63,8 +63,8 @@ fn the_primary_returns_after(delay: Duration) {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a primary that is started again while the others vote is either the
-/// primary still, or sealed and read-only; never are two writable.
+/// A primary that restarts during the election either remains the primary or is sealed and read-only. Two instances are never
+/// writable at the same time.
 #[test]
 fn a_primary_may_return_while_the_vote_is_under_way() {
     for delay in RETURNS_AFTER_MS {
@@ -72,8 +72,7 @@ fn a_primary_may_return_while_the_vote_is_under_way() {
     }
 }
 
-/// A DBA may rely on this: a service manager that starts a fenced PostgreSQL again and again only
-/// gets a read-only one, and the log says what happened to it.
+/// A service manager that keeps restarting a fenced instance only gets a read-only instance, and the log reports the fence.
 #[test]
 fn a_service_manager_cannot_bring_a_fenced_primary_back() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -83,7 +82,7 @@ fn a_service_manager_cannot_bring_a_fenced_primary_back() {
     let over = AtomicBool::new(false);
     let primary = std::thread::scope(|scope| {
         old.kill_postmaster().unwrap();
-        // Out of the way at once, so that the service manager wins no race against the fence.
+        // Wait for the failover first, so that the service manager cannot win a race against the fence.
         let promoted = cluster.wait_primary(Some("node1"), within(20));
         scope.spawn(|| start_again_and_again(old, &over));
         let came_back = promoted.and_then(|new| {
@@ -101,13 +100,13 @@ fn a_service_manager_cannot_bring_a_fenced_primary_back() {
             member["role"] == "standby" && member["sealed"] == true
         });
     }
-    // By hand, too.
+    // A manual restart is read-only too.
     old.restart_postgres().unwrap();
     assert!(old.is_in_recovery().unwrap());
     assert_eq!(client.split_brain(primary).unwrap(), []);
     assert_eq!(cluster.writable_nodes().len(), 1);
 
-    // Either it follows, or the log and the status say why it can't.
+    // Either the former primary follows, or the log and the status report why it cannot.
     let reported = cluster.wait_until("it to follow, or to say why not", within(20), || {
         let status = old.status().map_err(|error| error.to_string())?;
         let member = member_status(old, "node1")?;
@@ -121,7 +120,7 @@ fn a_service_manager_cannot_bring_a_fenced_primary_back() {
     finish(&cluster);
 }
 
-/// The same when the service manager is quicker than the others' vote.
+/// The same situation, but the service manager is faster than the election.
 #[test]
 fn a_quick_service_manager_makes_no_second_primary() {
     let cluster = healthy(support::quick_cluster().data(3));
@@ -141,14 +140,14 @@ fn a_quick_service_manager_makes_no_second_primary() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a primary whose data went past the fork (it had accepted what nobody else
-/// received) is left alone, read-only, and `pgfo status` beside it says what it needs.
+/// A former primary with WAL past the fork point, which no standby received, stays read-only and unchanged. `pgfo status` on
+/// that member gives the remedy.
 #[test]
 fn a_diverged_primary_says_what_it_needs() {
     let cluster = healthy(support::quick_cluster().data(3));
     let old = cluster.node("node1");
     old.query("CREATE TABLE only_here (id int)").unwrap();
-    // Nobody receives the last writes.
+    // No standby receives the last writes.
     for standby in ["node2", "node3"] {
         cluster.node(standby).query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
         cluster.node(standby).query("SELECT pg_reload_conf()").unwrap();
@@ -170,7 +169,7 @@ fn a_diverged_primary_says_what_it_needs() {
         }
     });
     said.unwrap();
-    // It is refused once a freeze has looked at it: the status tells what the last probe saw.
+    // The status reflects the last probe. The refusal is logged later, after a freeze has examined the instance.
     let refused = cluster.wait_until("it to be refused", within(20), || {
         if has_said(old, Reason::PastTheFork) { Ok(()) } else { Err("not yet".to_owned()) }
     });
@@ -179,8 +178,8 @@ fn a_diverged_primary_says_what_it_needs() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a primary that was once restored to a point in time, and whose settings still say to which, comes
-/// back as any other: as a standby that stays one, and gets all that the new primary writes.
+/// A primary whose settings still contain the target of an earlier point-in-time recovery returns like any other. It remains a
+/// standby and replays all WAL of the new primary.
 #[test]
 fn the_target_of_an_old_restore_does_not_end_a_former_primarys_recovery() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -205,9 +204,8 @@ fn the_target_of_an_old_restore_does_not_end_a_former_primarys_recovery() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: after a power cut, the guard that PostgreSQL's unit runs first
-/// (`ExecStartPre=pgfo guard`) lets a former primary start read-only only, even if no daemon runs
-/// beside it, and the other members' answer is not needed.
+/// After a power failure, PostgreSQL's unit runs the guard first (`ExecStartPre=pgfo guard`), so a former primary starts
+/// read-only. This needs neither the local daemon nor a response from the other members.
 #[test]
 fn after_a_power_cut_the_guard_seals_a_former_primary() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -222,8 +220,8 @@ fn after_a_power_cut_the_guard_seals_a_former_primary() {
         old.start_postgres().unwrap();
         assert!(old.is_in_recovery().unwrap());
         old.start_daemon().unwrap();
-        // A daemon that has not looked at PostgreSQL yet may fence even a sealed one: then the unit
-        // starts it again, read-only as before.
+        // A daemon that has not probed PostgreSQL yet may fence even a sealed instance. The unit then restarts it, again
+        // read-only.
         let settled = cluster.wait_until("all to be healthy", within(30), || {
             if !old.is_postgres_running() {
                 old.start_postgres().map_err(|error| error.to_string())?;
@@ -238,8 +236,8 @@ fn after_a_power_cut_the_guard_seals_a_former_primary() {
     finish(&cluster);
 }
 
-/// The same with the daemon first, and PostgreSQL started by hand, past its unit: the daemon has
-/// sealed it before.
+/// The same situation, but the daemon starts first and PostgreSQL is started manually, bypassing its unit. The daemon has
+/// already sealed the data directory.
 #[test]
 fn after_a_power_cut_the_daemon_seals_a_former_primary() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -257,8 +255,8 @@ fn after_a_power_cut_the_daemon_seals_a_former_primary() {
     finish(&cluster);
 }
 
-/// What no daemon can prevent, since none runs: PostgreSQL started by hand after a power cut, past
-/// its unit and before the daemon, is a second primary. The daemon ends that as soon as it runs.
+/// After a power failure, PostgreSQL is started manually, bypassing its unit and before the daemon. No daemon is running to
+/// prevent this split brain, but the daemon ends it as soon as it starts.
 #[test]
 fn a_former_primary_started_by_hand_is_fenced_by_its_daemon() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -278,15 +276,15 @@ fn a_former_primary_started_by_hand_is_fenced_by_its_daemon() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: whoever deletes the data of a member, to rebuild it, need not look for the PostgreSQL that still ran
-/// there, and holds the port.
+/// If the operator deletes a member's data in order to rebuild it, the daemon stops the PostgreSQL instance that still runs
+/// there and holds the port.
 #[test]
 fn a_standby_whose_data_is_deleted_makes_room_for_the_next() {
     let cluster = healthy(support::quick_cluster().data(3));
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     let (old, mark) = (postmaster_pid(standby), standby.log_mark());
     support::delete_data(&cluster, standby);
-    // PostgreSQL itself looks once a minute.
+    // PostgreSQL itself checks its lock file only once a minute.
     let gone = || match std::fs::read_to_string(format!("/proc/{old}/comm")) {
         Ok(name) => Err(format!("process {old} lives: {name}")),
         Err(_) => Ok(()),
@@ -295,7 +293,7 @@ fn a_standby_whose_data_is_deleted_makes_room_for_the_next() {
     await_said(&cluster, standby, mark, "stopping PostgreSQL because its data directory was deleted");
     standby.base_backup_from(primary).unwrap();
     wait_followed(&cluster, primary, &["node2", "node3"], within(30));
-    // What another member found there meanwhile it looks at again after a minute.
+    // Another member may have a readiness finding about this one, which it checks again after a minute.
     cluster.wait_healthy(within(80)).unwrap();
     finish(&cluster);
 }

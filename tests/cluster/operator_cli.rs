@@ -1,5 +1,5 @@
-//! What an operator types: `pgfo daemon` with a bad file, `pgfo adopt` where the members cannot agree by
-//! themselves, `pgfo status` for people, scripts and machines, `pgfo guard` before PostgreSQL starts.
+//! Operator commands: `pgfo daemon` with an invalid file, `pgfo adopt` when the members cannot choose a primary themselves,
+//! `pgfo status` as text and JSON, and `pgfo guard` before PostgreSQL starts.
 
 use crate::support;
 
@@ -23,7 +23,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     let cluster = builder.daemon_environment("NO_COLOR", "1").build().unwrap();
     let (node1, node2, node3) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
 
-    // A bad file is refused, with the place and what was meant.
+    // An invalid file is rejected with the location of the error and a suggestion.
     let (code, text) = run(node3, &["daemon"]);
     assert_eq!(code, 2, "{text}");
     assert!(text.contains("atempts") && text.contains("attempts"), "{text}");
@@ -35,7 +35,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     let (code, text) = run(node3, &["status"]);
     assert!(code == 7 && text.contains("atempts"), "2 would be a cluster without a primary: {code}: {text}");
 
-    // Not all members answer, so that nobody adopts a primary by itself.
+    // One member is unreachable, so no primary is adopted automatically.
     cluster
         .wait_until("two members without a primary", within(30), || {
             for node in [node1, node2] {
@@ -52,7 +52,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     let (code, text) = run(node1, &["status"]);
     assert_eq!(code, 2);
     assert!(text.contains("no primary was ever adopted"), "{text}");
-    // The silent third one may know of a primary: a start would be read-only.
+    // The unreachable member may know of a primary, so PostgreSQL would start read-only.
     let (code, text) = run(node1, &["guard", "--dry-run"]);
     assert!(
         code == 0 && text.contains("would be sealed") && text.contains("some other members are unreachable"),
@@ -62,13 +62,13 @@ fn from_the_first_adoption_to_a_guarded_start() {
 
     let (code, text) = run(node1, &["adopt", "nod1"]);
     assert!(code == 2 && text.contains("did you mean node1?"), "{code}: {text}");
-    // Nor is the operator believed: the logs at hand can't tell whether they are new or were lost.
+    // The operator's request is refused too: the reachable members cannot tell whether their event logs are new or were lost.
     let (code, text) = run(node2, &["adopt", "node1"]);
     assert!(code == 5 && text.contains("node3 is unreachable"), "{code}: {text}");
     assert!(text.contains("start the daemon of node3"), "{text}");
 
-    // The third one's file is mended, but its PostgreSQL does not run: nobody adopts a primary by itself, and the
-    // operator may.
+    // The file of node3 is fixed, but its PostgreSQL is stopped. No primary is adopted automatically, but the operator can
+    // adopt one.
     node3.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
     let fixed = std::fs::read_to_string(node3.config_file()).unwrap().replace("atempts", "attempts");
     std::fs::write(node3.config_file(), fixed).unwrap();
@@ -84,14 +84,14 @@ fn from_the_first_adoption_to_a_guarded_start() {
         .unwrap();
     let (code, text) = run(node2, &["adopt", "node1"]);
     assert_eq!(code, 0, "{text}");
-    // It is the primary when the command ends, and not only asked to become it.
+    // The command returns only after the member has become the primary.
     let adopted = node2.status().unwrap();
     assert_eq!((adopted.primary.as_deref(), adopted.term.0), (Some("node1"), 1));
     assert_eq!(run(node2, &["adopt", "node1"]).0, 0);
     let (code, text) = run(node1, &["adopt", "node2"]);
     assert!(code == 5 && text.contains("node1 is the primary of term 1"), "{code}: {text}");
 
-    // Degraded: a member is missing. The table has no colours for who wants none.
+    // A member is down, so the cluster is degraded. `NO_COLOR` disables the colours.
     node3.kill_daemon().unwrap();
     cluster
         .wait_until("node3 to be missed", within(30), || match run(node2, &["status"]) {
@@ -117,13 +117,13 @@ fn from_the_first_adoption_to_a_guarded_start() {
     assert_eq!((&json["primary"], &json["health"]), (&"node1".into(), &"degraded".into()));
     assert_eq!(json["members"].as_array().unwrap().len(), 3);
 
-    // It is back with its PostgreSQL, and all is well.
+    // node3 returns with its PostgreSQL, and the cluster is healthy.
     node3.start_postgres().unwrap();
     node3.start_daemon().unwrap();
     cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(run(node3, &["status"]).0, 0);
 
-    // The guard's question before a start.
+    // `pgfo guard` decides how PostgreSQL may start.
     let (code, text) = run(node1, &["guard"]);
     assert!(code == 0 && text.contains("holds a valid lease") && !is_sealed(node1), "{code}: {text}");
     let (code, text) = run(node2, &["guard"]);
@@ -137,13 +137,13 @@ fn from_the_first_adoption_to_a_guarded_start() {
     assert!(code == 7 && text.contains("could not query the daemon"), "{code}: {text}");
     let (code, text) = run(node1, &["guard", "--dry-run"]);
     assert!(code == 0 && text.contains("would be sealed") && !is_sealed(node1), "{code}: {text}");
-    // The daemon is down and can't say that a lease stands: PostgreSQL comes up read-only.
+    // The daemon is down and cannot confirm a valid lease, so PostgreSQL starts read-only.
     let (code, text) = run(node1, &["guard"]);
     assert!(code == 0 && text.contains("read-only") && is_sealed(node1), "{code}: {text}");
     node1.start_postgres().unwrap();
     assert!(node1.is_in_recovery().unwrap());
     assert_eq!(cluster.writable_nodes().len(), 1);
-    // With its daemon, which knows by now that another is the primary, no other answer comes.
+    // The result is the same once the daemon runs and knows the new primary.
     node1.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
     node1.start_daemon().unwrap();
     cluster
@@ -159,14 +159,14 @@ fn from_the_first_adoption_to_a_guarded_start() {
     finish(cluster);
 }
 
-/// A DBA may rely on this: a standby that lives and lets nobody in is not called healthy, and the reason is told.
+/// A standby that runs but rejects all logins is not healthy, and the status gives the reason.
 #[test]
 fn a_standby_that_does_not_answer_is_complained_of() {
     let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     std::fs::write(standby.data_directory().unwrap().join("pg_hba.conf"), "local all all reject\n").unwrap();
     standby.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
-    // A start that fails names the log: pg_ctl only says that there is one.
+    // A failed start names the log file, because pg_ctl only says that there is one.
     let settings = standby.data_directory().unwrap().join("postgresql.auto.conf");
     let good = std::fs::read_to_string(&settings).unwrap();
     std::fs::write(&settings, format!("{good}\nport = none\n")).unwrap();

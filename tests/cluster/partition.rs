@@ -1,5 +1,5 @@
-//! Real networks whose cables are cut. The clients are beside the nodes: a cut keeps none of them
-//! from writing to an isolated primary, so that only its own daemon can stop it.
+//! Partitions of real networks. The clients run next to the nodes and can always reach an isolated primary, so only that
+//! primary's own daemon can stop their writes.
 
 use crate::support;
 
@@ -12,14 +12,13 @@ use support::{
     wait_member, within, writing,
 };
 
-/// Returns the cluster, healthy; `None` where these tests were left out on purpose.
+/// Returns a healthy cluster, or `None` if the network tests are disabled.
 fn networked(data: u8, witness: u8) -> Option<Cluster> {
     let build = || healthy(support::quick_cluster().data(data).witness(witness).networks());
     support::networks_possible().then(build)
 }
 
-/// Waits until every one of `judges` names the same other primary than `old`, and that one's
-/// PostgreSQL takes writes.
+/// Waits until all `judges` report the same primary, which is not `old`, and that primary accepts writes.
 fn replaced<'a>(cluster: &'a Cluster, judges: &[&str], old: &str, deadline: Deadline) -> &'a Node {
     let what = format!("{} to be replaced", old);
     let found = cluster.wait_until(&what, deadline, || {
@@ -39,7 +38,7 @@ fn replaced<'a>(cluster: &'a Cluster, judges: &[&str], old: &str, deadline: Dead
     found.unwrap()
 }
 
-/// Waits until a former primary that was fenced runs again, as a standby that nobody started by hand.
+/// Waits until a fenced former primary has restarted automatically as a standby.
 fn read_only_again(cluster: &Cluster, old: &Node) {
     let back = cluster.wait_until("the lonely primary to be back, read-only", within(30), || {
         match old.is_in_recovery() {
@@ -50,8 +49,8 @@ fn read_only_again(cluster: &Cluster, old: &Node) {
     back.unwrap();
 }
 
-/// A DBA may rely on this: a primary that is cut off from the others stops accepting writes before
-/// another one is promoted, also for clients that still reach it; mended, it is a standby.
+/// An isolated primary stops accepting writes before a standby is promoted, even from clients that can still reach it. After
+/// the network recovers, it is a standby.
 fn an_isolated_primary_is_fenced(cluster: &Cluster, others: [&str; 2]) {
     let old = cluster.node("node1");
     let client = writing(cluster);
@@ -64,7 +63,7 @@ fn an_isolated_primary_is_fenced(cluster: &Cluster, others: [&str; 2]) {
         println!("outage {:?}", client.outage(fault));
         assert_eq!(client.split_brain(new).unwrap(), [], "fenced before another was promoted");
         wait_said(cluster, old, mark, Reason::LeaseExpired, 5);
-        // Its daemon starts it again, read-only, though nobody hears it.
+        // Its daemon restarts it read-only, although the node is still isolated.
         read_only_again(cluster, old);
 
         cluster.reconnect("node1").unwrap();
@@ -97,7 +96,7 @@ fn an_isolated_primary_of_two_with_a_witness_is_fenced_and_replaced() {
     }
 }
 
-/// Demands for so long that `node1` stays primary, with a lease, and its client writes.
+/// Asserts for `LONG_ENOUGH` that `node1` remains the primary, holds a lease, and accepts the client's writes.
 fn stays_primary(cluster: &Cluster) {
     let client = writing(cluster);
     let postmaster = postmaster_pid(cluster.node("node1"));
@@ -112,8 +111,8 @@ fn stays_primary(cluster: &Cluster) {
     assert_eq!(postmaster_pid(cluster.node("node1")), postmaster);
 }
 
-/// A DBA may rely on this: a standby that alone loses sight of the primary starts no failover, as
-/// long as the witness sees it. The primary keeps its lease by the witness.
+/// A standby that cannot reach the primary starts no failover as long as the witness can reach it. The primary keeps its lease
+/// with the witness's grant.
 #[test]
 fn a_cut_that_the_witness_does_not_see_is_no_failover() {
     let Some(cluster) = networked(2, 1) else { return };
@@ -129,8 +128,7 @@ fn a_cut_that_the_witness_does_not_see_is_no_failover() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: an isolated standby disturbs nobody, neither while it is alone nor when
-/// it is back.
+/// An isolated standby does not disturb the cluster, neither during the isolation nor when it returns.
 #[test]
 fn an_isolated_standby_disturbs_no_member() {
     let Some(cluster) = networked(3, 0) else { return };
@@ -143,8 +141,8 @@ fn an_isolated_standby_disturbs_no_member() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: when every node is alone, nobody writes, since nobody could know of the
-/// others; when the network is back, one is promoted by itself that has everything, the old primary included.
+/// If every node is isolated, none accepts writes, because none knows the state of the others. After the network recovers, a
+/// member that has all commits is promoted automatically. That member may be the former primary.
 #[test]
 fn a_network_that_falls_apart_and_heals_leaves_one_primary() {
     let Some(cluster) = networked(3, 0) else { return };
@@ -168,15 +166,15 @@ fn a_network_that_falls_apart_and_heals_leaves_one_primary() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: what a primary acknowledged while the whole network was gone is there when it is back, though no
-/// standby had it. Nobody has to start anything.
+/// Commits that the primary acknowledged during a total network outage survive, although no standby received them. The cluster
+/// recovers without an operator.
 #[test]
 fn what_only_the_lonely_primary_has_survives_an_outage_of_the_whole_network() {
     let Some(cluster) = networked(3, 0) else { return };
     let nodes = ["node1", "node2", "node3"];
     let client = writing(&cluster);
     never_two_primaries(&cluster, || {
-        // The standbys first: what is written from then on only the primary has.
+        // Isolate the standbys first, so that only the primary has the following writes.
         for node in ["node2", "node3"] {
             cluster.isolate(node).unwrap();
         }
@@ -196,7 +194,7 @@ fn what_only_the_lonely_primary_has_survives_an_outage_of_the_whole_network() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: the same when every host loses its power at one instant, and comes back with its daemon alone.
+/// No acknowledged commit is lost if all hosts lose power at the same time and only their daemons are restarted.
 #[test]
 fn nothing_acknowledged_is_lost_when_every_host_is_killed_at_once() {
     let cluster = healthy(support::quick_cluster().data(3));

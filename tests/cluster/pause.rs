@@ -1,4 +1,5 @@
-//! `pgfo pause` and `pgfo resume`: nobody takes over, whatever happens to PostgreSQL, until the operator or the clock says so.
+//! `pgfo pause` and `pgfo resume`: no standby takes over, whatever happens to PostgreSQL, until the operator resumes or the
+//! pause expires.
 
 use crate::support::{self, await_primary_above, within};
 use pgfo::lab::testbed::{Cluster, Node, StopMode};
@@ -8,7 +9,7 @@ fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
     support::pgfo(node, &[arguments, &["--config", &config]].concat())
 }
 
-/// Waits until each standby has reported the primary as lost: from then on only the pause keeps it from standing.
+/// Waits until each standby has reported the primary as down. From then on, only the pause prevents an election.
 fn await_lost(cluster: &Cluster) {
     let lost = cluster.wait_until("both standbys to miss the primary", within(30), || {
         for node in ["node2", "node3"] {
@@ -25,7 +26,7 @@ fn await_lost(cluster: &Cluster) {
     lost.unwrap();
 }
 
-/// As its unit does it: whether it may write is asked first.
+/// Starts PostgreSQL as its unit does: `pgfo guard` first checks whether it may accept writes.
 fn start(node: &Node) {
     let (code, text) = run(node, &["guard"]);
     assert!(code == 0 && text.contains("may start as a primary: the cluster is paused"), "{code}: {text}");
@@ -50,10 +51,10 @@ fn postgresql_may_stop_and_die_until_the_pause_is_ended() {
     primary.stop_postgres(StopMode::Fast).unwrap();
     await_lost(&cluster);
     start(primary);
-    // A daemon that is new knows of it, too.
+    // The pause survives a daemon restart.
     primary.stop_daemon().unwrap();
     primary.start_daemon().unwrap();
-    // PostgreSQL's unit starts after the daemon's: one that does not listen yet can't say that it may write.
+    // PostgreSQL's unit starts after the daemon's unit, because a daemon that is not listening yet cannot allow writes.
     let listens = || primary.status().map_err(|e| e.to_string());
     cluster.wait_until("its daemon to listen", within(20), listens).unwrap();
     primary.kill_postmaster().unwrap();
@@ -84,7 +85,7 @@ fn a_pause_ends_by_itself_and_a_dead_primary_is_replaced_then() {
     support::finish(cluster);
 }
 
-/// M3: silence ends no pause, since the paused primary does not fence itself.
+/// M3: an unreachable primary does not end the pause, because a paused primary does not fence itself.
 #[test]
 fn a_paused_primary_that_is_unreachable_is_replaced_on_the_operators_word() {
     let cluster = support::healthy(support::quick_cluster().data(3));

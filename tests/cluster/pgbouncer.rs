@@ -1,4 +1,4 @@
-//! `[[pooler]]` with the real PgBouncer: its clients wait through a switchover, and are led away from a primary that failed.
+//! `[[pooler]]` with a real PgBouncer: its clients wait during a switchover, and are redirected after a failover.
 
 use crate::support::pooled::{Clients, PgBouncer, Step, login};
 use crate::support::{self, within};
@@ -19,12 +19,12 @@ fn cluster(builder: Builder) -> Cluster {
     cluster
 }
 
-/// Tells every member of the pooler, and of another one where nobody listens; waits until the primary drives both.
+/// Configures the pooler on every member, and a second pooler address without a listener. Waits until the primary manages both.
 fn configure_members(cluster: &Cluster, pooler: &PgBouncer) {
     let dead = format!("[[pooler]]\naddress = \"127.0.0.1:{}\"\n", cluster.sandbox().port().unwrap());
     for node in cluster.nodes() {
         let text = std::fs::read_to_string(node.config_file()).unwrap();
-        // Both ways to pause are tried, and each member ends what another began.
+        // This covers both kinds of pause, and each member resumes a pause that another member started.
         let databases = if node.name() == "node2" { "databases = [\"postgres\"]\n" } else { "" };
         let more = format!("\n{}{databases}{dead}", pooler.section());
         std::fs::write(node.config_file(), text + &more).unwrap();
@@ -44,7 +44,7 @@ fn await_states(cluster: &Cluster, primary: &Node, expected: &[&str]) {
     seen.unwrap();
 }
 
-/// Waits until every connection of the pooler leads to `primary`.
+/// Waits until every server connection of the pooler goes to `primary`.
 fn await_moved(cluster: &Cluster, pooler: &PgBouncer, primary: &Node) {
     let port = primary.postgres_port().unwrap();
     let moved = cluster.wait_until("clients on the new primary", within(30), || {
@@ -55,7 +55,7 @@ fn await_moved(cluster: &Cluster, pooler: &PgBouncer, primary: &Node) {
     moved.unwrap();
 }
 
-/// Returns what the command said, once nothing speaks against it.
+/// Retries the switchover until no check blocks it, and returns the command's output.
 fn switch_over(node: &Node, to: &str) -> String {
     let config = node.config_file().to_string_lossy().into_owned();
     let end = Instant::now() + Duration::from_secs(30);
@@ -88,7 +88,7 @@ fn a_switchover_costs_no_client_an_error() {
     await_moved(&cluster, &pooler, second);
     let moved = Instant::now();
 
-    // What a member finds wrong reaches its status a moment after the poolers' states.
+    // A member's findings appear in its status shortly after the pooler states.
     let reported = cluster.wait_until("the dead pooler to be told", within(30), || {
         let (code, status) =
             support::pgfo(second, &["status", "--config", &second.config_file().to_string_lossy()]);
@@ -97,7 +97,7 @@ fn a_switchover_costs_no_client_an_error() {
     });
     reported.unwrap();
 
-    // A transaction that does not end is cut off, and costs nobody else anything.
+    // A transaction that stays open is terminated, and does not affect the other clients.
     let mut held = pooler.session();
     held.query("BEGIN; INSERT INTO pooled VALUES (-1)", QUERY_MAX).unwrap();
     let back = Instant::now();
@@ -146,14 +146,14 @@ fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     assert!(latest < Duration::from_secs(10), "{latest:?}");
 
     let logs = ["node2", "node3"].map(|name| cluster.node(name).event_log().to_string_lossy().into_owned());
-    // What binds nobody goes to the log with the next heartbeat.
+    // Non-binding records are written to the event log with the next heartbeat.
     let explained = cluster.wait_until("the explanation to tell of the pooler", within(20), || {
         let (_, reported) = support::pgfo(new, &["explain", &logs[0], &logs[1]]);
         if reported.contains(&format!("was redirected to {}", new.name())) { Ok(()) } else { Err(reported) }
     });
     explained.unwrap();
 
-    // One that was rebooted leads where its service says, until the primary mends that.
+    // A restarted pooler points to the server in its default file, until the primary redirects it.
     pooler.kill();
     await_states(&cluster, new, &["refused", "refused"]);
     pooler.run(&cluster);
@@ -172,7 +172,7 @@ fn a_pause_is_ended_by_the_member_that_made_it() {
         if file.ends_with("//node1.ini") || file.ends_with("pooler/node1.ini") { Ok(()) } else { Err(file) }
     };
 
-    // An administrator's stays, though the pooler is led back to the primary meanwhile.
+    // An administrator's pause stays in effect, although the pooler is redirected to the primary in the meantime.
     pooler.ask("PAUSE postgres");
     pooler.read("pgbouncer.ini");
     cluster.wait_until("the pooler to be led back", within(20), leads).unwrap();
@@ -180,7 +180,7 @@ fn a_pause_is_ended_by_the_member_that_made_it() {
     assert!(pooler.ask("SHOW DATABASES").iter().any(paused));
     pooler.ask("RESUME postgres");
 
-    // What a daemon left behind that died in a switchover.
+    // Simulate the state after a daemon died during a switchover.
     pooler.ask("PAUSE");
     pooler.read("./node1.ini");
     assert_eq!(pooler.session().query("SELECT 1", QUERY_MAX).unwrap().len(), 1);
@@ -214,20 +214,21 @@ fn no_member_waits_for_ever_or_reconnects_in_vain() {
         })
     };
 
-    // Only the file's name is another: connections stay.
+    // Only the file name differs, so the connections stay open.
     let mut client = bouncer.session();
     client.query("SELECT 1", QUERY_MAX).unwrap();
     assert_eq!(lead(port, &[], "node1.ini", QUERY_MAX), (Ok(false), true));
     let close_needed: Vec<_> = bouncer.ask("SHOW SERVERS").into_iter().map(|row| row[12].clone()).collect();
     assert_eq!(close_needed, ["0"]);
 
-    // One database leads elsewhere on purpose.
+    // One database points to another server on purpose.
     let more = format!("%include {}\n[databases]\nro = host=127.0.0.1 port=1\n", path("node1.ini"));
     cluster.sandbox().write(Path::new(&path("more.ini")), &more).unwrap();
     let (led, loaded) = lead(port, &[], "more.ini", QUERY_MAX);
     assert!(matches!(led, Err(Trouble::Elsewhere(_))) && loaded, "{led:?}");
 
-    // An administrator pauses all while pgfo has paused one: his pause stays, and would have RESUME fail if it did not.
+    // An administrator pauses all databases while pgfo has paused one. The administrator's pause stays in effect; otherwise
+    // RESUME would fail.
     bouncer.ask("PAUSE postgres");
     bouncer.read("./node1.ini");
     bouncer.ask("PAUSE");
@@ -235,7 +236,7 @@ fn no_member_waits_for_ever_or_reconnects_in_vain() {
     bouncer.ask("RESUME");
     client.query("SELECT 1", QUERY_MAX).unwrap();
 
-    // The file of the member that leads now is missing: clients wait for it, but not for ever.
+    // The file for the new primary is missing. Clients wait for it, but not indefinitely.
     for databases in [&[][..], &["postgres", "missing"]] {
         bouncer.ask("PAUSE");
         bouncer.read("./node1.ini");

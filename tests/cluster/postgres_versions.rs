@@ -1,4 +1,4 @@
-//! Failovers on every major version of PostgreSQL that is supported and that Debian's package here is not.
+//! Failovers on the supported major versions of PostgreSQL other than the version that Debian packages here.
 
 use crate::support;
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use support::watch_demo::Watcher;
 use support::{finish, healthy, networks_possible, postgres, within, writing};
 
-/// Acts of the demo, then a primary that is cut off, and fenced.
+/// Runs acts of the demo, then isolates a primary and checks that it is fenced.
 fn takes_over(major: u32, acts: &[Act]) {
     let postgres = postgres(major);
     let reported = Command::new(postgres.program("postgres")).arg("--version").output().unwrap();
@@ -45,7 +45,7 @@ fn takes_over(major: u32, acts: &[Act]) {
     client.wait_acks(50, within(30)).unwrap();
     assert_eq!(client.split_brain(new).unwrap(), [], "fenced before another was promoted");
     cluster.reconnect("node1").unwrap();
-    // Agreed by all, the old one too.
+    // All members agree, including the former primary.
     cluster.wait_primary(Some("node1"), within(30)).unwrap();
     drop(client);
     finish(&cluster);
@@ -61,13 +61,14 @@ fn postgresql_17_is_taken_over() {
     takes_over(17, &ACTS[..1]);
 }
 
-/// Here a whole node is lost, too, where a witness has to decide: PostgreSQL is asked for nothing else then.
+/// This test also loses a whole node in a cluster where the witness decides. That case needs nothing else from PostgreSQL, so
+/// one version is enough.
 #[test]
 fn postgresql_18_is_taken_over() {
     takes_over(18, &[ACTS[0], ACTS[3]]);
 }
 
-/// All four acts, where nothing of the source tree is at hand.
+/// Runs all four acts outside the source tree.
 #[test]
 fn the_demo_runs_anywhere() {
     let away = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! What a failover would stumble over is told while all is well, in `pgfo status` of whichever member is asked, and no more
-//! once it is mended.
+//! Readiness checks: `pgfo status` on any member reports a problem that would make a failover fail, before the failover and
+//! until the problem is fixed.
 
 use crate::support;
 
@@ -7,7 +7,7 @@ use pgfo::lab::testbed::{Cluster, Deadline, Node, Signal};
 use serde_json::Value;
 use support::{finish, healthy, signal, within};
 
-/// The grants of `docs/privileges.md`, for the role that the harness has made a superuser.
+/// Returns the grants of `docs/privileges.md`, for the role that the harness created as a superuser.
 fn grants() -> Vec<String> {
     let text = include_str!("../../docs/privileges.md");
     let sql: String = text.split("```sql").skip(1).filter_map(|part| part.split("```").next()).collect();
@@ -23,7 +23,7 @@ fn sql(node: &Node, statements: &[&str]) {
     }
 }
 
-/// Has `node` allow these connections only, over TCP.
+/// Configures `node` to allow only these connections over TCP.
 fn allow(node: &Node, lines: &str) {
     let hba = node.data_directory().unwrap().join("pg_hba.conf");
     std::fs::write(hba, format!("local all postgres trust\nhost all postgres 127.0.0.1/32 trust\n{lines}\n"))
@@ -40,7 +40,7 @@ fn own_line(node: &Node, line: &str) {
 }
 
 struct Case {
-    /// What is told: by whom, in which words, with which remedy.
+    /// The expected fragments: the affected members, the problem and the remedy.
     expected: [&'static str; 3],
     breaks: fn(&Cluster),
     fix: fn(&Cluster),
@@ -123,7 +123,7 @@ fn what_would_fail_is_reported_beforehand_and_no_more_once_it_is_fixed() {
         builder = builder.setup_sql(statement);
     }
     let cluster = healthy(builder);
-    // They ask again because they are told to: a minute is long for a test.
+    // SIGHUP repeats the checks immediately. Their normal interval of a minute is too long for a test.
     let round = || {
         for node in cluster.nodes() {
             signal(node.daemon_pid().unwrap(), Signal::HUP);
@@ -138,7 +138,7 @@ fn what_would_fail_is_reported_beforehand_and_no_more_once_it_is_fixed() {
     for Case { expected, breaks, fix } in &CASES {
         breaks(&cluster);
         round();
-        // Any member is asked, and tells what the others found.
+        // Any member reports the findings of the other members.
         let found = cluster.wait_until(&format!("{expected:?}"), Deadline::secs(40), || {
             let (exit, lines) = said("node1", "complaints")?;
             let fits = lines.iter().any(|line| expected.iter().all(|part| line.contains(part)));

@@ -1,5 +1,5 @@
-//! The end of a standby's WAL receiver is told by the kernel, not found by the next probe: a dead primary is suspected
-//! at once.
+//! The kernel notifies the daemon when the WAL receiver of a standby exits. The daemon therefore suspects a dead primary
+//! immediately, without waiting for the next probe.
 
 use crate::support;
 
@@ -10,12 +10,12 @@ use std::time::Duration;
 use support::history::records;
 use support::{await_said, cluster_with_daemons, finish, signal, within};
 
-/// A told end is known within this.
+/// The maximum delay of that notification.
 const REPORTED_WITHIN: Duration = Duration::from_millis(500);
-/// Heartbeats are rare: what is known sooner was told.
+/// Heartbeats are rare, so an earlier detection must come from the notification.
 const RARE: &str = "[heartbeat]\ninterval = \"5s\"\n[lease]\nduration = \"30s\"\n";
 
-/// Returns a cluster whose standbys' receivers were seen.
+/// Returns a cluster in which the daemon of each standby has found its WAL receiver.
 fn streaming() -> Cluster {
     let cluster = cluster_with_daemons().data(3).toml(RARE).build().unwrap();
     let marks: Vec<LogMark> = cluster.nodes().iter().map(Node::log_mark).collect();
@@ -26,14 +26,13 @@ fn streaming() -> Cluster {
     cluster
 }
 
-/// Returns how long after `since` the first record came that fits.
+/// Returns the time from `since` to the first matching record.
 fn after(records: &[Record], since: u64, fits: impl Fn(&Event) -> bool) -> Option<Duration> {
     let found = records.iter().find(|r| r.boot.0 >= since && fits(&r.event))?;
     Some(Duration::from_nanos(found.boot.0 - since))
 }
 
-/// A DBA may rely on this: the end of a WAL receiver is known at once, it is told once, and the one that PostgreSQL starts in
-/// its place is told as well.
+/// The exit of a WAL receiver is reported immediately and only once. The WAL receiver that replaces it is reported too.
 #[test]
 fn the_end_of_a_receiver_is_reported_at_once_and_the_next_one_is_seen() {
     let cluster = streaming();
@@ -60,7 +59,7 @@ fn the_end_of_a_receiver_is_reported_at_once_and_the_next_one_is_seen() {
     assert_eq!(reported.collect::<Vec<_>>(), ["seen", "ended", "seen"]);
 }
 
-/// A DBA may rely on this: standbys suspect a primary whose node died as soon as their streams break.
+/// If the primary's node dies, the standbys suspect it as soon as their replication connections break.
 #[test]
 fn a_dead_primary_is_suspected_when_the_stream_breaks() {
     let cluster = streaming();

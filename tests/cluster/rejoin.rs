@@ -1,4 +1,4 @@
-//! `pgfo rejoin`: an old primary is whole again by one command, on whatever it is asked for.
+//! `pgfo rejoin`: one command, on any member, rejoins a former primary as a standby.
 
 use crate::support;
 
@@ -12,13 +12,13 @@ use std::path::Path;
 use std::time::Duration;
 use support::{finish, healthy, wait_followed, within};
 
-/// Has node1 write what nobody receives, and fail. Returns the new primary.
+/// Makes node1 write WAL that no standby receives, and then kills it. Returns the new primary.
 pub(crate) fn past_the_fork<'a>(cluster: &'a Cluster, lost: &str) -> &'a Node {
     let standbys: Vec<&Node> = cluster.data_nodes().filter(|node| node.name() != "node1").collect();
     leave_behind(cluster, &standbys, cluster.node("node1"), lost)
 }
 
-/// The same with another primary, and those who stream from it.
+/// Does the same for any primary `old` and its standbys.
 fn leave_behind<'a>(cluster: &'a Cluster, standbys: &[&Node], old: &Node, lost: &str) -> &'a Node {
     for standby in standbys {
         standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
@@ -46,7 +46,7 @@ pub(crate) fn said<'l>(lines: &'l [Value], key: &str) -> &'l Value {
     lines.iter().rev().find_map(|line| line.get(key)).unwrap_or_else(|| panic!("no {key} in {lines:?}"))
 }
 
-/// Stops the checkpointer, and returns it: no rewind begins before the primary has written a checkpoint.
+/// Suspends the checkpointer and returns its process ID. A rewind does not start until the primary has written a checkpoint.
 fn hold_rewinds(primary: &Node) -> u32 {
     let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
     let checkpointer = primary.query_one(checkpointer).unwrap().parse().unwrap();
@@ -63,7 +63,7 @@ fn await_held(cluster: &Cluster, asked: &Node, name: &str) -> Result<(), String>
     seen.map_err(|why| why.to_string())
 }
 
-/// Opens the data that a rejoin kept by the commands that it names, and asks it.
+/// Opens the data that a rejoin saved, using the commands from its result, and runs a query there.
 pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     let (open, kept) = (result["open_by"].as_str().unwrap(), result["kept"].as_str().unwrap());
     let bin = cluster.sandbox().postgres().dir().display().to_string();
@@ -75,8 +75,8 @@ pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     text.lines().last().unwrap_or_default().to_owned()
 }
 
-/// A DBA may rely on this: what only the old primary had is told by table, stays beside its data, where it can be read, and the member
-/// streams again. The role needs no more than its documented rights.
+/// A rejoin reports the lost rows by table, and keeps a readable copy of the old data next to the data directory. The member
+/// then streams again. The role needs only the documented privileges.
 #[test]
 fn an_old_primary_rejoins_and_says_what_is_lost() {
     let builder = support::quick_cluster().data(2).witness(1);
@@ -109,7 +109,7 @@ fn an_old_primary_rejoins_and_says_what_is_lost() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: where the configuration allows it, all members are back after a failover without a hand.
+/// If the configuration allows it, the former primary rejoins automatically after a failover.
 #[test]
 fn an_old_primary_rejoins_by_itself_where_it_may() {
     let builder = support::quick_cluster().data(2).witness(1).toml("[rejoin]\nmode = \"rewind\"\n");
@@ -123,7 +123,7 @@ fn an_old_primary_rejoins_by_itself_where_it_may() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: one command on any member, a witness too, makes another whole, and tells all that it would tell there.
+/// The command can rejoin a member from any other member, including a witness, and prints the same output as it would locally.
 #[test]
 fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -166,12 +166,12 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     finish(&cluster);
 }
 
-/// R2: an operator who rejoins two members at once has one PostgreSQL stopped at a time.
+/// R2: if the operator rejoins two members at once, only one PostgreSQL instance is stopped at a time.
 #[test]
 fn a_second_rejoin_waits_for_the_first() {
     let cluster = healthy(support::quick_cluster().data(3).witness(2));
     let (old, other, primary) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
-    // node2 receives what node3 does not, and is away for the election, as node1 is: either would win it.
+    // node2 receives WAL that node3 does not. Both node1 and node2 are down during the election, because either would win it.
     primary.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     primary.query("SELECT pg_reload_conf()").unwrap();
     cluster.wait_streaming(old, 1, within(10)).unwrap();
@@ -210,7 +210,7 @@ fn a_second_rejoin_waits_for_the_first() {
     finish(&cluster);
 }
 
-/// After much was written, an old primary that started as a standby has removed the WAL that a rewind begins with.
+/// After many writes, a former primary that restarted as a standby has removed the WAL at which a rewind starts.
 #[test]
 fn wal_that_a_rewind_lacks_comes_from_the_primary() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = '256MB'"));
@@ -232,13 +232,13 @@ fn wal_that_a_rewind_lacks_comes_from_the_primary() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a primary that dies soon after its promotion is rewound as any other. Its control file still names the
-/// timeline of before, and `pg_rewind` of older releases goes by that.
+/// A primary that dies soon after its promotion can be rewound like any other. Its control file still names the previous
+/// timeline, which older releases of `pg_rewind` rely on.
 #[test]
 fn a_primary_that_dies_before_its_first_checkpoint_is_rewound() {
     let cluster = healthy(support::quick_cluster().data(3));
     let first = cluster.node("node1");
-    // The checkpoint after a promotion takes its time over so many pages.
+    // With this many dirty pages, the checkpoint after a promotion takes a long time.
     first.query("CREATE TABLE much AS SELECT generate_series(1, 200000)").unwrap();
     for standby in ["node2", "node3"] {
         support::wait_received(&cluster, first, cluster.node(standby));
@@ -258,13 +258,14 @@ fn a_primary_that_dies_before_its_first_checkpoint_is_rewound() {
     finish(&cluster);
 }
 
-/// Gives a directory of a stopped PostgreSQL another place, as on a disk of its own.
+/// Moves a directory of a stopped instance and leaves a symbolic link, as for a separate disk.
 fn move_out(from: &Path, to: &Path) {
     fs::rename(from, to).unwrap();
     symlink(to, from).unwrap();
 }
 
-/// Lays a stopped member out as packages and administrators do: configuration, WAL and a tablespace lie elsewhere.
+/// Moves the configuration, the WAL and a tablespace of a stopped member out of its data directory, as packages and
+/// administrators do.
 fn lay_out(node: &Node) {
     let data = node.data_directory().unwrap();
     let place = |name: &str| node.dir().join(name);
@@ -293,7 +294,8 @@ fn lay_out(node: &Node) {
     }
 }
 
-/// Runs `pgfo rejoin`, and kills it with SIGKILL as soon as it prints one of the alternatives in `word`; returns how it ended, and all that it told.
+/// Runs `pgfo rejoin`, and kills it with SIGKILL as soon as it prints one of the alternatives in `word`. Returns its exit code
+/// and output.
 pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>, String) {
     let config = node.config_file();
     let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
@@ -309,8 +311,8 @@ pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>,
     (child.wait().unwrap().code(), reported)
 }
 
-/// A DBA may rely on this: a rejoin that is killed, wherever it is, leaves nothing that starts as a primary, says so in the status,
-/// and goes on when it is run again; with WAL, a tablespace and the configuration outside the data directory.
+/// A rejoin that is killed at any step leaves no data that could start as a primary. The status reports the interruption, and
+/// the next run continues the rejoin. The WAL, a tablespace and the configuration are outside the data directory.
 #[test]
 fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     let builder = support::quick_cluster().data(2).witness(1);
@@ -338,7 +340,7 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     lay_out(old);
     let data = old.data_directory().unwrap();
     let steps = [
-        // On a slow host, the daemon has let the data recover by then.
+        // On a slow host, the daemon has already completed crash recovery.
         "settle|checkpoint",
         "checkpoint",
         "save",
@@ -376,8 +378,8 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a host that loses its power in the midst of a rejoin is whole again without a hand, though its data directory
-/// holds nothing but the configuration when its daemon starts.
+/// A rejoin that is interrupted by a power failure continues automatically, although the data directory contains only the
+/// configuration when the daemon starts.
 #[test]
 fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -411,7 +413,7 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     finish(&cluster);
 }
 
-/// Keeps WAL for nobody, and archives it.
+/// Configures the cluster to archive its WAL and to retain none for standbys.
 fn archiving(builder: Builder, archive: &Path) -> Builder {
     // PostgreSQL runs `restore_command` in the data directory, so it may name files there.
     let archive = archive.display();
@@ -422,7 +424,7 @@ fn archiving(builder: Builder, archive: &Path) -> Builder {
         .setting(format!("restore_command = 'test -f postgresql.auto.conf && cp {archive}/%f %p'"))
 }
 
-/// A DBA may rely on this: WAL that the new primary has recycled comes out of the archive.
+/// WAL that the new primary has recycled is restored from the archive.
 #[test]
 fn wal_that_the_new_primary_lacks_comes_from_the_archive() {
     let archive = tempfile::tempdir().unwrap();
@@ -451,7 +453,8 @@ fn wal_that_the_new_primary_lacks_comes_from_the_archive() {
     finish(&cluster);
 }
 
-/// R3: its log holds that it was promoted beside the primary, onto the same timeline number. After a rejoin it may take over all the same.
+/// R3: the event log of the standby records that it was promoted while the primary was running, with the same timeline ID as
+/// the next primary. After a rejoin, the standby is electable again.
 #[test]
 fn a_standby_that_was_promoted_by_hand_may_be_elected_after_its_rejoin() {
     let cluster = healthy(support::quick_cluster().data(3));
@@ -476,14 +479,14 @@ fn a_standby_that_was_promoted_by_hand_may_be_elected_after_its_rejoin() {
     finish(&cluster);
 }
 
-/// Has node1 fail, and be promoted by hand beside its successor, to write this many rows. Returns that successor.
+/// Kills node1, promotes it manually after the failover, and writes `rows` rows there. Returns the elected primary.
 fn diverge_on_same_timeline(cluster: &Cluster, rows: u32) -> &Node {
     let old = cluster.node("node1");
     old.query("CREATE TABLE common AS SELECT 1 AS id").unwrap();
     support::wait_received(cluster, old, cluster.node("node2"));
     old.kill_node().unwrap();
     let primary = cluster.wait_primary(Some("node1"), within(20)).unwrap();
-    // Nobody is there to prevent it.
+    // No daemon is running to prevent this.
     fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
     old.start_postgres().unwrap();
     old.query("SELECT pg_promote()").unwrap();
@@ -504,7 +507,8 @@ fn await_notified_of(cluster: &Cluster, node: &Node, primary: &Node) {
     knows.unwrap();
 }
 
-/// R3: a twin that an operator has pointed at the primary shows "streaming", and the primary's WAL in the place of its own.
+/// R3: a diverged standby with the same timeline ID shows "streaming" if an operator points it at the primary, and the
+/// primary's WAL overwrites its own.
 #[test]
 fn a_diverged_standby_with_the_same_timeline_id_that_streams_is_not_taken_for_rejoined() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -512,7 +516,7 @@ fn a_diverged_standby_with_the_same_timeline_id_that_streams_is_not_taken_for_re
     let upstream = format!("host=127.0.0.1 port={} user=pgfo", primary.postgres_port().unwrap());
     old.query(&format!("ALTER SYSTEM SET primary_conninfo = '{upstream}'")).unwrap();
     old.query("CHECKPOINT").unwrap();
-    // A stop in order may begin another segment.
+    // A clean shutdown may start a new segment.
     old.kill_postmaster().unwrap();
     fs::write(old.data_directory().unwrap().join("standby.signal"), "").unwrap();
     primary.query("CREATE TABLE more AS SELECT generate_series(1, 1000) AS id").unwrap();
@@ -526,8 +530,8 @@ fn a_diverged_standby_with_the_same_timeline_id_that_streams_is_not_taken_for_re
     finish(&cluster);
 }
 
-/// A DBA may rely on this: a member that was promoted by hand, and so chose the same timeline number as the new primary, is not taken
-/// for one that follows it. It gets a new base backup if that is allowed, and its old data can still be read.
+/// A member that was promoted manually, and so chose the same timeline ID as the new primary, is not mistaken for a follower.
+/// It gets a new base backup if that is allowed, and its old data remains readable.
 #[test]
 fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -545,10 +549,10 @@ fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     wait_followed(&cluster, primary, &["node1"], within(20));
     assert_eq!(ask_kept(&cluster, result, "SELECT count(*) FROM twins"), "7");
 
-    // The same for a disk that was lost.
+    // A rebuild also works after the loss of a disk.
     old.stop_postgres(StopMode::Fast).unwrap();
     support::remove_entries(data);
-    // Somebody tidies up what a killed one left.
+    // The operator deletes the files that a killed rejoin left behind.
     let (code, reported) = killed_at(old, "put-back", &["--rebuild"]);
     assert_eq!(code, None, "{reported}");
     let room = std::path::PathBuf::from(format!("{}.pgfo", data.display()));

@@ -1,4 +1,5 @@
-//! A rejoin on an untidy host: mount points, logs among the data, files that can't be written, and a source that loses its WAL.
+//! Rejoins with unusual layouts: mount points, server logs in the data directory, read-only files, and a source that loses its
+//! WAL.
 
 use crate::rejoin::{killed_at, past_the_fork, rejoin, said};
 use crate::support;
@@ -14,7 +15,7 @@ fn run(program: &str, arguments: &[&str]) {
     assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program} {arguments:?}");
 }
 
-/// A file system of its own in the place of a directory, with a `lost+found` that only root can read.
+/// A separate file system mounted on a directory, with a `lost+found` that only root can read.
 struct Mounted(PathBuf);
 
 impl Mounted {
@@ -55,7 +56,7 @@ fn refusal(node: &Node) -> String {
 
 #[test]
 fn mount_points_and_logs_stay_where_they_are_through_a_rewind_and_a_rebuild() {
-    // Mounting takes the same rights as a network namespace.
+    // Mounting needs the same privileges as a network namespace.
     if !support::networks_possible() {
         return;
     }

@@ -1,5 +1,5 @@
-//! SIGHUP: what can be changed while the daemon runs is changed and named in its log; a file with one
-//! key that needs a restart, or one that can't be read, changes nothing at all.
+//! SIGHUP applies and logs the settings that can change at run time. A file that cannot be read, or that changes a setting
+//! which needs a restart, changes nothing.
 
 use crate::support;
 
@@ -31,7 +31,7 @@ fn a_reload_is_all_or_nothing() {
     let named = changed("escalation.attempts", "3", "5");
     cluster.wait_log(node, mark, "the change", within(20), named).unwrap();
 
-    // One key of two needs a restart: neither is taken.
+    // One of the two settings needs a restart, so neither is applied.
     let mark = reload(&with("[escalation]\nattempts = 6\n[lease]\nduration = \"9s\"\n"));
     await_said(&cluster, node, mark, "lease.duration");
     await_said(&cluster, node, mark, "was not reloaded");
@@ -41,7 +41,7 @@ fn a_reload_is_all_or_nothing() {
     let mark = reload(&with("[escalation]\natempts = 6\n"));
     await_said(&cluster, node, mark, "did you mean");
 
-    // What is in force is still the first change.
+    // The first change is still in effect.
     let mark = reload(&with("[escalation]\nattempts = 5\n"));
     await_said(&cluster, node, mark, "nothing changed");
     let mark = reload(&with("[escalation]\nattempts = 7\n[heartbeat]\ninterval = \"700ms\"\n"));
@@ -54,8 +54,8 @@ fn a_reload_is_all_or_nothing() {
     finish(cluster);
 }
 
-/// A DBA may rely on this: a renewed certificate is taken without a restart, half a renewal changes nothing, and one that
-/// is about to expire is complained of.
+/// A renewed certificate is loaded without a restart, and an incomplete renewal changes nothing. The status reports a
+/// certificate that is about to expire.
 #[test]
 fn a_certificate_is_renewed_by_a_reload() {
     // Only these clusters have certificates.

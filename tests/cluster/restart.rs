@@ -1,4 +1,4 @@
-//! `pgfo restart`: settings that take effect at a start, without the DBA's going from host to host.
+//! `pgfo restart` applies settings that need a restart, on all members from one host.
 
 use crate::support::{self, within};
 use pgfo::lab::testbed::Node;
@@ -39,7 +39,7 @@ fn each_member_gets_its_settings_and_nothing_is_lost() {
     assert_eq!(client.lost(new).unwrap(), []);
     let _acknowledged = client.stop();
 
-    // The primary alone keeps its place.
+    // A restart of only the primary does not change the primary.
     set(new, 6);
     let (code, text) = run(node1, &[new.name()]);
     assert!(

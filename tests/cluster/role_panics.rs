@@ -1,6 +1,6 @@
-//! A role that fails in the midst of an election, on any member, is rebuilt from the log, and the
-//! election still ends with one primary. One that fails again and again is quarantined: its member
-//! neither votes nor is promoted, says so, and the others go on without it.
+//! A role that panics during an election, on any member, is rebuilt from the event log, and the election still produces one
+//! primary. A role that panics repeatedly is quarantined: its member reports this, and neither votes nor is promoted. The other
+//! members continue without it.
 
 use crate::support;
 
@@ -8,8 +8,8 @@ use pgfo::events::Decision;
 use pgfo::lab::testbed::{Cluster, Node, StopMode};
 use support::{await_followers, await_primary_above, await_said, finish, history, rebuild, within};
 
-/// Each role, and an event of every election that it is to fail on. Every other such event is the simulator's
-/// (`a_role_that_fails_in_an_election_is_rebuilt_and_one_primary_comes_of_it`): the daemon treats them alike.
+/// Each role, with an event of every election on which the role panics. The daemon treats all events alike, so the simulator
+/// covers the others (`a_role_that_fails_in_an_election_is_rebuilt_and_one_primary_comes_of_it`).
 const FAILURES: [&str; 4] = [
     "voter:VoteRequested",
     "promoter:ElectionWon",
@@ -37,7 +37,7 @@ fn a_role_that_fails_is_rebuilt() {
         for node in cluster.nodes() {
             arm(node, request);
         }
-        // Killed, it would be started again, and might win.
+        // A killed primary would be restarted, and might win the election.
         old.stop_postgres(StopMode::Fast).unwrap();
         let after = await_primary_above(&cluster, before.term.0, false, within(60));
         assert_eq!(cluster.writable_nodes().len(), 1, "after {request}");
@@ -67,7 +67,7 @@ fn a_role_that_keeps_failing_is_quarantined() {
     let cluster = cluster();
     let before = cluster.wait_healthy(within(60)).unwrap();
     let old = cluster.node(before.primary.as_deref().unwrap());
-    // The one that would be elected.
+    // This standby would normally be elected.
     let sick = cluster.data_nodes().find(|n| n.name() != old.name()).unwrap();
     let mark = sick.log_mark();
     arm(sick, "voter:HeartbeatDue:4");
@@ -87,7 +87,7 @@ fn a_role_that_keeps_failing_is_quarantined() {
     let after = await_primary_above(&cluster, before.term.0, false, within(60));
     assert_ne!(after.primary.as_deref(), Some(sick.name()));
     assert_eq!(cluster.writable_nodes().len(), 1);
-    // Started anew, it is as before: the fault is gone.
+    // A restart without the injected fault ends the quarantine.
     sick.kill_daemon().unwrap();
     std::fs::remove_file(sick.dir().join("panic")).unwrap();
     let votes = |name: &str| {
@@ -104,7 +104,7 @@ fn a_role_that_keeps_failing_is_quarantined() {
     finish(cluster);
 }
 
-/// Whoever is called finds the reason, though the text log's thread ends with the process.
+/// The daemon prints the reason for its exit, although the logging thread ends with the process.
 #[test]
 fn a_daemon_that_ends_at_once_says_why() {
     let dir = tempfile::tempdir().unwrap();

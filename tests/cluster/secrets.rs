@@ -1,6 +1,5 @@
-//! A password in a connection string stays where the operator wrote it, and in the file of what a
-//! freeze unties, which only its owner can read: through a whole failover it shows in no log, event,
-//! process list, status or replay.
+//! A password in a connection string appears only in the configuration, and in the file of settings that a freeze saves, which
+//! only its owner can read. During a whole failover, it appears in no log, event, process list, status or replay.
 
 use crate::support;
 
@@ -44,7 +43,8 @@ fn check_files(cluster: &Cluster, secret: &str) {
     }
 }
 
-/// An incident holds the settings in force and the whole state, but no password; and it replays.
+/// Asserts that each incident replays and contains no password, although it contains the effective settings and the whole
+/// state.
 fn check_incidents(node: &Node, secret: &str) {
     let (_, listed) = pgfo(node, &["incident", "list", "--config", &node.config_file().to_string_lossy()]);
     assert!(listed.contains("failover"), "{listed}");
@@ -92,7 +92,7 @@ fn a_password_shows_nowhere() {
         |n: &&pgfo::lab::testbed::Node| n.name() != old.name() && Some(n.name()) != after.primary.as_deref();
     let at = cluster.nodes().iter().position(|n| standby(&n)).unwrap();
     await_follower(&cluster, &cluster.nodes()[at], marks[at], after.term.0);
-    // It follows with the password, which only PostgreSQL's own settings hold.
+    // The standby follows with the password, which only PostgreSQL's own settings contain.
     let conninfo = cluster.nodes()[at].query_one("SHOW primary_conninfo").unwrap();
     assert!(conninfo.contains(&secret));
 
@@ -107,7 +107,7 @@ fn a_password_shows_nowhere() {
             assert!(!text.contains(&secret), "the password is in the output of pgfo {}", arguments.join(" "));
         }
     }
-    // Each member's daemon cuts the incident out once all has settled.
+    // Each daemon writes an incident file once the cluster is stable.
     for (node, mark) in cluster.nodes().iter().zip(&marks) {
         await_said(&cluster, node, *mark, "incident written");
         check_incidents(node, &secret);
@@ -115,7 +115,7 @@ fn a_password_shows_nowhere() {
     check_files(&cluster, &secret);
     for node in cluster.nodes() {
         node.kill_daemon().unwrap();
-        // Old records are compressed: their bytes alone prove nothing.
+        // Old records are compressed, so searching the raw bytes is not enough.
         let records = format!("{:?}", history::records(&cluster, node.name()));
         assert!(!records.contains(&secret), "the password is in a record of {}", node.name());
         assert!(records.contains("UpstreamRecorded") || node.name() == old.name());

@@ -1,10 +1,10 @@
-//! Shadows: daemons that watch and vote beside whoever looks after the cluster, and change nothing.
+//! Shadow mode: the daemons monitor and vote while another tool manages the cluster, and change nothing.
 
 use crate::support::repmgr::Repmgr;
 use crate::support::{self, within};
 use pgfo::lab::testbed::{Cluster, Node};
 
-/// Waits until the daemons of these members take another for the primary, or this one.
+/// Waits until the daemons of `nodes` report `primary` as the primary.
 fn agree(cluster: &Cluster, nodes: &[&Node], primary: &str) {
     let everybody = || {
         for node in nodes {
@@ -32,7 +32,7 @@ fn a_shadow_reports_what_it_would_have_done_and_does_nothing() {
     let cluster = support::quick_cluster().daemon_argument("--shadow").build().unwrap();
     let all: Vec<&Node> = cluster.data_nodes().collect();
     agree(&cluster, &all, "node1");
-    // What a member that acts tidies up stays as it is.
+    // An active daemon would remove this setting. A shadow daemon leaves it.
     let one = cluster.node("node1");
     one.query("alter system set recovery_target_xid = '4000000000'").unwrap();
     one.stop_daemon().unwrap();
@@ -54,7 +54,7 @@ fn a_shadow_reports_what_it_would_have_done_and_does_nothing() {
     let (code, text) = support::pgfo(won, &["switchover", "--config", &won.config_file().to_string_lossy()]);
     assert!(code != 0 && text.contains("runs in shadow mode and makes no changes"), "{code}: {text}");
 
-    // Somebody promotes the other one, and has the rest follow it.
+    // The operator promotes the other standby, and points the remaining standby at it.
     let other = cluster.data_nodes().find(|node| ![one.name(), won.name()].contains(&node.name())).unwrap();
     other.query_one("select pg_promote()").unwrap();
     let port = other.postgres_port().unwrap();
@@ -84,7 +84,7 @@ fn shadows_watch_a_repmgr_and_take_over_from_it_and_go_back() {
     assert!(page.contains("pgfo changed nothing. It would have promoted "), "{page}");
     println!("{}", page.lines().find(|line| line.contains("would have promoted")).unwrap());
 
-    // Nothing acts before the last shadow is gone.
+    // No daemon takes action until the last one has left shadow mode.
     drop(repmgr);
     let acting = |node: &Node| {
         node.stop_daemon().unwrap();
@@ -100,7 +100,7 @@ fn shadows_watch_a_repmgr_and_take_over_from_it_and_go_back() {
     assert_eq!(status.primary, None);
     acting(standby);
     acting(one);
-    // Not all can be sure by themselves who leads, with the PostgreSQL of one down.
+    // One PostgreSQL instance is down, so the members cannot all determine the primary themselves.
     let config = new.config_file().to_string_lossy().into_owned();
     let named = || match support::pgfo(new, &["adopt", new.name(), "--config", &config]) {
         (0, _) => Ok(()),
@@ -111,7 +111,7 @@ fn shadows_watch_a_repmgr_and_take_over_from_it_and_go_back() {
     new.kill_postmaster().unwrap();
     let last = cluster.wait_primary(Some(new.name()), within(60)).unwrap();
 
-    // Within a pause nobody misses the others' votes, whoever goes back first.
+    // During a pause, the primary needs no votes, so the members can return to shadow mode in any order.
     let config = last.config_file().to_string_lossy().into_owned();
     let (code, text) = support::pgfo(last, &["pause", "--for", "10m", "--config", &config]);
     assert_eq!(code, 0, "{text}");

@@ -1,4 +1,4 @@
-//! `pgfo switchover`: the primary gives over on purpose, and comes back as a standby.
+//! `pgfo switchover`: a standby takes over in a planned switchover, and the former primary returns as a standby.
 
 use crate::support::{self, within};
 use pgfo::lab::testbed::takeover::{self, TakeoverFault};
@@ -11,7 +11,8 @@ fn switch_over(node: &Node, more: &[&str]) -> (i32, String) {
     support::pgfo(node, &arguments)
 }
 
-/// Returns what a dry run prints once nothing speaks against the switchover. The primary decides, by what it has heard.
+/// Returns the output of a dry run once no check blocks the switchover. The primary decides, based on the heartbeats that it
+/// has received.
 fn ready(primary: &Node, to: &str) -> String {
     let end = Instant::now() + Duration::from_secs(20);
     loop {
@@ -98,7 +99,7 @@ fn a_logical_failover_slot_is_kept() {
 
     new.query("ALTER SYSTEM SET sync_replication_slots = on").unwrap();
     new.query("SELECT pg_reload_conf()").unwrap();
-    // A copy lasts only once the slot has moved past what the standby has vacuumed.
+    // The synchronized slot becomes persistent only after the original has advanced past what the standby has vacuumed.
     let copied = cluster.wait_until("the slot to be copied", within(20), || {
         old.query("SELECT pg_log_standby_snapshot()").unwrap();
         old.query("SELECT count(*) FROM pg_logical_slot_get_changes('reader', NULL, NULL)").unwrap();
@@ -115,7 +116,7 @@ fn a_logical_failover_slot_is_kept() {
     support::finish(cluster);
 }
 
-/// Nobody waits for a lease to run out. How short it is, `pgfo bench switchover` measures, on a machine that does nothing else.
+/// A switchover does not wait for the lease to expire. `pgfo bench switchover` measures the exact outage on an idle machine.
 #[test]
 fn writes_stop_for_less_than_a_lease() {
     let cluster = support::healthy(support::cluster_with_daemons().data(3));
@@ -131,7 +132,8 @@ fn writes_stop_for_less_than_a_lease() {
     support::finish(cluster);
 }
 
-/// G5: PostgreSQL does not end while a standby takes nothing of its last WAL. Nobody can write meanwhile, so that is ended by force.
+/// G5: PostgreSQL does not shut down while a standby does not receive its last WAL. Clients cannot write in the meantime, so
+/// the shutdown is forced.
 #[test]
 fn a_standby_that_hangs_does_not_hold_it_up() {
     let cluster = support::healthy(support::cluster_with_daemons().data(3));

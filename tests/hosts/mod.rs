@@ -7,15 +7,14 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 const WORLD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hosts/world");
-/// Where the package lies on every host, as if it had been copied there.
+/// The directory on every host to which the package is copied.
 const HOME: &str = "/root";
-/// Clusters that run at once on one machine, over all test processes.
+/// The maximum number of concurrent clusters on one machine, across all test processes.
 const CLUSTERS_MAX: u16 = 3;
-/// Longest run of one command on a host.
+/// The timeout of one command on a host, in seconds.
 const COMMAND_MAX: &str = "240";
 
-/// Returns whether this machine can have such hosts. It fails where it can't, unless `PGFO_WITHOUT_NETWORKS=1` leaves these
-/// tests out.
+/// Returns whether this machine can run such hosts. Panics if it cannot, unless `PGFO_WITHOUT_NETWORKS=1` disables these tests.
 pub(crate) fn possible() -> bool {
     let dir = tempfile::tempdir().unwrap();
     let tried = Command::new(WORLD).arg(dir.path()).stdin(Stdio::null()).output().unwrap();
@@ -35,8 +34,8 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// Boots hosts, with `package` in root's home. `node1` is at 10.0.0.1, and so on, with PostgreSQL as `apt` leaves it; `witness1`
-    /// is at 10.0.0.9, without.
+    /// Boots hosts with `package` in root's home directory. `node1` has the address 10.0.0.1, and so on, and has PostgreSQL as
+    /// `apt` installs it. `witness1` has the address 10.0.0.9 and no PostgreSQL cluster.
     pub(crate) fn boot(names: &[&str], package: &Path) -> Self {
         let slot = pgfo::lab::testbed::take_slot(CLUSTERS_MAX).unwrap();
         let dir = tempfile::Builder::new().prefix("pgfo-hosts-").tempdir().unwrap();
@@ -57,7 +56,7 @@ impl Hosts {
         hosts
     }
 
-    /// Boots a host, also one that was killed: it has its disk still, and nothing else.
+    /// Boots a host. A host that was killed keeps only its disk.
     pub(crate) fn boot_one(&mut self, host: &str) {
         let number = host.strip_prefix("node").unwrap_or("9");
         let process = self.send_command(&format!("boot {host} 10.0.0.{number}"));
@@ -86,7 +85,7 @@ impl Hosts {
         answer.trim().to_owned()
     }
 
-    /// What a root shell on the host makes of a script.
+    /// Runs a script in a root shell on the host.
     pub(crate) fn try_run(&self, host: &str, script: &str) -> Output {
         let (_, process) = self.hosts.iter().find(|(name, _)| name == host).unwrap();
         Command::new("nsenter")
@@ -99,7 +98,7 @@ impl Hosts {
             .unwrap()
     }
 
-    /// The same, which must succeed; returns what it printed.
+    /// Runs a script that must succeed, and returns its output.
     pub(crate) fn run(&self, host: &str, script: &str) -> String {
         let output = self.try_run(host, script);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -118,7 +117,7 @@ impl Hosts {
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap().trim().to_owned())
     }
 
-    /// Waits until a script succeeds on a host; a failure shows what it said last.
+    /// Waits until a script succeeds on a host. On a timeout, the panic message includes the last output.
     pub(crate) fn await_run(&self, host: &str, what: &str, script: &str, within: Duration) {
         let begun = Instant::now();
         loop {
@@ -156,7 +155,7 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        // They end with their standard input.
+        // The hosts shut down when the standard input of `world` is closed.
         self.commands.take();
         self.world.wait().ok();
     }

@@ -1,5 +1,5 @@
-//! What the members' logs say together: who voted, won and was promoted in which term. Must hold for
-//! every test, whatever it does.
+//! Checks the event logs of all members together: the votes, winners and promotions of each term. These checks must pass in
+//! every test.
 
 use pgfo::events::{Decision, Event, Message, Observation, Record};
 use pgfo::lab::testbed::Cluster;
@@ -22,9 +22,9 @@ pub(crate) fn decisions(cluster: &Cluster, name: &str) -> Vec<Decision> {
     records(cluster, name).into_iter().filter_map(decided).collect()
 }
 
-/// Fails if a term was won twice (S1), a member voted twice in a term (S4), a reply left before its
-/// vote was stored (S5), or one process ordered two promotions in a term (E11).
-/// A log that was lost, of `forgetful`, can't hold every vote.
+/// Panics if a term was won twice (S1), a member voted twice in a term (S4), a reply was sent before its vote was stored (S5),
+/// or one process ordered two promotions in a term (E11). `forgetful` names a member that lost its log, so some of its votes
+/// may be missing.
 pub(crate) fn check(cluster: &Cluster, forgetful: Option<&str>) {
     let mut votes: BTreeMap<(u64, String), BTreeSet<u8>> = BTreeMap::new();
     let mut winners: BTreeMap<u64, BTreeSet<u8>> = BTreeMap::new();
@@ -43,7 +43,7 @@ pub(crate) fn check(cluster: &Cluster, forgetful: Option<&str>) {
                 Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
                     winners.entry(a.term.0).or_default().insert(a.primary.0);
                 }
-                // A daemon that was started anew goes on with fresh grants of that term.
+                // A restarted daemon continues with new lease grants in the same term.
                 Event::Observed(Observation::ProcessStarted(_)) => promotions.clear(),
                 Event::Decided(
                     Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. },

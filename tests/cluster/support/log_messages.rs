@@ -1,31 +1,30 @@
-//! Why the daemon did what it did, in its own words. The only place that knows how its log is
-//! phrased, so that a test need not.
+//! The log messages in which the daemon gives its reasons. Tests use this module so that they do not depend on the wording.
 
 use super::within;
 use pgfo::lab::testbed::{Cluster, LogMark, Node};
 use serde_json::Value;
 
-/// A reason that a person at night must find in the log.
+/// A reason that an operator must be able to find in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reason {
-    /// It may never be promoted.
+    /// The member has priority 0 and is never promoted.
     PriorityZero,
-    /// Its PostgreSQL is another cluster's.
+    /// The member's PostgreSQL belongs to another cluster.
     OtherSystem,
-    /// The operator decides; otherwise it would have stood.
+    /// The member would have run for election, but the mode is manual.
     Manual,
-    /// Too few voters hold the primary down.
+    /// Too few voters report the primary as down.
     TooFewHoldItDown,
-    /// Its PostgreSQL ran without a lease, or died, and was stopped and sealed.
+    /// The member's PostgreSQL died or ran without a lease, and was stopped and sealed.
     Fenced,
-    /// A PostgreSQL that others do not hear from, and whose lease ran out.
+    /// The primary was unreachable, and its lease expired.
     LeaseExpired,
-    /// Its data went past the place where the new primary left.
+    /// The member has WAL past the point at which the new primary forked.
     PastTheFork,
 }
 
 impl Reason {
-    /// These words in one line tell the reason.
+    /// Returns the fragments that must all appear in one log line.
     fn words(self) -> &'static [&'static str] {
         match self {
             Self::PriorityZero => &["priority is 0"],
@@ -33,7 +32,7 @@ impl Reason {
             Self::Manual => &["would have run for election", "but mode is manual"],
             Self::TooFewHoldItDown => &["did not run for election: only", "are needed"],
             Self::Fenced => &["fences its PostgreSQL (seals and stops it)"],
-            // The guard says it: it fences before the daemon would, which then finds PostgreSQL gone.
+            // The guard fences before the daemon would. The daemon then finds PostgreSQL already stopped.
             Self::LeaseExpired => &["the guard is fencing PostgreSQL", "Deadline"],
             Self::PastTheFork => &["cannot follow the primary"],
         }

@@ -1,5 +1,5 @@
-//! What the tests with real PostgreSQL share. Must never hold an expectation of its own, except that
-//! every log replays.
+//! Helpers for the tests with real PostgreSQL. They must contain no expectations of their own, except that every event log
+//! replays.
 #![allow(dead_code, reason = "every test file compiles this and uses a part of it")]
 
 pub(crate) mod history;
@@ -17,16 +17,16 @@ use serde_json::Value;
 use std::io::Write;
 use std::time::Duration;
 
-/// Clusters that run at once on one machine, over all test processes: more of them make time-outs
-/// of each other.
+/// The maximum number of concurrent clusters on one machine, across all test processes. More clusters cause timeouts in each
+/// other.
 const CLUSTERS_MAX: u16 = 3;
-/// From start to the first agreed primary, on a loaded machine.
+/// The time from the start until the members agree on a primary, on a loaded machine.
 const HEALTHY_WITHIN_SECS: u64 = 40;
 
-/// For a command of pgfo: a restart of every member is one, too.
+/// The timeout of a pgfo command, which may be a restart of all members.
 const COMMAND_MAX: Duration = Duration::from_secs(180);
 
-/// Returns a builder whose cluster waits for its turn. With `PGFO_TEST_KEEP` set, its directory stays.
+/// Returns a builder whose cluster waits for a free slot. If `PGFO_TEST_KEEP` is set, the cluster's directory is kept.
 pub(crate) fn cluster() -> Builder {
     let keep = std::env::var_os("PGFO_TEST_KEEP").is_some();
     Cluster::builder().slots(CLUSTERS_MAX).sandbox(SandboxOptions { keep, ..SandboxOptions::default() })
@@ -51,10 +51,10 @@ pub(crate) fn postgres(major: u32) -> PostgresBin {
         .unwrap_or_else(|_| panic!("no PostgreSQL {major} in {}: run `scripts/setup tests`", dir.display()))
 }
 
-/// Returns whether network namespaces can be made here.
+/// Returns whether network namespaces can be created here.
 ///
-/// Needs root and the right to make them, and fails without: `PGFO_WITHOUT_NETWORKS=1` leaves these tests out where
-/// nobody can have them.
+/// Creating them needs root and the corresponding capability. The function panics without these, unless
+/// `PGFO_WITHOUT_NETWORKS=1` disables the network tests.
 pub(crate) fn networks_possible() -> bool {
     let possible = pgfo::lab::testbed::networks_possible();
     if !possible {
@@ -67,17 +67,17 @@ pub(crate) fn networks_possible() -> bool {
     possible
 }
 
-/// How many times longer than on an idle machine something may take before a test gives it up: hosts of tests stall, and who is
-/// early waits no longer for it.
+/// The factor by which deadlines exceed the time on an idle machine. Test hosts can stall, and a longer deadline does not slow
+/// down a test that passes.
 const SLOWER_MAX: u64 = 4;
 
-/// Returns the deadline of something that takes up to `seconds` on an idle machine. Where the time itself is what a test is about,
-/// it takes a [`Deadline`] as it is.
+/// Returns the deadline for something that takes up to `seconds` on an idle machine. A test that checks the time itself uses a
+/// plain [`Deadline`] instead.
 pub(crate) fn within(seconds: u64) -> Deadline {
     Deadline::secs(seconds * SLOWER_MAX)
 }
 
-/// Builds the cluster, and waits until every daemon says that it is healthy.
+/// Builds the cluster, and waits until every daemon reports it as healthy.
 pub(crate) fn healthy(builder: Builder) -> Cluster {
     let cluster = builder.build().unwrap();
     cluster.wait_healthy(within(HEALTHY_WITHIN_SECS)).unwrap();
@@ -91,7 +91,7 @@ pub(crate) fn writing(cluster: &Cluster) -> Client {
     client
 }
 
-/// Has the client write for so long, however fast the disk is.
+/// Lets the client write for the duration `lasts`, regardless of the disk's speed.
 pub(crate) fn writes_for(client: &Client, lasts: Duration) {
     let begun = std::time::Instant::now();
     while begun.elapsed() < lasts {
@@ -99,7 +99,7 @@ pub(crate) fn writes_for(client: &Client, lasts: Duration) {
     }
 }
 
-/// Returns what the daemon of `node` says of `member` in its status.
+/// Returns the entry for `member` in the status of `node`.
 pub(crate) fn member_status(node: &Node, member: &str) -> Result<Value, String> {
     let status = node.status().map_err(|error| error.to_string())?;
     let members = status.raw["members"].as_array().cloned().unwrap_or_default();
@@ -107,7 +107,7 @@ pub(crate) fn member_status(node: &Node, member: &str) -> Result<Value, String> 
     found.ok_or_else(|| format!("{} does not know {member}", node.name()))
 }
 
-/// Waits until the daemon of `node` says something of `member` that satisfies `good`.
+/// Waits until the entry for `member` in the status of `node` satisfies `good`.
 pub(crate) fn wait_member(
     cluster: &Cluster,
     (node, member): (&Node, &str),
@@ -136,22 +136,23 @@ pub(crate) fn wait_followed(cluster: &Cluster, primary: &Node, standbys: &[&str]
     }
 }
 
-/// Sees a dead primary in half the time. The lease is not shorter: where a machine stalls, a healthy primary would lose it.
+/// Settings that detect a dead primary in half the default time. The lease is not shortened, because a healthy primary would
+/// lose it when the machine stalls.
 const QUICK: &str = "[heartbeat]\ninterval = \"500ms\"\ntimeout = \"400ms\"\n\
     [lease]\nduration = \"5s\"\n[election]\nretry_interval = \"500ms\"\n";
 
-/// Longer than a lease, and several attempts at an election after it: what did not happen by then does not.
+/// Longer than a lease plus several election attempts. An event that has not happened by then will not happen.
 pub(crate) const LONG_ENOUGH: Duration = Duration::from_secs(9);
 
-/// Returns whether the postmaster of this number still runs `node`'s PostgreSQL. One that was fenced does not, though another
-/// was started in its place.
+/// Returns whether the postmaster with this process ID still runs the PostgreSQL of `node`. It returns false for a fenced
+/// postmaster, even if a new one has started.
 pub(crate) fn is_run_by(node: &Node, postmaster: u32) -> bool {
     let file = node.data_directory().unwrap().join("postmaster.pid");
     let named = std::fs::read_to_string(file).ok().and_then(|text| text.lines().next()?.trim().parse().ok());
     node.is_postgres_running() && named == Some(postmaster)
 }
 
-/// Waits until this postmaster no longer runs `node`'s PostgreSQL. A daemon may start another in its place at once.
+/// Waits until this postmaster no longer runs the PostgreSQL of `node`. The daemon may start a new one immediately.
 pub(crate) fn await_end(cluster: &Cluster, node: &Node, postmaster: u32) {
     let gone = || if is_run_by(node, postmaster) { Err("it runs".to_owned()) } else { Ok(()) };
     let what = format!("postmaster {postmaster} of {} to end", node.name());
@@ -163,14 +164,14 @@ pub(crate) fn quick_cluster() -> Builder {
     cluster_with_daemons().toml(QUICK)
 }
 
-/// Waits until a daemon's log says `words`, in any line since `mark`. The one place that knows how.
+/// Waits until a line after `since` in the daemon's log contains `words`.
 pub(crate) fn await_said(cluster: &Cluster, node: &Node, since: LogMark, words: &str) {
     let found = cluster.wait_log(node, since, words, within(20), |line| line.to_string().contains(words));
     found.unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// Waits until every member's daemon names the same primary in a term above `above`, and that one
-/// takes writes. With `restart`, daemons that ended are started, as systemd would.
+/// Waits until all daemons report the same primary in a term above `above`, and that primary accepts writes. With `restart`,
+/// daemons that exit are restarted, as systemd would do.
 pub(crate) fn await_primary_above(
     cluster: &Cluster,
     above: u64,
@@ -203,7 +204,7 @@ pub(crate) fn await_primary_above(
     found.unwrap_or_else(|e| panic!("{e}"))
 }
 
-/// Waits until every standby's daemon has seen it on the primary's line of history.
+/// Waits until the daemon of every standby has confirmed that it is on the primary's timeline history.
 pub(crate) fn await_followers(cluster: &Cluster, since: &[LogMark], status: &Status) {
     for (node, mark) in cluster.nodes().iter().zip(since) {
         if !node.is_witness() && Some(node.name()) != status.primary.as_deref() {
@@ -212,8 +213,8 @@ pub(crate) fn await_followers(cluster: &Cluster, since: &[LogMark], status: &Sta
     }
 }
 
-/// Waits until a standby's daemon has seen it on a line of history that was opened since, up to `term`: a primary that was
-/// elected again goes on with the line that it opened before (E9).
+/// Waits until the daemon of a standby confirms, after `since`, a timeline history that was started in `term` or earlier. A
+/// primary that is elected again continues the history that it started before (E9).
 pub(crate) fn await_follower(cluster: &Cluster, node: &Node, since: LogMark, term: u64) {
     let opened = |line: &serde_json::Value| line["term"].as_u64().is_some_and(|opened| opened <= term);
     let follows = |line: &serde_json::Value| line["kind"] == "lineage confirmed" && opened(line);
@@ -221,7 +222,7 @@ pub(crate) fn await_follower(cluster: &Cluster, node: &Node, since: LogMark, ter
     found.unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// Takes the superuser's rights from the role `pgfo`; it gets what `docs/privileges.md` lists instead.
+/// Revokes superuser status from the role `pgfo`, and grants it the privileges in `docs/privileges.md` instead.
 pub(crate) fn least_privilege(primary: &Node) {
     let text = include_str!("../../../docs/privileges.md");
     let grants: String = text.split("```sql").skip(1).filter_map(|part| part.split("```").next()).collect();
@@ -230,15 +231,15 @@ pub(crate) fn least_privilege(primary: &Node) {
     primary.query(&there).unwrap();
 }
 
-/// Leaves a recovery target in the settings of `node`, long past, and `more`, as the tools that restore backups do.
+/// Appends a recovery target in the distant past, and `more`, to the settings of `node`, as backup tools do after a restore.
 pub(crate) fn leave_target(node: &Node, more: &str) {
     let path = node.data_directory().unwrap().join("postgresql.auto.conf");
     let mut file = std::fs::OpenOptions::new().append(true).open(path).unwrap();
     writeln!(file, "recovery_target_time = '2024-01-01 00:00:00+00'\n{more}").unwrap();
 }
 
-/// Makes `node` a standby of `primary` again, from a fresh base backup; nothing if it is that primary: started again with all
-/// that there is, a killed one may win itself.
+/// Rebuilds `node` as a standby of `primary` from a new base backup. Does nothing if `node` is that primary: a killed primary
+/// that restarts with all WAL may win the election itself.
 pub(crate) fn rebuild(node: &Node, primary: &Node) {
     if node.name() == primary.name() {
         return;
@@ -247,12 +248,12 @@ pub(crate) fn rebuild(node: &Node, primary: &Node) {
         node.stop_postgres(pgfo::lab::testbed::StopMode::Immediate).unwrap();
     }
     let data = node.data_directory().unwrap();
-    // A guard that fenced here puts its seal back until `PG_VERSION` is gone; from then on it waits.
+    // A guard that has fenced this instance recreates its seal until `PG_VERSION` is deleted.
     while remove_entries(data) > 0 {}
     node.base_backup_from(primary).unwrap();
 }
 
-/// Deletes the data of a PostgreSQL that runs, and goes on writing files meanwhile.
+/// Deletes the data directory of a running instance, which keeps writing files in the meantime.
 pub(crate) fn delete_data(cluster: &Cluster, node: &Node) {
     let delete = || match std::fs::remove_dir_all(node.data_directory().unwrap()) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.to_string()),
@@ -261,7 +262,7 @@ pub(crate) fn delete_data(cluster: &Cluster, node: &Node) {
     cluster.wait_until("its data to be gone", within(10), delete).unwrap();
 }
 
-/// Removes all that is in a directory; returns how much that was.
+/// Removes all entries of a directory, and returns their number.
 pub(crate) fn remove_entries(dir: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let remove = |path: std::path::PathBuf| {
@@ -305,15 +306,15 @@ pub(crate) fn wait_received(cluster: &Cluster, primary: &Node, standby: &Node) {
     caught_up.unwrap();
 }
 
-/// Returns the number of PostgreSQL's head process.
+/// Returns the process ID of the postmaster.
 pub(crate) fn postmaster_pid(node: &Node) -> u32 {
     assert!(node.is_postgres_running(), "{} has no postmaster", node.name());
     let file = node.data_directory().unwrap().join("postmaster.pid");
     std::fs::read_to_string(file).unwrap().lines().next().unwrap().trim().parse().unwrap()
 }
 
-/// Ends a test: kills every daemon, as a power cut would, and has every log audited: what was decided must
-/// follow from what was seen.
+/// Ends a test: kills every daemon, as a power failure would, and audits every event log. Each recorded decision must follow
+/// from the recorded observations.
 pub(crate) fn finish(cluster: impl std::borrow::Borrow<Cluster>) {
     finish_but(cluster, None);
 }

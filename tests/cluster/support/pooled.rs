@@ -1,4 +1,4 @@
-//! A real PgBouncer on loopback, and clients that work through it. It judges nothing.
+//! A real PgBouncer on the loopback interface, and clients that connect through it. This module asserts nothing about pgfo.
 
 use pgfo::lab::testbed::{Cluster, Node, Session, Signal};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use tokio_postgres::NoTls;
 
 const PROGRAM: &str = "/usr/sbin/pgbouncer";
 const PASSWORD: &str = "it's \"secret\"";
-/// Between two transactions of a client, so that 200 of them leave the processors something to do for others.
+/// The delay between two transactions of a client, so that 200 clients do not saturate the processors.
 const THINKS: Duration = Duration::from_millis(100);
 const STEP_MAX: Duration = Duration::from_secs(60);
 
@@ -23,7 +23,7 @@ pub(crate) struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts one that leads to `node`.
+    /// Starts a PgBouncer that points to `node`.
     pub(crate) fn start(cluster: &Cluster, name: &str, node: &Node) -> Self {
         assert!(std::path::Path::new(PROGRAM).exists(), "{PROGRAM} is missing: run scripts/setup tests");
         let sandbox = cluster.sandbox();
@@ -52,7 +52,7 @@ impl PgBouncer {
         made
     }
 
-    /// Starts it as its service does after a reboot.
+    /// Starts the process, as its service does after a reboot.
     pub(crate) fn run(&mut self, cluster: &Cluster) {
         let mut command = Command::new(PROGRAM);
         cluster.sandbox().user().apply(&mut command);
@@ -64,14 +64,14 @@ impl PgBouncer {
         listens.unwrap();
     }
 
-    /// Kills it.
+    /// Kills the process.
     pub(crate) fn kill(&mut self) {
         let mut process = self.process.take().unwrap();
         super::signal(process.id(), Signal::KILL);
         process.wait().unwrap();
     }
 
-    /// Returns the section that tells a member of it.
+    /// Returns the `[[pooler]]` section for this PgBouncer.
     pub(crate) fn section(&self) -> String {
         let at = self.dir.display();
         format!(
@@ -81,12 +81,12 @@ impl PgBouncer {
         )
     }
 
-    /// Asks its console; each row is a list of texts.
+    /// Runs a command on the admin console, and returns each row as a list of strings.
     pub(crate) fn ask(&self, command: &str) -> Vec<Vec<String>> {
         self.try_ask(command).unwrap()
     }
 
-    /// Sends its process a signal.
+    /// Sends a signal to the process.
     pub(crate) fn signal(&self, signal: Signal) {
         super::signal(self.process.as_ref().unwrap().id(), signal);
     }
@@ -96,7 +96,7 @@ impl PgBouncer {
         Session::open("PgBouncer", &login(self.port, "postgres"), STEP_MAX).unwrap()
     }
 
-    /// Has it read a file by this name.
+    /// Makes PgBouncer load the configuration file `name`.
     pub(crate) fn read(&self, name: &str) {
         self.ask(&format!("SET conffile = '{}/{name}'", self.dir.display()));
         self.ask("RELOAD");
@@ -109,12 +109,12 @@ impl PgBouncer {
         Ok(rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
     }
 
-    /// Returns the ports of the PostgreSQLs that its clients' connections lead to.
+    /// Returns the PostgreSQL port of each server connection.
     pub(crate) fn servers(&self) -> Vec<u16> {
         self.ask("SHOW SERVERS").iter().map(|row| row[5].parse().unwrap()).collect()
     }
 
-    /// Returns the name of the file that it reads.
+    /// Returns the name of the current configuration file.
     pub(crate) fn file(&self) -> String {
         let rows = self.ask("SHOW CONFIG");
         rows.into_iter().find(|row| row[0] == "conffile").unwrap().swap_remove(1)
@@ -129,7 +129,7 @@ impl Drop for PgBouncer {
     }
 }
 
-/// Returns how a client logs in there.
+/// Returns the connection string for a client.
 pub(crate) fn login(port: u16, database: &str) -> String {
     let password = PASSWORD.replace('\'', "\\'");
     format!("host=127.0.0.1 port={port} user=pgfo dbname={database} password='{password}'")
@@ -140,7 +140,7 @@ pub(crate) fn login(port: u16, database: &str) -> String {
 pub(crate) struct Step {
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
-    /// The port of the PostgreSQL that answered, or what went wrong.
+    /// The port of the PostgreSQL instance that responded, or the error.
     pub(crate) answer: Result<u16, String>,
 }
 
@@ -148,13 +148,13 @@ pub(crate) struct Step {
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
     count: usize,
-    /// Tells of the first answer of each PostgreSQL to each client, by its port.
+    /// Receives the port of a PostgreSQL instance whenever a client gets its first response from that instance.
     news: Receiver<u16>,
     thread: std::thread::JoinHandle<Vec<Vec<Step>>>,
 }
 
 impl Clients {
-    /// Connects so many, and returns once each has written.
+    /// Connects `count` clients, and returns once each has written.
     pub(crate) fn start(port: u16, count: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (notify, news) = channel();
@@ -178,7 +178,7 @@ impl Clients {
         Self { stop, count, news, thread }
     }
 
-    /// Waits until the PostgreSQL at this port has answered each of them.
+    /// Waits until the PostgreSQL instance at `port` has responded to every client.
     pub(crate) fn await_answers_of(&self, port: u16) {
         let mut left = self.count;
         while left > 0 {
@@ -186,14 +186,14 @@ impl Clients {
         }
     }
 
-    /// Lets each end what it began, and returns all that it did.
+    /// Lets each client finish its transaction, and returns the transactions of all clients.
     pub(crate) fn stop(self) -> Vec<Vec<Step>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap()
     }
 }
 
-/// Connects anew after each error, as applications do.
+/// Runs one client, which reconnects after each error, as applications do.
 async fn work(port: u16, number: usize, stop: Arc<AtomicBool>, notify: Sender<u16>) -> Vec<Step> {
     let write =
         format!("BEGIN; INSERT INTO pooled VALUES ({number}); SELECT current_setting('port'); COMMIT");
@@ -224,7 +224,7 @@ async fn step(
 ) -> Result<u16, tokio_postgres::Error> {
     if session.is_none() {
         let (client, connection) = tokio_postgres::connect(&login(port, "postgres"), NoTls).await?;
-        // Its end shows in the next transaction.
+        // A connection error surfaces in the next transaction.
         tokio::spawn(async move { drop(connection.await) });
         *session = Some(client);
     }

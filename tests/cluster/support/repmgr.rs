@@ -1,14 +1,14 @@
-//! A real repmgr beside every PostgreSQL of a cluster, with its daemons. It judges nothing.
+//! A real repmgr, including repmgrd, on every data member of a cluster. This module asserts nothing about pgfo.
 
 use pgfo::lab::testbed::{Cluster, Node};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-/// The daemons, which end with it.
+/// The repmgrd processes, which are killed on drop.
 pub(crate) struct Repmgr(Vec<Child>);
 
 impl Repmgr {
-    /// Registers every member, and has repmgr look after them. PostgreSQL has to load its library.
+    /// Registers every member and starts repmgrd for it. PostgreSQL must preload the repmgr library.
     pub(crate) fn start(cluster: &Cluster) -> Self {
         for node in cluster.data_nodes() {
             write_config(cluster, node);
@@ -34,7 +34,7 @@ impl Repmgr {
 impl Drop for Repmgr {
     fn drop(&mut self) {
         for daemon in &mut self.0 {
-            // One that ended by itself is no trouble.
+            // A process that has already exited is not an error.
             daemon.kill().ok();
             daemon.wait().ok();
         }

@@ -1,14 +1,14 @@
-//! Looks at every node all the while: two primaries at one instant are remembered.
+//! Polls all nodes continuously, and records each instant at which there are two primaries.
 
 use pgfo::lab::testbed::{Cluster, Node};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A pause between two rounds: the machine has other things to do.
+/// The delay between two polls, which limits the load on the machine.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Runs `story` while every data member is polled. Panics when two were out of recovery at one
-/// instant: a first was, then a second, and the first still was afterwards.
+/// Runs `story` while every data member is polled. Panics if two instances were out of recovery at the same time, which means
+/// that the first one was a primary both before and after the second one was seen as a primary.
 pub(crate) fn never_two_primaries<T>(cluster: &Cluster, story: impl FnOnce() -> T) -> T {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -1,11 +1,11 @@
-//! Watches the demo, and keeps the lines that stay.
+//! Captures the permanent lines of the demo's output.
 
 use pgfo::lab::testbed::Audience;
 use std::sync::{Mutex, PoisonError};
 
-/// An act has no more lines than this, its empty one included.
+/// The maximum number of lines of an act, including its empty line.
 const LINES_MAX: usize = 10;
-/// A terminal that nobody made wider.
+/// The default terminal width.
 const WIDTH: usize = 80;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Audience for Watcher {
 }
 
 impl Watcher {
-    /// Returns what was told of each act, all of which has to fit a terminal.
+    /// Returns the output of each act, and asserts that it fits a terminal.
     pub(crate) fn short_acts(&self) -> Vec<String> {
         let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (acts, verdict) = reported.trim_end().rsplit_once('\n').unwrap();
