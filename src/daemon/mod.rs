@@ -21,7 +21,7 @@ use crate::os::{go_to_root_directory, reexec};
 use anyhow::Context as _;
 use listen::Listening;
 use slog::{o, warn};
-use startup::assemble::{self, Ended};
+use startup::{Ended, assemble};
 use std::fmt::Display;
 use std::path::Path;
 

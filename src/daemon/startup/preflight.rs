@@ -2,7 +2,7 @@
 //! differ. A problem that persists until the operator fixes it is an error (exit code 2). A problem that may clear by itself,
 //! such as an address that is not assigned yet, is a warning. The checks must never change anything.
 
-use super::assemble;
+use super::link::link_config;
 use crate::config::{Config, ConfigErrors, FencingMode, HostCheck, Postgres, Warning};
 use crate::control::{CONTROL_SOCKET, Client};
 use crate::daemon::health::command_checks;
@@ -211,7 +211,7 @@ fn receiver(key: &str, connector: &Connector, major: Option<u32>, check: &mut Ho
 /// Checks the peer link configuration, and returns the daemon's listen address.
 fn peers(config: &Config, check: &mut HostCheck) -> Listening {
     let listening = listening(config);
-    match assemble::link_config(config, &ProcessIdentity::default(), listening.address).check() {
+    match link_config(config, &ProcessIdentity::default(), listening.address).check() {
         Ok(material) => {
             // The daemon starts anyway, so that its status can show why no member connects.
             if let Some(problem) = material.and_then(|m| certificate::problem(m.expires_unix_s())) {

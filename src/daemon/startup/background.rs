@@ -1,0 +1,159 @@
+//! Starts the tasks that run beside the actors for as long as the daemon runs.
+
+use super::parts::{EventSources, Parts, PostgresInputs};
+use crate::actors::{
+    PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, spawn_vital,
+    watch_postmaster,
+};
+use crate::config::Config;
+use crate::daemon::certificate;
+use crate::daemon::health::components::{OwnParts, check_units};
+use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
+use crate::daemon::tasks::disk::watch_the_disk;
+use crate::daemon::tasks::guard::keep_guard;
+use crate::daemon::tasks::history::HistoryWatch;
+use crate::daemon::tasks::rejoin::Rejoining;
+use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
+use crate::daemon::tasks::{cascade, preference};
+use crate::events::Actor;
+use crate::events::rejoin::RejoinRequest;
+use crate::retention::Keeper;
+use std::rc::Rc;
+use tokio::sync::{mpsc, watch};
+
+/// Connects to the guard and watches the postmaster. A witness has neither.
+pub(super) async fn watch_postgres(
+    parts: &Parts,
+    config: &Config,
+    inputs: PostgresInputs,
+) -> anyhow::Result<()> {
+    let (Some(operator), Some(postgres)) = (&parts.operator, &config.postgres) else { return Ok(()) };
+    let (logger, seen) = (&parts.logger, parts.observer(Actor::PostgresController));
+    if config.shadow {
+        suppose_a_guard(&seen, inputs.promotion_ordered).await;
+        let others = watch_others(parts.sequencer.clone(), parts.observer(Actor::Daemon), inputs.taken);
+        spawn_vital("shadow observer", logger, others);
+    } else {
+        keep_guard(config, &parts.path, operator.clone(), inputs.guard_lost, logger.clone()).await?;
+    }
+    let data_dir = postgres.data_directory.clone();
+    let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());
+    spawn_vital("postmaster monitor", logger, watching);
+    Ok(())
+}
+
+/// Reports deadlines, heartbeats, the messages of the other members and the state of the event log's disk.
+pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
+    let (logger, ticking) = (&parts.logger, parts.observer(Actor::Clock));
+    spawn_vital("clock", logger, sources.clock.run(ticking.clone()));
+    let beating = beat(parts.interval.subscribe(), parts.log.clone(), ticking, parts.prober.clone());
+    spawn_vital("heartbeat", logger, beating);
+    let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
+    let heard = parts.observer(Actor::PeerLink);
+    spawn_vital("peer link", logger, listen_to_peers(sources.peers, heard, logger.clone(), names));
+    let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
+    spawn_vital("event log disk monitor", logger, disk);
+}
+
+/// Points the connection poolers at this member while it is the primary.
+pub(super) fn drive_poolers(parts: &Parts) {
+    let drivers = PoolerDrivers {
+        poolers: parts.poolers.clone(),
+        sequencer: parts.sequencer.clone(),
+        observer: parts.observer(Actor::PostgresController),
+        seen: parts.poolers_seen.clone(),
+        logger: parts.logger.clone(),
+    };
+    spawn_vital("pooler drivers", &parts.logger, drivers.run(parts.driven.subscribe()));
+}
+
+/// Runs the readiness checks, and the checks of pgfo's own parts.
+pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -> anyhow::Result<()> {
+    let logger = &parts.logger;
+    let own_parts = OwnParts {
+        config: parts.configured.subscribe(),
+        guard: parts.guard.clone(),
+        upkeep: keeper.trouble(),
+        storage: StorageWatch::default(),
+        poolers: parts.poolers_seen.subscribe(),
+        units: check_units(config, &parts.path)?,
+        peers: parts.peers.clone(),
+        sequencer: parts.sequencer.clone(),
+        observer: parts.observer(Actor::PostgresController),
+    };
+    let (own_in, own) = watch::channel(Vec::new());
+    spawn_vital("self-checks", logger, own_parts.watch(own_in));
+    let checking = run_readiness_checks(
+        parts.readiness.subscribe(),
+        own,
+        parts.check_now.clone(),
+        parts.sequencer.clone(),
+        parts.observer(Actor::HeartbeatProber),
+    );
+    spawn_vital("readiness checks", logger, checking);
+    spawn_vital("certificate monitor", logger, certificate::watch(parts.peers.clone(), logger.clone()));
+    Ok(())
+}
+
+/// Starts the tasks that maintain the local PostgreSQL instance. A witness has none, and a shadow changes nothing.
+pub(super) fn maintain_postgres(
+    parts: &Parts,
+    config: &Config,
+    rejoin_orders: mpsc::Receiver<RejoinRequest>,
+) {
+    let (Some(controller), Some(postgres)) = (&parts.operator, &config.postgres) else { return };
+    let Parts { logger, sequencer, configured, .. } = parts;
+    let preferring =
+        preference::watch(configured.subscribe(), sequencer.clone(), parts.observer(Actor::Daemon));
+    spawn_vital("preferred location", logger, preferring);
+    if config.shadow {
+        return;
+    }
+
+    let rejoining = Rc::new(Rejoining {
+        config: configured.subscribe(),
+        path: parts.path.clone(),
+        sequencer: sequencer.clone(),
+        observer: parts.observer(Actor::PostgresController),
+        rejoins: parts.rejoins.clone(),
+    });
+    spawn_vital("rejoin on request", logger, Rc::clone(&rejoining).obey(rejoin_orders));
+    spawn_vital("rejoin", logger, rejoining.watch());
+
+    let daemon = parts.observer(Actor::Daemon);
+    let checking = parts.start_checks.clone().serve(configured.subscribe(), sequencer.clone(), daemon);
+    spawn_vital("configuration checks", logger, checking);
+
+    let history = HistoryWatch {
+        config: configured.subscribe(),
+        data_dir: postgres.data_directory.clone(),
+        sequencer: sequencer.clone(),
+        controller: controller.clone(),
+        observer: parts.observer(Actor::PostgresController),
+        logger: logger.clone(),
+    };
+    spawn_vital("standby history check", logger, history.run());
+
+    let gap = ArchiveGapWatch {
+        config: configured.subscribe(),
+        data_dir: postgres.data_directory.clone(),
+        sequencer: sequencer.clone(),
+        recheck: parts.check_now.clone(),
+        logger: logger.clone(),
+    };
+    spawn_vital("WAL archive check", logger, gap.run());
+
+    let attaching = cascade::watch(configured.subscribe(), sequencer.clone(), controller.clone());
+    spawn_vital("standby upstream check", logger, attaching);
+}
+
+/// Exits the process if an actor stops or hangs.
+pub(super) fn supervise(parts: &Parts) {
+    let watchdog = Watchdog {
+        sequencer: parts.sequencer.clone(),
+        roles: parts.roles.iter().map(|(name, role)| (name.name(), role.clone())).collect(),
+        prober: parts.prober.clone(),
+        logger: parts.logger.clone(),
+    };
+    spawn_vital("watchdog", &parts.logger, watchdog.run());
+}

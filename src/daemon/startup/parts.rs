@@ -1,0 +1,224 @@
+//! Starts the roles, the sequencer and the I/O actors, and holds the addresses and channels that the daemon's tasks share.
+
+use super::link::link_config;
+use super::recovery::Recovery;
+use crate::actors::{
+    Clock, ControllerConfig, ControllerShared, DaemonOrder, EffectDispatcher, Envelope, GuardSeen,
+    HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen, PostgresController,
+    ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
+};
+use crate::config::Config;
+use crate::core::Nanos;
+use crate::daemon::certificate::Peers;
+use crate::daemon::health::rejoin::Rejoins;
+use crate::daemon::listen::Listening;
+use crate::daemon::requests::answers;
+use crate::daemon::settings;
+use crate::daemon::tasks::start_checks::StartChecks;
+use crate::events::rejoin::RejoinRequest;
+use crate::events::{Actor, Announcement, Event, Term};
+use crate::log::{EventLog, LogCondition};
+use crate::peer::{PeerEvent, PeerLink};
+use crate::pooler::Pooler;
+use actix::Addr;
+use anyhow::Context as _;
+use slog::Logger;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::{Notify, mpsc, watch};
+
+/// Capacity of the daemon's order queues.
+const ORDERS_MAX: usize = 8;
+
+/// The running actors, and the state that they share with the daemon's tasks.
+pub(super) struct Parts {
+    /// The configuration file.
+    pub(super) path: PathBuf,
+    pub(super) logger: Logger,
+    pub(super) log: Arc<EventLog<Event>>,
+    pub(super) sequencer: Addr<Sequencer>,
+    pub(super) roles: Vec<(Actor, Addr<RoleShell>)>,
+    pub(super) prober: Addr<HeartbeatProber>,
+    /// The controller of the local PostgreSQL instance; `None` on a witness.
+    pub(super) operator: Option<Addr<PostgresController>>,
+    pub(super) peers: Peers,
+    pub(super) guard: watch::Receiver<GuardSeen>,
+    pub(super) notes: Notes,
+    pub(super) poolers: Poolers,
+    pub(super) poolers_seen: watch::Sender<PoolersSeen>,
+    pub(super) rejoins: Rejoins,
+    pub(super) start_checks: StartChecks,
+    /// Starts a round of readiness checks early.
+    pub(super) check_now: Arc<Notify>,
+    /// The current configuration. A reload replaces it and the three settings below.
+    pub(super) configured: watch::Sender<Config>,
+    pub(super) interval: watch::Sender<Nanos>,
+    pub(super) readiness: watch::Sender<ReadinessConfig>,
+    pub(super) driven: watch::Sender<Vec<Pooler>>,
+}
+
+/// The inputs that exactly one task consumes.
+pub(super) struct Inputs {
+    pub(super) orders: mpsc::Receiver<DaemonOrder>,
+    pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
+    pub(super) postgres: PostgresInputs,
+    pub(super) events: EventSources,
+}
+
+/// The inputs of the tasks that watch the guard and the postmaster.
+pub(super) struct PostgresInputs {
+    pub(super) guard_lost: mpsc::Receiver<()>,
+    /// In shadow mode, publishes whether another member's PostgreSQL accepts writes.
+    pub(super) taken: watch::Sender<bool>,
+    pub(super) postmaster: Held,
+    /// The systemd unit that last ran PostgreSQL.
+    pub(super) unit: Option<String>,
+    pub(super) promotion_ordered: Option<Term>,
+}
+
+/// The sources of observations about time, the other members and the event log's disk.
+pub(super) struct EventSources {
+    pub(super) clock: Clock,
+    pub(super) peers: mpsc::Receiver<PeerEvent<Envelope>>,
+    pub(super) disk: mpsc::Receiver<LogCondition>,
+}
+
+impl Parts {
+    /// Starts the actors, and reports the start of the process to the roles.
+    pub(super) async fn start(
+        config: &Config,
+        path: PathBuf,
+        listening: &Listening,
+        recovery: Recovery,
+        logger: &Logger,
+    ) -> anyhow::Result<(Self, Inputs)> {
+        let Recovery { log, conditions, states, next, process, first_observations } = recovery;
+        let shell = |name| RoleShell::start(name, settings::settings(config), &states);
+        let roles = Actor::ROLES.map(|name| (name, shell(name))).to_vec();
+        let view = states.view;
+        let (peers, peer_events) =
+            PeerLink::start::<Envelope>(link_config(config, &process, listening.address))
+                .context("could not listen for the other members")?;
+
+        let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
+        let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
+        let (lost_guard, guard_lost) = mpsc::channel(1);
+        let (guard_in, guard) = watch::channel(GuardSeen::default());
+        let (taken_in, taken) = watch::channel(false);
+        let (clock_handle, clock) = Clock::new();
+        let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
+        let (notes, poolers) = (Notes::default(), Poolers::default());
+        let postgres = PostgresInputs {
+            guard_lost,
+            taken: taken_in,
+            postmaster: Held::default(),
+            unit: view.instance.unit.clone(),
+            promotion_ordered: view.leadership.promotion_ordered,
+        };
+        let io_actors = IoActors {
+            targets: settings::targets(config)?,
+            controller: settings::operator(config)?,
+            data_dir: config.postgres.as_ref().map(|p| p.data_directory.clone()),
+            winner: view.announced().copied(),
+            shared: ControllerShared {
+                process: process.incarnation,
+                lost_guard,
+                postmaster: postgres.postmaster.clone(),
+                promotion_ordered: postgres.promotion_ordered,
+                notes: notes.clone(),
+                guard: guard_in,
+                poolers: poolers.clone(),
+                shadow: config.shadow.then_some(taken),
+            },
+        };
+        let sequencer_config = SequencerConfig {
+            log: log.clone(),
+            next,
+            roles: roles.clone(),
+            view,
+            clock: clock_handle,
+            logger: logger.clone(),
+            record_logger: answers::new_record_logger(logger.clone(), rejoins.clone(), start_checks.clone()),
+        };
+        let mut started = None;
+        let sequencer = Sequencer::start(sequencer_config, |address| {
+            let (prober, operator) = io_actors.start(&address, &peers, logger);
+            started = Some((prober.clone(), operator.clone()));
+            EffectDispatcher {
+                peers: peers.clone(),
+                prober,
+                operator,
+                daemon: orders_in,
+                rejoins: rejoin_orders_in,
+                verdicts: rejoins.verdict_sender(),
+                logger: logger.clone(),
+            }
+        });
+        let (prober, operator) = started.context("the I/O actors did not start")?;
+        let daemon = Observer::new(Actor::Daemon, sequencer.clone().recipient());
+        for observation in first_observations {
+            daemon.report(observation).await;
+        }
+
+        let parts = Self {
+            path,
+            logger: logger.clone(),
+            log,
+            sequencer,
+            roles,
+            prober,
+            operator,
+            peers,
+            guard,
+            notes,
+            poolers,
+            poolers_seen: watch::Sender::new(PoolersSeen::new()),
+            rejoins,
+            start_checks,
+            check_now: Arc::default(),
+            configured: watch::Sender::new(config.clone()),
+            interval: watch::Sender::new(config.heartbeat.interval),
+            readiness: watch::Sender::new(settings::readiness_config(config)?),
+            driven: watch::Sender::new(settings::poolers(config)?),
+        };
+        let events = EventSources { clock, peers: peer_events, disk: conditions };
+        Ok((parts, Inputs { orders, rejoin_orders, postgres, events }))
+    }
+
+    /// Returns an observer that reports under the name `actor`.
+    pub(super) fn observer(&self, actor: Actor) -> Observer {
+        Observer::new(actor, self.sequencer.clone().recipient())
+    }
+}
+
+/// The settings of the prober and the controller, which can start only when the sequencer has an address.
+struct IoActors {
+    targets: ProbeTargets,
+    controller: Option<ControllerConfig>,
+    data_dir: Option<PathBuf>,
+    winner: Option<Announcement>,
+    shared: ControllerShared,
+}
+
+impl IoActors {
+    fn start(
+        self,
+        sequencer: &Addr<Sequencer>,
+        peers: &Peers,
+        logger: &Logger,
+    ) -> (Addr<HeartbeatProber>, Option<Addr<PostgresController>>) {
+        let Self { targets, controller, data_dir, winner, shared } = self;
+        let observer = |actor| Observer::new(actor, sequencer.clone().recipient());
+        let (probed, controlled) = (observer(Actor::HeartbeatProber), observer(Actor::PostgresController));
+        let identities = data_dir
+            .clone()
+            .map(|dir| Rc::new(IdentityWatch::new(dir, probed.clone(), shared.postmaster.clone())));
+        let receivers = data_dir.map(|dir| ReceiverWatch::new(dir, controlled.clone(), logger.clone()));
+        let prober = HeartbeatProber::start(targets, winner, probed, receivers, identities, logger.clone());
+        let operator = controller.map(|config| {
+            PostgresController::start(config, winner, shared, controlled, peers.clone(), logger.clone())
+        });
+        (prober, operator)
+    }
+}

@@ -1,0 +1,194 @@
+//! The daemon's main loop. It reloads the configuration on SIGHUP, and stops or restarts the daemon on a signal or an order.
+
+use super::Ended;
+use super::parts::Parts;
+use super::shutdown::ask_to_end;
+use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
+use crate::config::{Config, reload_changes};
+use crate::daemon::logging::LogFlusher;
+use crate::daemon::member_list::Change;
+use crate::daemon::{certificate, member_list, settings};
+use crate::events::{Actor, Observation};
+use crate::exit::Exit;
+use crate::log::HEAD_NAME;
+use crate::retention::Keeper;
+use anyhow::Context as _;
+use slog::{Logger, crit, error, info, warn};
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+/// After a second stop signal within this time, the daemon exits even if no quorum agreed to pause.
+const SECOND_SIGNAL_WITHIN: Duration = Duration::from_secs(120);
+
+/// The parts of a running member that signal handling needs.
+pub(super) struct Running<'a> {
+    pub(super) parts: &'a Parts,
+    /// The configuration with which the daemon started.
+    pub(super) config: &'a Config,
+    pub(super) keeper: &'a Keeper,
+    pub(super) text: &'a LogFlusher,
+}
+
+impl Running<'_> {
+    /// Handles signals and orders until the daemon has to stop or restart.
+    pub(super) async fn until_stop_signal(
+        &self,
+        orders: &mut mpsc::Receiver<DaemonOrder>,
+        logger: &Logger,
+    ) -> anyhow::Result<Ended> {
+        let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
+        let mut hang_up = signal(SignalKind::hangup()).context("SIGHUP")?;
+        let mut reported: Option<Instant> = None;
+        let mut config = self.config.clone();
+        // Set while a restart for a changed member list waits for a valid configuration.
+        let mut waits = false;
+        loop {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+                _ = hang_up.recv() => {
+                    certificate::reload(&self.parts.peers, logger);
+                    if waits && Config::load(&self.parts.path).is_ok() {
+                        return Ok(Ended::ToRestart);
+                    }
+                    if let Some(new) = self.reload(&config, logger).await {
+                        config = new;
+                        match settings::poolers(&config) {
+                            Ok(new) => {
+                                self.parts.driven.send_replace(new);
+                            }
+                            Err(e) => warn!(logger, "could not reload the pooler settings; the previous ones remain in use: {:#}", e),
+                        }
+                    }
+                    // An operator who fixed something wants to know whether it helped, so all checks run again.
+                    self.parts.configured.send_replace(config.clone());
+                    match settings::readiness_config(&config) {
+                        Ok(new) => {
+                            self.parts.readiness.send_replace(new);
+                        }
+                        Err(e) => warn!(logger, "could not reload the readiness check settings; the previous ones remain in use: {:#}", e),
+                    }
+                    continue;
+                }
+                order = orders.recv() => match order {
+                    Some(DaemonOrder::Stop) | None => break,
+                    Some(DaemonOrder::RestartWithNewLog) => {
+                        // A log without its head file gets a new incarnation when it is next opened (M1).
+                        let head = self.config.log.directory.join(HEAD_NAME);
+                        crit!(logger, "the event log was rolled back: restarting so that the other members can register it again");
+                        std::fs::remove_file(&head)
+                            .with_context(|| format!("could not remove the event log's head file {}", head.display()))?;
+                        return Ok(Ended::With(Exit::Internal));
+                    }
+                    Some(DaemonOrder::ChangeMembers(listed)) => {
+                        match member_list::adopt(&config, listed.as_ref().map(|listed| &listed.list))? {
+                            Change::Nothing => {}
+                            Change::OfSettings => {
+                                if let Some(new) = self.reload(&config, logger).await {
+                                    self.parts.configured.send_replace(new.clone());
+                                    config = new;
+                                    member_list::keep(&config, logger);
+                                }
+                            }
+                            Change::OfLinks if Config::load(&self.parts.path).is_ok() => {
+                                info!(logger, "the member list changed: restarting the daemon to connect to the members");
+                                return Ok(Ended::ToRestart);
+                            }
+                            // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
+                            // expires.
+                            Change::OfLinks => {
+                                error!(logger, "the member list changed, but the daemon cannot restart because the configuration is \
+                                     invalid; fix the configuration and reload pgfo");
+                                waits = true;
+                            }
+                        }
+                        continue;
+                    }
+                    Some(DaemonOrder::StayRunning) => {
+                        warn!(logger, "shutdown refused: no quorum agreed to pause, and without the daemon the guard would stop \
+                             PostgreSQL when the lease expires; send the signal again within two minutes to force the \
+                             shutdown");
+                        continue;
+                    }
+                },
+            }
+            // A signal long after a refused one is a new request, and must not stop the daemon without a pause.
+            if reported.replace(Instant::now()).is_some_and(|before| before.elapsed() < SECOND_SIGNAL_WITHIN)
+            {
+                warn!(logger, "received a second shutdown request: exiting immediately");
+                return Ok(Ended::With(Exit::Forced));
+            }
+            info!(logger, "received a shutdown request");
+            let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+            if self.config.shadow {
+                // A shadow protects nothing, so it needs no pause. The other shadows must keep observing what happens on this
+                // host.
+                break;
+            }
+            let data_dir = self.config.postgres.as_ref().map(|p| p.data_directory.clone());
+            // Not awaited here, so that a second signal is still handled.
+            actix::spawn(ask_to_end(self.parts.sequencer.clone(), data_dir, logger.clone()));
+        }
+        info!(logger, "shutting down cleanly");
+        Ok(Ended::With(Exit::Ok))
+    }
+
+    /// Reloads the configuration, either completely or not at all, and logs the changes.
+    async fn reload(&self, old: &Config, logger: &Logger) -> Option<Config> {
+        let new = match Config::load(&self.parts.path) {
+            Ok((new, warnings)) => {
+                for warning in warnings {
+                    warn!(logger, "{}", warning);
+                }
+                let new = new.keeping_default_lease(old);
+                if old.shadow { new.into_shadow() } else { new }
+            }
+            Err(errors) => {
+                warn!(logger, "the configuration was not reloaded: {}", errors);
+                return None;
+            }
+        };
+        let changes = match reload_changes(old, &new) {
+            Ok(changes) => changes,
+            Err(refused) => {
+                warn!(logger, "the configuration was not reloaded: {}", refused);
+                return None;
+            }
+        };
+        if changes.is_empty() {
+            info!(logger, "the configuration was reloaded: nothing changed");
+            // The configuration can still differ in the members that count until a membership change is settled.
+            return Some(new).filter(|new| new != old);
+        }
+        let (targets, operator) = match (settings::targets(&new), settings::operator(&new)) {
+            (Ok(targets), Ok(operator)) => (targets, operator),
+            (Err(e), _) | (_, Err(e)) => {
+                warn!(logger, "the configuration was not reloaded: {:#}", e);
+                return None;
+            }
+        };
+        for change in &changes {
+            info!(logger, "configuration changed"; "key" => &change.key, "old" => change.old.as_deref().unwrap_or("-"), "new" => change.new.as_deref().unwrap_or("-"));
+        }
+        self.text.set_level(new.log.level);
+        self.keeper.set_limits(settings::limits(&new));
+        self.parts.interval.send_replace(new.heartbeat.interval);
+        let retimed = self.parts.prober.send(Retime(targets)).await.is_ok();
+        let reconfigured = match (&self.parts.operator, operator) {
+            (Some(actor), Some(operator)) => actor.send(Reconfigure(operator)).await.is_ok(),
+            _ => true,
+        };
+        if !(retimed && reconfigured) {
+            end_at_once(logger, "an actor has stopped", &"it did not accept the new configuration");
+        }
+        let settings = Box::new(settings::settings(&new));
+        let configuration_digest = settings::digest(&new);
+        self.parts
+            .observer(Actor::Daemon)
+            .report(Observation::SettingsChanged { settings, configuration_digest })
+            .await;
+        Some(new)
+    }
+}
