@@ -2,12 +2,18 @@
 
 use super::{Fact, Invariant, REST};
 use crate::core::Nanos;
-use crate::events::{Decision, MemberId};
+use crate::events::{Decision, MemberId, NoElection};
 use crate::simulator::fault::Fault;
+use crate::simulator::scenario::Scenario;
 use crate::simulator::time::SimNanos;
 
 /// A fault may have effects for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(90_000);
+
+/// A round trip takes up to eleven times the usual maximum delay, because one message in a hundred takes ten times as long.
+fn responses_can_be_late(scenario: &Scenario) -> bool {
+    11 * scenario.delay_us_max > 1_000 * scenario.timings.testimony_ms
+}
 
 pub(super) fn invariant() -> Invariant {
     let mut felt_until = SimNanos(0);
@@ -24,6 +30,13 @@ pub(super) fn invariant() -> Invariant {
                 named = Some(switchover.to);
             }
             Fact::Decided { decision: Decision::SwitchoverGivenUp { .. }, .. } => named = None,
+            // On a network whose slowest responses miss the pre-vote timeout, the successor can lose its head start.
+            Fact::Decided {
+                member,
+                decision: Decision::ElectionAbandoned { why: NoElection::TooFewHoldItDown { silent, .. }, .. },
+            } if named == Some(*member) && !silent.is_empty() && responses_can_be_late(&world.scenario) => {
+                named = None;
+            }
             Fact::Decided { member, decision: Decision::ElectionWon { term, .. } } => {
                 if let Some(to) = named.take().filter(|to| to != member && world.now() > felt_until) {
                     return Err(format!(
