@@ -2,12 +2,12 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb test model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb check lint test model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, a C compiler and iproute2.
+setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, shellcheck, a C compiler and iproute2.
 	@scripts/setup tests
 
 demo: ## Demonstrates failovers on temporary clusters on this machine.
@@ -16,6 +16,14 @@ demo: ## Demonstrates failovers on temporary clusters on this machine.
 
 deb: ## Builds the Debian package and prints its path. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/deb
+
+check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
+	@CARGO="$(CARGO)" scripts/test --without-postgres
+
+lint: ## Checks the formatting, and runs shellcheck and clippy.
+	$(CARGO) fmt --all --check
+	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci dist scripts tests | xargs shellcheck
+	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
 test: ## Runs all tests. The tests that use PostgreSQL need `make setup` first.
 	@CARGO="$(CARGO)" scripts/test

@@ -52,6 +52,11 @@ fn takes_over(major: u32, acts: &[Act]) {
 }
 
 #[test]
+fn postgresql_14_is_taken_over() {
+    takes_over(14, &ACTS[..1]);
+}
+
+#[test]
 fn postgresql_16_is_taken_over() {
     takes_over(16, &ACTS[..1]);
 }

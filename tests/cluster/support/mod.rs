@@ -37,7 +37,7 @@ pub(crate) fn cluster_with_daemons() -> Builder {
     cluster().pgfo(env!("CARGO_BIN_EXE_pgfo"))
 }
 
-/// Returns the programs of another major version, where `scripts/setup tests` puts them.
+/// Returns the programs of another major version, from PGDG's package or from the cache that `make setup` fills.
 pub(crate) fn postgres(major: u32) -> PostgresBin {
     let root = rustix::process::geteuid().is_root();
     let home = || {
@@ -46,9 +46,12 @@ pub(crate) fn postgres(major: u32) -> PostgresBin {
             .or_else(|| Some(std::env::home_dir()?.join(".cache")))
     };
     let cache = if root { std::path::PathBuf::from("/var/cache") } else { home().unwrap() };
-    let dir = cache.join(format!("pgfo/postgresql/{major}/bin"));
-    PostgresBin::find(Some(&dir))
-        .unwrap_or_else(|_| panic!("no PostgreSQL {major} in {}: run `scripts/setup tests`", dir.display()))
+    let places = [
+        format!("/usr/lib/postgresql/{major}/bin").into(),
+        cache.join(format!("pgfo/conda-forge/postgresql-{major}/bin")),
+    ];
+    let found = places.iter().find_map(|dir| PostgresBin::find(Some(dir)).ok());
+    found.unwrap_or_else(|| panic!("PostgreSQL {major} is in none of {places:?}: run `make setup`"))
 }
 
 /// Returns whether network namespaces can be created here.
