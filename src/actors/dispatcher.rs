@@ -5,7 +5,6 @@ use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
 use crate::core::Effect;
-use crate::events::loss::DiscardVerdict;
 use crate::events::{ListedRoster, for_release, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
@@ -35,8 +34,6 @@ pub struct EffectDispatcher {
     pub daemon: mpsc::Sender<DaemonOrder>,
     /// The task that runs `pgfo rejoin`.
     pub rejoins: mpsc::Sender<rejoin::RejoinRequest>,
-    /// The automatic rejoins that wait for a verdict.
-    pub verdicts: tokio::sync::broadcast::Sender<(rejoin::RunId, DiscardVerdict)>,
     pub logger: Logger,
 }
 
@@ -68,11 +65,8 @@ impl EffectDispatcher {
                 }
                 true
             }
-            Effect::AnswerRejoin { run, verdict } => {
-                // A rejoin that no longer waits has discarded nothing.
-                let _unawaited = self.verdicts.send((run, verdict));
-                true
-            }
+            // The rejoin that waits for the verdict reads it from the stream of durable records.
+            Effect::AnswerRejoin { .. } => true,
             Effect::StayRunning => self.daemon.try_send(DaemonOrder::StayRunning).is_ok(),
             other => self.operate(other),
         };

@@ -1,10 +1,10 @@
-//! Faults that tests can request: the process dies at a given step, or a role panics on a given event. This module exists only
-//! with the feature `fault-injection`, and must never decide anything.
+//! Faults that tests can request: the process dies at a given step, a role panics on a given event, or the sequencer hangs.
+//! This module exists only with the feature `fault-injection`, and must never decide anything.
 //!
 //! `PGFO_DIE=AFTER:VoteGranted:2` kills the process at the second batch that contains such a decision or observation.
 //! `PGFO_PANIC=voter:VoteRequested:9` makes a role panic on the first nine such records. A value of the form `@FILE` names a
 //! file that contains the request; the file may be created and removed while the daemon runs. The file for `PGFO_DIE` is
-//! removed when the fault strikes, so that it strikes only once.
+//! removed when the fault strikes, so that it strikes only once. `PGFO_HANG=@FILE` makes the sequencer hang while the file exists.
 
 use crate::events::{Actor, Event, Record};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// The delay after the effects were dispatched. It is long enough for a message to be sent, and short compared with a failover.
 const EFFECTS_MAX: Duration = Duration::from_millis(20);
+/// How often a hanging sequencer checks whether it may continue.
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The step in the processing of a batch at which the process dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +92,13 @@ pub(super) fn panic_if_requested(role: Actor, record: &Record) {
     if done.1 <= times {
         drop(done);
         panic!("a fault was injected into the {}", role.name());
+    }
+}
+
+/// Does not return while a hang of the sequencer is requested.
+pub(super) async fn hang_if_requested() {
+    while requested_fault("PGFO_HANG").is_some() {
+        tokio::time::sleep(HANG_POLL_INTERVAL).await;
     }
 }
 

@@ -23,3 +23,5 @@ impl Doom {
 
     pub(super) const fn strike(self, _: Step) {}
 }
+
+pub(super) async fn hang_if_requested() {}

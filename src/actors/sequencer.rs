@@ -6,10 +6,11 @@ use super::clock::ClockHandle;
 use super::dispatcher::EffectDispatcher;
 use super::emergency::{end_at_once, spawn_vital};
 #[cfg(feature = "fault-injection")]
-use super::injected::{Doom, Step};
+use super::injected::{Doom, Step, hang_if_requested};
 #[cfg(not(feature = "fault-injection"))]
-use super::not_injected::{Doom, Step};
+use super::not_injected::{Doom, Step, hang_if_requested};
 use super::observer::Observe;
+use super::records::DurableRecords;
 use super::role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
 use crate::core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, is_sweep, remedy, urgency};
 use crate::events::{Actor as ActorName, Decision, Event, Observation, Record, Settings};
@@ -45,8 +46,10 @@ pub struct SequencerConfig {
     pub next: Seq,
     /// The roles, in the order of delivery.
     pub roles: Vec<(ActorName, Addr<RoleShell>)>,
-    /// This member's view, folded from the event log.
-    pub view: MemberView,
+    /// This member's view, folded from the event log. The sequencer folds it in place, so publishing it copies nothing. A
+    /// reader must not hold its borrow across an `await`.
+    pub view: watch::Sender<MemberView>,
+    pub records: DurableRecords,
     pub clock: ClockHandle,
     pub logger: Logger,
     /// Writes each record to the text log.
@@ -76,7 +79,9 @@ impl Sequencer {
             let (waiting, queue) = mpsc::channel(WAITING_MAX);
             let (stored_in, stored) = watch::channel(Seq(with.next.0 - 1));
             let appender = Appender::new(with.log.clone(), waiting, with.logger.clone());
-            let performing = perform_in_order(queue, stored_in, dispatcher.clone(), with.logger.clone());
+            let (log, records) = (with.log.clone(), with.records.clone());
+            let performing =
+                perform_in_order(queue, stored_in, dispatcher.clone(), log, records, with.logger.clone());
             spawn_vital("effect queue", &with.logger, performing);
             Self { with, dispatcher, appender, stored, grant_pending: None, last_ordered: Seq(0) }
         })
@@ -94,10 +99,11 @@ impl Sequencer {
         }
         for record in &batch {
             self.assert_allowed(record);
-            self.with.view.evolve(record);
-            let settings = &self.with.view.settings;
+            self.with.view.send_modify(|view| view.evolve(record));
+            let view = self.with.view.borrow();
+            let settings = &view.settings;
             (self.with.record_logger)(record, settings);
-            let nonce = self.with.view.process.nonce;
+            let nonce = view.process.nonce;
             let how = urgency(&record.event);
             let overtakes = how == Urgency::Overtakes && !self.held_back(record);
             effects(record, settings, nonce, if overtakes { &mut now } else { &mut ordered });
@@ -113,7 +119,7 @@ impl Sequencer {
         }
         // A fence is safe whether or not its record is stored (E11), so a stalled disk must not delay it.
         let none_waits = *self.stored.borrow() >= self.last_ordered;
-        if self.with.view.health.log_stalled
+        if self.with.view.borrow().health.log_stalled
             || none_waits && batch.iter().any(|record| is_sweep(&batch, record))
         {
             let (fences, rest) = ordered.into_iter().partition(|e| matches!(e, Effect::Fence { .. }));
@@ -130,6 +136,7 @@ impl Sequencer {
         for effect in now {
             self.dispatcher.perform(effect, last);
         }
+        self.with.records.appended(&batch);
         self.appender.append(batch, durability, ordered, doom);
         if beat {
             self.appender.release();
@@ -142,7 +149,7 @@ impl Sequencer {
     /// expires at the latest.
     fn assert_allowed(&self, record: &Record) {
         if let Event::Decided(decision) = &record.event
-            && let Err(why) = assert_allowed(&self.with.view, decision)
+            && let Err(why) = assert_allowed(&self.with.view.borrow(), decision)
         {
             let what = "a decision violates an invariant and was not carried out";
             end_at_once(&self.with.logger, what, &format_args!("{why}: {decision:?}"));
@@ -158,11 +165,14 @@ impl Sequencer {
     }
 }
 
-/// Performs effects in order. The effects of each batch are performed once the batch is as durable as required.
+/// Performs effects in order. The effects of each batch are performed once the batch is as durable as required. Afterwards,
+/// the records that the log has flushed are published. Every heartbeat releases a batch, so that needs no timer.
 async fn perform_in_order(
     mut queue: mpsc::Receiver<Waiting>,
     stored: watch::Sender<Seq>,
     dispatcher: EffectDispatcher,
+    log: Arc<EventLog<Event>>,
+    records: DurableRecords,
     logger: Logger,
 ) {
     while let Some(Waiting { receipt, effects, doom }) = queue.recv().await {
@@ -174,6 +184,7 @@ async fn perform_in_order(
                 for effect in effects {
                     dispatcher.perform(effect, seq);
                 }
+                records.flushed(log.flushed());
                 doom.strike(Step::After);
             }
             Err(AppendError::Closed) => {
@@ -214,6 +225,7 @@ async fn deliver(
     appender: Appender,
     logger: Logger,
 ) -> (Vec<Record>, Vec<(crate::events::Deadline, pgfo_replay::BootNanos)>) {
+    hang_if_requested().await;
     let mut deadlines = Vec::new();
     while let Some(record) = batch.current().cloned() {
         let record = Arc::new(record);
@@ -276,7 +288,7 @@ impl Handler<GetView> for Sequencer {
     type Result = MessageResult<GetView>;
 
     fn handle(&mut self, _: GetView, _: &mut Context<Self>) -> Self::Result {
-        let mut view = self.with.view.clone();
+        let mut view = self.with.view.borrow().clone();
         view.now = os::boot_now();
         MessageResult(view)
     }

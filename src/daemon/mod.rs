@@ -7,10 +7,12 @@ pub mod listen;
 pub mod local_postgres;
 mod logging;
 mod member_list;
+mod record_log;
 mod requests;
 pub mod settings;
 pub mod start_guard;
 pub mod startup;
+mod status;
 mod tasks;
 pub mod unit;
 

@@ -40,5 +40,7 @@ mod role_panics;
 mod secrets;
 mod shadow;
 mod stale_standby;
+#[cfg(feature = "fault-injection")]
+mod status_hangs;
 mod support;
 mod switchover;

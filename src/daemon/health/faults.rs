@@ -3,7 +3,7 @@
 
 use super::ahead;
 use super::exposure::old_primary_awaited;
-use super::instances::{has_diverged, is_unidentified, past_fork_of};
+use super::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
 use super::local_status::Beside;
 use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::readiness;
@@ -50,7 +50,8 @@ pub(crate) fn faults(
                     }
                     false => "",
                 };
-                format!("the primary of term {}, {}, is down{then}", a.term, view.settings.name(a.primary))
+                let state = if takes_writes(view, a.primary) { "has lost its lease" } else { "is down" };
+                format!("the primary of term {}, {}, {state}{then}", a.term, view.settings.name(a.primary))
             };
             found.push(
                 removed_primary(view, &view.settings)

@@ -8,7 +8,7 @@ use crate::postgres::Obstacle;
 use crate::rejoin::RejoinState;
 use std::collections::BTreeMap;
 
-/// The information that was collected for a status request.
+/// The information that the status adds to the view.
 #[derive(Debug, Default)]
 pub(crate) struct Beside {
     /// The problem with this member's certificate, if any.

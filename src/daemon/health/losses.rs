@@ -1,20 +1,18 @@
 //! The daemon's side of lost commits: it returns the core's verdict to a rejoin (R4), shows losses in the status, and records
 //! their acknowledgement (R5).
 
-use super::rejoin::Rejoins;
-use crate::actors::Observer;
+use crate::actors::{Delivery, Observer, RecordStream};
 use crate::control::ControlError;
 use crate::core::MemberView;
 use crate::daemon::api::status::{HealthFault, LossSeen};
 use crate::events::loss::{Count, Divergence, Limit, LostCommits};
 use crate::events::rejoin::RunId;
-use crate::events::{Observation, OperatorRequest};
+use crate::events::{Decision, Event, Observation, OperatorRequest};
 use crate::runbook::Heading;
 use crate::story::lost_commits;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::broadcast::error::RecvError;
 
 /// Timeout for the verdict, which waits for a flush of the event log.
 const VERDICT_MAX: Duration = Duration::from_secs(8);
@@ -23,20 +21,22 @@ const VERDICT_MAX: Duration = Duration::from_secs(8);
 pub(crate) async fn judge(
     found: Divergence,
     limit: Option<Limit>,
-    rejoins: &Rejoins,
+    mut records: RecordStream,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
-    let (run, mut verdicts) = (RunId(rand::random()), rejoins.verdicts());
+    let run = RunId(rand::random());
     daemon.report(Observation::DivergenceMeasured { run, found: Arc::new(found), limit }).await;
     if limit.is_none() {
         return Ok(Value::Null);
     }
     let awaited = async {
         loop {
-            match verdicts.recv().await {
-                Ok((of, verdict)) if of == run => return Some(json!(verdict)),
-                Ok(_) | Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return None,
+            // If the verdict is among missed records, the outcome is unknown and the rejoin discards nothing.
+            if let Delivery::Record(record) = records.recv().await?
+                && let Event::Decided(Decision::DiscardJudged { run: judged, verdict }) = &record.event
+                && *judged == run
+            {
+                return Some(json!(verdict));
             }
         }
     };

@@ -1,8 +1,8 @@
 //! Finds standbys whose PostgreSQL configuration prevents a promotion: they stop replay at a recovery target, or have paused
-//! replay because a setting is too low. The roles do not know about this, so each standby is queried on a status request. The
+//! replay because a setting is too low. The roles do not know about this, so each standby is queried when the status is refreshed. The
 //! queries must never delay the status for long.
 
-use crate::actors::{Notes, postgres_of};
+use crate::actors::postgres_of;
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::settings;
@@ -27,7 +27,6 @@ pub(crate) struct Obstacles {
     /// setting that is too low.
     local: (PathBuf, PathBuf),
     seen: RefCell<Seen>,
-    notes: Notes,
 }
 
 #[derive(Debug, Default)]
@@ -38,20 +37,15 @@ struct Seen {
 
 impl Obstacles {
     /// Prepares the queries with the connection strings in the configuration.
-    pub(crate) fn new(config: &Config, notes: Notes) -> anyhow::Result<Self> {
+    pub(crate) fn new(config: &Config) -> anyhow::Result<Self> {
         let local = config.postgres.as_ref().map(|p| (p.data_directory.clone(), p.bin_directory.clone()));
         let connectors = settings::targets(config)?.connectors;
-        Ok(Self { connectors, local: local.unwrap_or_default(), seen: RefCell::default(), notes })
+        Ok(Self { connectors, local: local.unwrap_or_default(), seen: RefCell::default() })
     }
 
     /// Returns the connector for each member's PostgreSQL.
     pub(crate) const fn connectors(&self) -> &BTreeMap<MemberId, Connector> {
         &self.connectors
-    }
-
-    /// Returns the configuration problems that this member found at run time.
-    pub(crate) fn notes(&self) -> Vec<String> {
-        self.notes.borrow().values().cloned().collect()
     }
 
     /// Returns the obstacle of each standby that has one. A standby that does not answer has no entry.

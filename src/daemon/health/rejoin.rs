@@ -8,7 +8,6 @@ use crate::control::{ControlError, Replier};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::rejoin::SILENCE_MAX;
 use crate::daemon::member_list::unknown;
-use crate::events::loss::DiscardVerdict;
 use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RejoinRequest, RunId, Step};
 use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
 use serde_json::{Value, json};
@@ -74,28 +73,12 @@ impl Heard {
 pub(crate) struct Rejoins {
     last: Rc<RefCell<BTreeMap<MemberId, Heard>>>,
     reports: broadcast::Sender<Arc<RejoinReport>>,
-    verdicts: broadcast::Sender<(RunId, DiscardVerdict)>,
     stopped: Rc<RefCell<BTreeMap<MemberId, String>>>,
 }
 
 impl Rejoins {
     pub(crate) fn new() -> Self {
-        Self {
-            last: Rc::default(),
-            reports: broadcast::Sender::new(WAITING_MAX),
-            verdicts: broadcast::Sender::new(WAITING_MAX),
-            stopped: Rc::default(),
-        }
-    }
-
-    /// Returns the channel for the core's verdicts (R4).
-    pub(crate) fn verdict_sender(&self) -> broadcast::Sender<(RunId, DiscardVerdict)> {
-        self.verdicts.clone()
-    }
-
-    /// Subscribes to all future verdicts.
-    pub(crate) fn verdicts(&self) -> broadcast::Receiver<(RunId, DiscardVerdict)> {
-        self.verdicts.subscribe()
+        Self { last: Rc::default(), reports: broadcast::Sender::new(WAITING_MAX), stopped: Rc::default() }
     }
 
     /// Processes a record from the event log of the member `me`.

@@ -2,10 +2,11 @@
 
 mod adoption;
 pub(super) mod answers;
+mod export;
 mod forced_adoption;
-mod membership;
-mod pause;
+mod may_start;
+pub(super) mod membership;
+pub(super) mod pause;
 mod restart;
-mod status;
-mod switchover;
+pub(super) mod switchover;
 mod switchover_checks;

@@ -7,11 +7,13 @@ use super::{Ended, background};
 use crate::actors::{GetLog, spawn_vital};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, ControlServer};
+use crate::daemon::api::handle::Daemon;
 use crate::daemon::health::obstacles::Obstacles;
 use crate::daemon::listen::Listening;
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::requests::answers;
 use crate::daemon::settings;
+use crate::daemon::status::{LastRefresh, Status};
 use crate::events::{Actor, Event};
 use crate::log::EventLog;
 use crate::names;
@@ -21,6 +23,7 @@ use anyhow::Context as _;
 use slog::{Logger, info, warn};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The file in the log directory that caches the IP addresses of the members' host names.
@@ -46,7 +49,8 @@ pub(crate) async fn serve(
     background::watch_postgres(&parts, &config, inputs.postgres).await?;
     background::observe(&parts, &config, inputs.events);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
-    let _control = serve_control_socket(&parts, &config, listening, &control_path)?;
+    let api = new_api(&parts, &config, listening)?;
+    let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::drive_poolers(&parts);
     background::check_readiness(&parts, &config, &keeper)?;
     background::maintain_postgres(&parts, &config, inputs.rejoin_orders);
@@ -79,28 +83,43 @@ fn start_keeper(config: &Config, log: Arc<EventLog<Event>>, logger: Logger) -> a
     .context("could not start event log maintenance")
 }
 
+/// Creates the handle that all adapters share.
+fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Result<Daemon> {
+    let status = Status {
+        view: parts.view.clone(),
+        config: parts.configured.subscribe(),
+        guard: parts.guard.clone(),
+        poolers: parts.poolers_seen.subscribe(),
+        peers: parts.peers.clone(),
+        listening,
+        notes: parts.notes.clone(),
+        rejoins: parts.rejoins.clone(),
+        start_checks: parts.start_checks.clone(),
+        obstacles: Obstacles::new(config)?,
+        check_now: parts.check_now.clone(),
+        last_refresh: LastRefresh::default(),
+    };
+    Ok(Daemon { status: Rc::new(status), records: parts.records.clone() })
+}
+
 /// Answers requests on the control socket until the returned server is dropped.
 fn serve_control_socket(
     parts: &Parts,
     config: &Config,
-    listening: Listening,
+    api: Daemon,
     path: &Path,
 ) -> anyhow::Result<ControlServer> {
     let (server, asked) = ControlServer::start(path)
         .with_context(|| format!("could not listen on the control socket {}", path.display()))?;
     link_to_control(&config.log.directory, path, &parts.logger);
     let around = answers::Around {
+        api,
         config: parts.configured.subscribe(),
         peers: parts.peers.clone(),
-        obstacles: Obstacles::new(config, parts.notes.clone())?,
-        listening,
-        guard: parts.guard.clone(),
         rejoins: parts.rejoins.clone(),
         start_checks: parts.start_checks.clone(),
-        poolers: parts.poolers_seen.subscribe(),
     };
-    let daemon = parts.observer(Actor::Daemon);
-    let answering = answers::answer(asked, parts.sequencer.clone(), daemon, around, parts.check_now.clone());
+    let answering = answers::answer(asked, parts.sequencer.clone(), parts.observer(Actor::Daemon), around);
     spawn_vital("control socket", &parts.logger, answering);
     Ok(server)
 }

@@ -3,16 +3,16 @@
 use super::link::link_config;
 use super::recovery::Recovery;
 use crate::actors::{
-    Clock, ControllerConfig, ControllerShared, DaemonOrder, EffectDispatcher, Envelope, GuardSeen,
-    HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen, PostgresController,
-    ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
+    Clock, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher, Envelope,
+    GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
+    PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
 };
 use crate::config::Config;
-use crate::core::Nanos;
+use crate::core::{MemberView, Nanos};
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
-use crate::daemon::requests::answers;
+use crate::daemon::record_log::new_record_logger;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::rejoin::RejoinRequest;
@@ -38,6 +38,9 @@ pub(super) struct Parts {
     pub(super) logger: Logger,
     pub(super) log: Arc<EventLog<Event>>,
     pub(super) sequencer: Addr<Sequencer>,
+    /// The view that the sequencer publishes.
+    pub(super) view: watch::Receiver<MemberView>,
+    pub(super) records: DurableRecords,
     pub(super) roles: Vec<(Actor, Addr<RoleShell>)>,
     pub(super) prober: Addr<HeartbeatProber>,
     /// The controller of the local PostgreSQL instance; `None` on a witness.
@@ -132,14 +135,17 @@ impl Parts {
                 shadow: config.shadow.then_some(taken),
             },
         };
+        let (view_in, view) = watch::channel(view);
+        let records = DurableRecords::new(next);
         let sequencer_config = SequencerConfig {
             log: log.clone(),
             next,
             roles: roles.clone(),
-            view,
+            view: view_in,
+            records: records.clone(),
             clock: clock_handle,
             logger: logger.clone(),
-            record_logger: answers::new_record_logger(logger.clone(), rejoins.clone(), start_checks.clone()),
+            record_logger: new_record_logger(logger.clone(), rejoins.clone(), start_checks.clone()),
         };
         let mut started = None;
         let sequencer = Sequencer::start(sequencer_config, |address| {
@@ -151,7 +157,6 @@ impl Parts {
                 operator,
                 daemon: orders_in,
                 rejoins: rejoin_orders_in,
-                verdicts: rejoins.verdict_sender(),
                 logger: logger.clone(),
             }
         });
@@ -166,6 +171,8 @@ impl Parts {
             logger: logger.clone(),
             log,
             sequencer,
+            view,
+            records,
             roles,
             prober,
             operator,

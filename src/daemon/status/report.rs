@@ -1,7 +1,6 @@
 //! Builds the report for `pgfo status` from this member's view of the cluster.
 
-use super::pause;
-use super::switchover;
+use super::snapshot::{Snapshot, reported_lease_end};
 use crate::actors::postgres_of;
 use crate::config::{Config, MemberRole};
 use crate::core::{MemberView, Nanos};
@@ -10,23 +9,26 @@ use crate::daemon::api::status::{
 };
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;
-use crate::daemon::health::instances::{
-    has_diverged, is_primary, is_unidentified, past_fork_of, takes_writes,
-};
+use crate::daemon::health::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
 use crate::daemon::health::sites::{sites, words};
+use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
 use crate::pooler::Trouble;
 use crate::story::refusal;
 
-pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> StatusReport {
-    let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, beside)).collect();
-    let primary = view.primary().filter(|p| is_primary(view, *p));
+pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> StatusReport {
+    let (view, primary) = (&snapshot.view, snapshot.primary());
+    let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, primary, beside)).collect();
     let failover_loss = primary.filter(|_| !is_apart(view)).and_then(|_| failover_loss(view, &members));
-    let mut faults = faults(view, primary, &members, beside);
+    let mut faults = match snapshot.fault() {
+        // In a stale snapshot, the other members only appear to be unreachable. The remedies for that could do harm.
+        Some(stale) => vec![stale],
+        None => faults(view, primary, &members, beside),
+    };
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
@@ -50,7 +52,7 @@ pub(crate) fn status(view: &MemberView, config: &Config, beside: &Beside) -> Sta
         primary: primary.map(name),
         announced: view.primary().map(name),
         health,
-        out_of_touch: is_apart(view),
+        out_of_touch: snapshot.is_stale() || is_apart(view),
         complaints: faults.iter().map(ToString::to_string).collect(),
         faults,
         failover_loss,
@@ -117,7 +119,12 @@ fn verdict_of(view: &MemberView, member: MemberId) -> Option<Verdict> {
     Some(if is_primary { Verdict::Reachable } else { said })
 }
 
-fn role(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -> Role {
+fn role(
+    view: &MemberView,
+    member: MemberId,
+    primary: Option<MemberId>,
+    postgres: Option<&PostgresState>,
+) -> Role {
     if view.settings.is_witness(member) {
         return Role::Witness;
     }
@@ -125,7 +132,9 @@ fn role(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) -
         None => Role::Unknown,
         Some(p) if !p.alive => Role::Down,
         Some(p) => match p.in_recovery {
-            Some(false) if view.primary() == Some(member) => Role::Primary,
+            Some(false) if primary == Some(member) => Role::Primary,
+            // The lease has ended or the snapshot is stale, so the guard may have stopped the instance since its last answer.
+            Some(false) if view.primary() == Some(member) => Role::Unknown,
             Some(false) => Role::UnannouncedPrimary,
             Some(true) if p.sealed && view.primary() == Some(member) => Role::Sealed,
             Some(true) => Role::Standby,
@@ -157,7 +166,7 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
     }
 }
 
-fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
+fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside: &Beside) -> Member {
     let me = member == view.me();
     let heartbeat = view.heartbeat(member);
     let postgres = postgres_of(view, member);
@@ -176,12 +185,12 @@ fn member(view: &MemberView, member: MemberId, beside: &Beside) -> Member {
         let valid_lease = view.leadership.lease.filter(|_| view.lease_is_valid());
         valid_lease.map(|l| Nanos(l.until.nanos_since(view.now)))
     } else {
-        heartbeat.and_then(|h| h.lease_left)
+        reported_lease_end(view, member).map(|end| Nanos(end.nanos_since(view.now)))
     };
     let unelectable = unpromotable(view, member, beside);
     Member {
         name: view.settings.name(member).to_owned(),
-        role: role(view, member, postgres.as_ref()),
+        role: role(view, member, primary, postgres.as_ref()),
         state: state(view, member, postgres.as_ref()),
         timeline: postgres.and_then(|p| p.timeline).map(|t| t.0),
         receive_lsn: received.map(|l| l.to_string()),

@@ -1,0 +1,30 @@
+//! Writes the records of the event log to the text log. It does not wait for their flush, because an operator must see a fence
+//! even while the disk hangs.
+
+use crate::actors::RecordLogger;
+use crate::daemon::health::rejoin::Rejoins;
+use crate::daemon::tasks::start_checks::StartChecks;
+use crate::story::{Level, StoryMemory, describe_record};
+use slog::Logger;
+
+/// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the
+/// records to commands that wait for a rejoin or a configuration check.
+pub(crate) fn new_record_logger(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> RecordLogger {
+    let mut memory = StoryMemory::new();
+    Box::new(move |record, settings| {
+        rejoins.see(record, settings.me);
+        start_checks.see(record, settings.me);
+        let Some(line) = describe_record(record, settings, &mut memory) else { return };
+        let term = line.term.map(|t| t.0);
+        let values = slog::o!(
+            "kind" => line.subject, "record" => record.seq.0, "cause" => record.cause.map(|c| c.0), "term" => term
+        );
+        let logger = logger.new(values);
+        match line.level {
+            Level::Debug => slog::debug!(logger, "{}", line.text),
+            Level::Info => slog::info!(logger, "{}", line.text),
+            Level::Warning => slog::warn!(logger, "{}", line.text),
+            Level::Critical => slog::crit!(logger, "{}", line.text),
+        }
+    })
+}

@@ -1,0 +1,122 @@
+//! The status of the cluster as this member sees it. Reading it uses only memory. A refresh is a separate, bounded step.
+
+mod checks;
+mod report;
+mod snapshot;
+
+use crate::actors::{GuardSeen, Notes, PoolersSeen};
+use crate::config::Config;
+use crate::core::MemberView;
+use crate::daemon::api::handle::StatusSource;
+use crate::daemon::api::status::StatusReport;
+use crate::daemon::certificate::{self, Peers};
+use crate::daemon::health::components::unguarded;
+use crate::daemon::health::local_status::Beside;
+use crate::daemon::health::obstacles::Obstacles;
+use crate::daemon::health::rejoin::Rejoins;
+use crate::daemon::listen::Listening;
+use crate::daemon::requests::membership::members;
+use crate::daemon::tasks::start_checks::StartChecks;
+use crate::os;
+use checks::Checked;
+use snapshot::Snapshot;
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+/// How long the results of a refresh are reported. Only another refresh could show that a problem was fixed.
+const CHECKED_VALID_FOR: Duration = Duration::from_secs(60);
+/// How long a refresh waits for a stale view to be updated, as it is a moment after the process was suspended.
+const UPDATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The sources of the status.
+pub(crate) struct Status {
+    /// The view that the sequencer publishes.
+    pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) guard: watch::Receiver<GuardSeen>,
+    pub(crate) poolers: watch::Receiver<PoolersSeen>,
+    pub(crate) peers: Peers,
+    pub(crate) listening: Listening,
+    pub(crate) notes: Notes,
+    pub(crate) rejoins: Rejoins,
+    pub(crate) start_checks: StartChecks,
+    pub(crate) obstacles: Obstacles,
+    /// Starts a round of readiness checks early.
+    pub(crate) check_now: Arc<Notify>,
+    pub(crate) last_refresh: LastRefresh,
+}
+
+/// The results of the last refresh, and when it ended.
+#[derive(Default)]
+pub(crate) struct LastRefresh(RefCell<Option<(Instant, Checked)>>);
+
+impl LastRefresh {
+    fn results(&self, now: Instant) -> Checked {
+        match &*self.0.borrow() {
+            Some((at, checked)) if now - *at < CHECKED_VALID_FOR => checked.clone(),
+            _ => Checked::default(),
+        }
+    }
+}
+
+impl Status {
+    fn snapshot(&self) -> Snapshot {
+        Snapshot::new(self.view.borrow().clone(), os::boot_now())
+    }
+
+    fn beside(&self, view: &MemberView, config: &Config) -> Beside {
+        let now = Instant::now();
+        let Checked { obstacles, ahead, stale_lock, rejoin } = self.last_refresh.results(now);
+        let unconnected = |m| Some((m, self.peers.status(m)?.last_error?));
+        Beside {
+            certificate: certificate::complaint(&self.peers),
+            unguarded: unguarded(&self.guard.borrow(), config),
+            unconnected: view.settings.others().filter_map(unconnected).collect(),
+            obstacles,
+            ahead,
+            notes: self.notes.borrow().values().cloned().collect(),
+            listening: Some(self.listening.clone()),
+            stale_lock: stale_lock.filter(|_| view.local.runs == Some(false)),
+            pending_change: members(view, config).pending_with_remedy(),
+            start_failures: self.start_checks.failures(),
+            rejoin,
+            rejoins: self.rejoins.seen(now),
+            poolers: self.poolers.borrow().clone(),
+        }
+    }
+
+    async fn run_checks(&self) {
+        // The findings arrive in time for the next request: an operator who fixes something asks again.
+        self.check_now.notify_one();
+        if self.snapshot().is_stale() {
+            let mut updates = self.view.clone();
+            updates.mark_unchanged();
+            // Without an update, the status reports the stale view as a fault.
+            let _updated = timeout(UPDATE_TIMEOUT, updates.changed()).await;
+        }
+        let (data_dir, log_dir) = {
+            let config = self.config.borrow();
+            (config.postgres.as_ref().map(|p| p.data_directory.clone()), config.log.directory.clone())
+        };
+        let checked = checks::run(&self.snapshot().view, &self.obstacles, data_dir, log_dir).await;
+        self.last_refresh.0.replace(Some((Instant::now(), checked)));
+    }
+}
+
+impl StatusSource for Status {
+    fn read(&self) -> StatusReport {
+        let (snapshot, config) = (self.snapshot(), self.config.borrow());
+        report::status(&snapshot, &config, &self.beside(&snapshot.view, &config))
+    }
+
+    fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.run_checks())
+    }
+}
+
+#[cfg(test)]
+mod tests;

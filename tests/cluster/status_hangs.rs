@@ -1,0 +1,38 @@
+//! The daemon answers `pgfo status` while a disk or its sequencer hangs, and does not present an old state as the current one.
+
+use crate::support;
+
+use pgfo::config::Config;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use support::{finish, healthy, within};
+
+#[test]
+fn the_status_is_answered_while_a_disk_or_the_sequencer_hangs() {
+    // The lease outlasts the hang, so there is no failover.
+    let builder = support::cluster_with_daemons().data(2).witness(1).toml("[lease]\nduration = \"20s\"\n");
+    let cluster = healthy(builder.daemon_environment("PGFO_HANG", "@{dir}/hang"));
+    let node = cluster.node("node1");
+
+    // Opening a named pipe blocks like a hung disk. Every refresh of the status opens this file.
+    let lock = Config::load(&node.config_file()).unwrap().0.log.directory.join("rejoin.lock");
+    mkfifoat(CWD, &lock, Mode::RUSR | Mode::WUSR | Mode::ROTH).unwrap();
+    assert_eq!(node.status().unwrap().primary.as_deref(), Some("node1"));
+    let writer = std::fs::File::options().read(true).write(true).open(&lock).unwrap();
+    std::fs::remove_file(&lock).unwrap();
+    drop(writer);
+
+    let hang = node.dir().join("hang");
+    std::fs::write(&hang, "").unwrap();
+    let stale = cluster.wait_until("node1 to report a stale status", within(15), || {
+        let status = node.status().expect("the daemon answers during the hang");
+        let is_stale = status.raw["faults"][0]["kind"] == "daemon-trouble";
+        if is_stale { Ok(status) } else { Err(status.summary()) }
+    });
+    std::fs::remove_file(&hang).unwrap();
+    let stale = stale.unwrap();
+    assert_eq!((stale.exit_code, &stale.primary), (2, &None), "{}", stale.raw);
+
+    let recovered = cluster.wait_healthy(within(60)).unwrap();
+    assert_eq!((recovered.primary.as_deref(), recovered.term), (Some("node1"), stale.term));
+    finish(cluster);
+}
