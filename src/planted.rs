@@ -131,6 +131,10 @@ ruled! {
     LoggedLeaseCounts, "L12", "A restarted daemon fences for the lease in its log before its guard has reported a later one.";
     StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to stand down waits for the disk.";
     DiscardsBeyondLimit, "R4", "An automatic rejoin discards diverged WAL of any size.";
+    RejoinsOutOfTurn, "R2", "An automatic rejoin starts while another member's rejoin is in progress.";
+    RejoinsWhilePaused, "R6", "An automatic rejoin starts during a pause.";
+    RejoinsInManualMode, "R6", "An automatic rejoin starts on a member in manual mode.";
+    RepointsFrozen, "E2", "A frozen standby is pointed at its configured upstream or at the old primary.";
     SurvivorBesideQuorum, "O1", "A member continues alone although it reaches a quorum.";
     FormerDataCounts, "O2", "Data from before the history was replaced counts as the cluster's.";
     ChangedDataLeads, "O3", "A primary whose data changed during a pause remains the primary after the pause.";

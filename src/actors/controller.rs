@@ -2,7 +2,6 @@
 //! reports what it observed. It never makes decisions. A call that timed out has an unknown outcome.
 
 pub(super) mod archive_access;
-pub(super) mod cascade;
 mod commands;
 pub(super) mod config;
 mod fence;
@@ -15,6 +14,7 @@ pub(super) mod operations;
 mod promotion;
 mod promotion_attempt;
 mod promotion_outcome;
+mod repoint;
 mod restart;
 mod saved_upstream;
 pub(super) mod shadow;
@@ -203,12 +203,17 @@ impl PostgresController {
         self.under_way = Some(actix::spawn(operation));
     }
 
-    /// Begins an operation that can be postponed. Does nothing while another operation on the standby is in progress.
-    fn begin_if_free<F: Future<Output = ()> + 'static>(&mut self, operation: impl FnOnce(Tools) -> F) {
+    /// Begins an operation that can be postponed. Does nothing, and returns false, while another operation on the standby is in
+    /// progress.
+    fn begin_if_free<F: Future<Output = ()> + 'static>(
+        &mut self,
+        operation: impl FnOnce(Tools) -> F,
+    ) -> bool {
         let busy = self.under_way.as_ref().is_some_and(|under_way| !under_way.is_finished());
         if !busy {
             self.begin(operation(self.tools.clone()));
         }
+        !busy
     }
 
     fn ask_guard(
@@ -482,6 +487,7 @@ impl Handler<Perform> for PostgresController {
             Effect::CatchUp { term, from, until } => {
                 self.begin(async move { tools.catch_up(term, from, until).await });
             }
+            Effect::Repoint { upstream } => self.repoint(upstream),
             Effect::Fence { why } => self.fence(why),
             Effect::PrepareSwitchover { drain } => {
                 self.begin(async move { tools.prepare_switchover(Duration::from_nanos(drain.0)).await });
@@ -504,6 +510,7 @@ impl Handler<Perform> for PostgresController {
             | Effect::StayRunning
             | Effect::RestartWithNewLog
             | Effect::Rejoin(_)
+            | Effect::RunRejoinJob(_)
             | Effect::AnswerRejoin { .. }
             | Effect::ChangeMembers(_) => {}
         }

@@ -4,7 +4,7 @@ use super::controller::{Perform, PostgresController};
 use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
-use crate::core::Effect;
+use crate::core::{Effect, RejoinJob};
 use crate::events::{ListedRoster, for_release, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
@@ -34,6 +34,8 @@ pub struct EffectDispatcher {
     pub daemon: mpsc::Sender<DaemonOrder>,
     /// The task that runs `pgfo rejoin`.
     pub rejoins: mpsc::Sender<rejoin::RejoinRequest>,
+    /// The task that runs the jobs of automatic rejoins.
+    pub rejoin_jobs: mpsc::Sender<RejoinJob>,
     pub logger: Logger,
 }
 
@@ -65,6 +67,7 @@ impl EffectDispatcher {
                 }
                 true
             }
+            Effect::RunRejoinJob(job) => self.rejoin_jobs.try_send(job).is_ok(),
             // The rejoin that waits for the verdict reads it from the stream of durable records.
             Effect::AnswerRejoin { .. } => true,
             Effect::StayRunning => self.daemon.try_send(DaemonOrder::StayRunning).is_ok(),

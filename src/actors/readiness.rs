@@ -11,9 +11,8 @@ use super::observer::Observer;
 use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
-use crate::events::{
-    MemberId, Observation, PostgresState, ProbeReport, Readiness, ReadinessFinding, Verdict,
-};
+use crate::core::instances::postgres_of;
+use crate::events::{MemberId, Observation, ProbeReport, Readiness, ReadinessFinding, Verdict};
 use crate::postgres::{self, Connector, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused};
 use actix::Addr;
 use others::Others;
@@ -97,11 +96,6 @@ fn is_calm(view: &MemberView) -> bool {
     let primary = view.primary();
     let leads = |p: MemberId| postgres_of(view, p).is_some_and(|p| p.in_recovery == Some(false));
     !frozen && primary.is_none_or(|p| view.primary_status.verdict == Verdict::Reachable || leads(p))
-}
-
-/// Returns the state of a member's PostgreSQL instance as reported by that member's daemon, or `None` if it is unknown.
-pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState> {
-    if member == view.me() { view.postgres_state() } else { view.heartbeat(member)?.postgres }
 }
 
 /// Creates a finding of the given check.

@@ -99,6 +99,23 @@ pub enum Effect {
         run: rejoin::RunId,
         verdict: DiscardVerdict,
     },
+    /// Run a job that leads to an automatic rejoin or replaces one, and report its outcome.
+    RunRejoinJob(RejoinJob),
+    /// Point the standby at this member, unless it is frozen or another operation is in progress (M11).
+    Repoint {
+        upstream: MemberId,
+    },
+}
+
+/// A job for the actor that runs `pgfo rejoin`. The core orders one job at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejoinJob {
+    /// Read the replay delay and the state of the last rejoin (R6).
+    Check,
+    /// Rejoin within the configured limits (R4, R6).
+    Rejoin { term: Term, run: rejoin::RunId },
+    /// Count the lost commits (R5).
+    CountLoss { term: Term },
 }
 
 /// When effects may be performed.
@@ -156,6 +173,11 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
         | Observation::RejoinBegun
+        | Observation::StandbyConfigured(_)
+        | Observation::RejoinChecked(_)
+        | Observation::RepointCompleted { .. }
+        | Observation::AutomaticRejoinCompleted { .. }
+        | Observation::LossCountCompleted { .. }
         | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
@@ -210,6 +232,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::PauseBegun(_)
         | Decision::RestartOrdered { .. }
         | Decision::RejoinOrdered(_)
+        | Decision::AutomaticRejoinOrdered { .. }
         | Decision::DiscardJudged { .. }
         | Decision::LossesShared { to: None, .. }
         | Decision::PauseDeclaredOver(_)
@@ -258,6 +281,9 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::MembersProposed(_)
         | Decision::MembersShared { .. }
         | Decision::RejoinForwarded { .. }
+        | Decision::RejoinCheckOrdered
+        | Decision::LossCountOrdered { .. }
+        | Decision::RepointOrdered { .. }
         | Decision::LossesShared { to: Some(_), .. }
         | Decision::RejoinReportSent(_) => Urgency::InOrder,
     }
@@ -358,6 +384,14 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             unless_me(*to, Message::RejoinRequestRelayed(*request), out)
         }
         Decision::RejoinOrdered(request) => out.push(Effect::Rejoin(*request)),
+        Decision::RejoinCheckOrdered => out.push(Effect::RunRejoinJob(RejoinJob::Check)),
+        Decision::AutomaticRejoinOrdered { term, run } => {
+            out.push(Effect::RunRejoinJob(RejoinJob::Rejoin { term: *term, run: *run }));
+        }
+        Decision::LossCountOrdered { term } => {
+            out.push(Effect::RunRejoinJob(RejoinJob::CountLoss { term: *term }));
+        }
+        Decision::RepointOrdered { upstream, .. } => out.push(Effect::Repoint { upstream: *upstream }),
         Decision::DiscardJudged { run, verdict } => {
             out.push(Effect::AnswerRejoin { run: *run, verdict: *verdict });
         }

@@ -510,6 +510,22 @@ pub enum Decision {
         to: MemberId,
         number: u32,
     },
+    /// Check whether the local standby delays replay, and whether a rejoin was interrupted (R6).
+    RejoinCheckOrdered,
+    /// Run `pgfo rejoin` on this member without an operator's request, to follow the primary of this term (R6).
+    AutomaticRejoinOrdered {
+        term: Term,
+        run: rejoin::RunId,
+    },
+    /// Count the local commits that the primary of this term lacks (R5).
+    LossCountOrdered {
+        term: Term,
+    },
+    /// Point the local standby at this member, which is the primary of this term or follows it (M11).
+    RepointOrdered {
+        term: Term,
+        upstream: MemberId,
+    },
 }
 
 impl Decision {

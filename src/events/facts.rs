@@ -12,6 +12,7 @@ mod pause;
 mod poolers;
 mod processes;
 mod restart;
+mod standby;
 mod standing;
 mod switchover;
 
@@ -29,5 +30,6 @@ pub use pause::{PauseId, PauseRequest, PlannedPause};
 pub use poolers::{PoolerAction, PoolerReport};
 pub use processes::{FlushedMark, LeaseAsk, ProcessIdentity, Roster};
 pub use restart::{RestartNotice, StartCheck};
+pub use standby::{RejoinCheck, RejoinSettings, RepointOutcome, StandbySettings};
 pub use standing::{Ability, Refusal, Unelectable};
 pub use switchover::{NoSwitchover, Switchover, SwitchoverFailure, WentOn};

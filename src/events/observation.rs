@@ -4,7 +4,7 @@
 use super::facts::{
     CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList,
     PauseRequest, PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome,
-    RejoinEnd, Service, StartOutcome, SwitchoverFailure,
+    RejoinCheck, RejoinEnd, RepointOutcome, Service, StandbySettings, StartOutcome, SwitchoverFailure,
 };
 use super::loss::{Divergence, Limit, LostCommits};
 use super::message::Message;
@@ -294,7 +294,7 @@ pub enum Observation {
     SwitchoverFailed(SwitchoverFailure),
     /// Open transactions have finished or their time is up, and the local PostgreSQL instance has little left to write.
     SwitchoverPrepared,
-    /// An automatic rejoin started, because the configuration allows it. No decision depends on it.
+    /// Only in older logs. The decision `AutomaticRejoinOrdered` now records the start of an automatic rejoin.
     RejoinBegun,
     /// Only in older logs. [`Self::RejoinReported`] now records the end of a rejoin.
     RejoinEnded(RejoinEnd),
@@ -326,4 +326,24 @@ pub enum Observation {
     },
     /// The local data was compared with the primary's, or the mark of an earlier comparison was read (R3).
     HistoryChecked(HistoryCheck),
+    /// The settings for automatic rejoins and cascading replication. Recorded at each start and when they change, except on a
+    /// witness and in shadow mode.
+    StandbyConfigured(Arc<StandbySettings>),
+    /// The check before an automatic rejoin ended (R6).
+    RejoinChecked(RejoinCheck),
+    /// The command of an automatic rejoin exited.
+    AutomaticRejoinCompleted {
+        term: Term,
+        succeeded: bool,
+    },
+    /// The command that counts the lost commits exited (R5).
+    LossCountCompleted {
+        term: Term,
+        succeeded: bool,
+    },
+    /// An attempt to repoint the local standby ended (M11).
+    RepointCompleted {
+        upstream: MemberId,
+        outcome: RepointOutcome,
+    },
 }

@@ -1,5 +1,5 @@
 //! The request for a rejoin, and the reports that a rejoin produces. The terminal, `--json`, the log and the other members all
-//! get the same values. Only the successful end of a run affects a member's decisions (R3).
+//! get the same values. Automatic rejoins wait for a run that reports (R2), and its successful end clears a divergence (R3).
 //!
 //! These types are part of the log's format, like those in `facts.rs`.
 
@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 pub const TABLES_REPORTED_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 160;
 const TEXT_BYTES_MAX: usize = 1500;
+
+/// A rejoin that sends no report for this long has exited or is unreachable.
+pub const SILENCE_MAX: Nanos = Nanos::from_millis(15_000);
+/// A rejoin that makes no progress for this long counts as stuck, and other rejoins stop waiting for it (R2).
+pub const STUCK_AFTER: Nanos = Nanos::from_millis(600_000);
 
 /// Identifies one run of `pgfo rejoin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

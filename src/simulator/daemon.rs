@@ -52,6 +52,7 @@ fn binds(effect: &Effect) -> bool {
         | Effect::Promote { .. }
         | Effect::Follow { .. }
         | Effect::CatchUp { .. }
+        | Effect::RunRejoinJob(crate::core::RejoinJob::Rejoin { .. })
         | Effect::AnswerRejoin { .. }
         | Effect::StandDownGuard => true,
         _ => false,
@@ -450,6 +451,9 @@ impl World {
         if let Some(kept) = kept {
             self.observe(id, Actor::Daemon, Observation::MembersKept(Arc::new(kept)));
         }
+        if let Some(standby) = self.scenario.standby_settings().filter(|_| self.node(id).postgres.is_some()) {
+            self.observe(id, Actor::Daemon, Observation::StandbyConfigured(Arc::new(standby)));
+        }
         // Use the term that the daemon knows after it has started, not the term that its log implies.
         let term_seen = self.node(id).view().map_or(term_seen, crate::core::MemberView::term_seen);
         self.fact(Fact::DaemonStarted { member: id, term_seen });
@@ -559,6 +563,8 @@ impl World {
             Effect::PrepareSwitchover { drain } => self.prepare_switchover(id, drain),
             Effect::Restart { .. } => self.restart_cleanly(id),
             Effect::Rejoin(request) => self.rejoin(id, request.run),
+            Effect::RunRejoinJob(job) => self.run_rejoin_job(id, job),
+            Effect::Repoint { upstream } => self.repoint(id, upstream),
             Effect::AnswerRejoin { run, verdict } => self.obey_verdict(id, run, verdict),
             Effect::SwitchOver { until } => self.switch_over(id, until),
             Effect::Freeze { term } => self.freeze(id, term),

@@ -60,6 +60,7 @@ impl World {
             | Happening::PromotionEnded { turn, .. }
             | Happening::FollowPoll { turn, .. }
             | Happening::FollowEnded { turn, .. }
+            | Happening::RepointPoll { turn, .. }
             | Happening::CatchUpPoll { turn, .. }
                 if !self.has_turn(id, turn) => {}
             Happening::FreezeEnded { turn, term, outcome } => {
@@ -81,6 +82,10 @@ impl World {
             Happening::CatchUpPoll { turn, term, from, until, started } => {
                 self.catch_up_poll(id, turn, (term, from, until), started);
             }
+            Happening::RepointPoll { turn, upstream, started } => {
+                self.repoint_poll(id, turn, upstream, started)
+            }
+            Happening::RejoinPoll { term, run, started } => self.rejoin_poll(id, term, run, started),
             // A daemon that never saw the postmaster does not report its exit either.
             Happening::PostmasterGone if self.node(id).sight != Sight::Whole => {}
             Happening::PostmasterGone => {

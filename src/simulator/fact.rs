@@ -139,6 +139,8 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
             | Decision::SwitchoverOrdered { .. }
             | Decision::SwitchoverGivenUp { .. }
             | Decision::RejoinOrdered(_)
+            | Decision::AutomaticRejoinOrdered { .. }
+            | Decision::RepointOrdered { .. }
             | Decision::OthersDeclaredGone { .. }
             | Decision::PauseConfirmed { .. }
             | Decision::PauseBegun(_)

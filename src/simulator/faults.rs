@@ -447,7 +447,10 @@ impl World {
     pub(super) fn plan_rebuild(&mut self, id: MemberId) {
         let Some(ms) = self.scenario.rebuild_ms else { return };
         if !std::mem::replace(&mut self.node_mut(id).rebuild_queued, true) {
-            self.queue.after(Nanos::from_millis(ms), Event::Rebuild(id));
+            // The operator lets an automatic rejoin go first.
+            let patience =
+                self.scenario.rejoin_settings().map_or(0, |_| super::automatic_rejoin::REJOIN_MAX.0);
+            self.queue.after(Nanos(Nanos::from_millis(ms).0 + patience), Event::Rebuild(id));
         }
     }
 
@@ -507,9 +510,7 @@ impl World {
             return;
         };
         if self.scenario.rejoins {
-            if !self.rejoin_automatically(id, source) {
-                self.ask_for_rejoin(source, id);
-            }
+            self.ask_for_rejoin(source, id);
             return self.queue.after(Nanos(2 * again.0), Event::Rebuild(id));
         }
         self.log_line(|_| format!("-- the operator rebuilds m{} from m{}", id.0, source.0));

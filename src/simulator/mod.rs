@@ -1,12 +1,12 @@
 //! Simulates a cluster: PostgreSQL, disks, network, clocks, clients, faults and invariants. The members run the same roles as
 //! in production, stepped by the same loop. No code here makes failover decisions.
 
+mod automatic_rejoin;
 mod catch_up;
 mod clones;
 mod course;
 mod daemon;
 mod delays;
-mod discarding;
 mod dispatcher;
 mod disturbances;
 mod draw;
@@ -33,6 +33,7 @@ mod profile;
 mod queue;
 mod rare_faults;
 mod rejoin;
+mod repoint;
 mod role_faults;
 mod run;
 mod scenario;

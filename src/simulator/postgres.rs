@@ -209,7 +209,7 @@ pub struct Postgres {
     /// Whether an instance of another cluster answers in place of this one.
     pub of_other_system: bool,
     /// The divergence that an automatic rejoin has submitted to the core (R4).
-    pub measured: Option<super::discarding::Measured>,
+    pub measured: Option<super::automatic_rejoin::Measured>,
 }
 
 /// The system identifier of every simulated cluster.

@@ -309,7 +309,11 @@ impl World {
             && there.runs(now)
             && self.network.both_ways(id, source)
             && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && now >= s.frozen.until);
-        let Some(s) = there.postgres.as_ref().filter(|_| serves && p.replayed) else {
+        // A repointed standby may be ahead of its new upstream, which rejects it until it has caught up (M11).
+        let lags = |s: &&super::postgres::Postgres| {
+            self.scenario.repoints && s.in_recovery && s.branch == p.branch && s.lsn < p.lsn
+        };
+        let Some(s) = there.postgres.as_ref().filter(|s| serves && p.replayed && !lags(s)) else {
             return self.queue.after(RECEIVER_RETRY, Event::ReceiverStarts(id, run));
         };
         let fit = self.histories.fit(p.branch, p.lsn, s.branch, s.lsn);

@@ -91,6 +91,18 @@ pub enum Happening {
         until: Lsn,
         started: SimNanos,
     },
+    /// The daemon checks whether a repointed standby streams (M11).
+    RepointPoll {
+        turn: Turn,
+        upstream: MemberId,
+        started: SimNanos,
+    },
+    /// An automatic rejoin checks whether the standby streams (R6).
+    RejoinPoll {
+        term: Term,
+        run: crate::events::rejoin::RunId,
+        started: SimNanos,
+    },
     /// The kernel reports the exit of the postmaster.
     PostmasterGone,
     /// The WAL receiver process has exited.
@@ -117,6 +129,8 @@ impl Happening {
             | Self::PromotionEnded { .. }
             | Self::FollowPoll { .. }
             | Self::FollowEnded { .. }
+            | Self::RepointPoll { .. }
+            | Self::RejoinPoll { .. }
             | Self::CatchUpPoll { .. } => 4,
             Self::PostmasterGone => SOURCE_POSTMASTER,
             Self::DaemonStops => 6,

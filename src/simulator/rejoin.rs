@@ -41,12 +41,15 @@ impl World {
         others.any(|p| !p.held && p.in_recovery && p.upstream == Some(id))
     }
 
-    /// Runs the rejoin. The command follows the primary that its own daemon names, and refuses in the same cases as the real
-    /// command.
+    /// Returns the primary that the member's daemon names, unless the real command would refuse to follow it.
+    pub(super) fn rejoin_source(&self, id: MemberId) -> Option<MemberId> {
+        let view = self.node(id).view().filter(|view| !view.lease_is_valid())?;
+        view.primary().filter(|p| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id))
+    }
+
+    /// Runs the rejoin.
     pub(super) fn rejoin(&mut self, id: MemberId, run: RunId) {
-        let Some(view) = self.node(id).view().filter(|view| !view.lease_is_valid()) else { return };
-        let asked = |p: &MemberId| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id);
-        let Some(source) = view.primary().filter(asked) else { return };
+        let Some(source) = self.rejoin_source(id) else { return };
         let of = |m: MemberId| self.node(m).postgres.as_ref();
         let Some((own, theirs)) = of(id).zip(of(source)) else { return };
         if self.has_rejoined(id) {

@@ -3,7 +3,8 @@
 use super::fault::TimedFault;
 use super::time::SimNanos;
 use crate::core::{Nanos, Plant};
-use crate::events::{Fencing, MemberId, MemberSettings, Settings};
+use crate::events::loss::Limit;
+use crate::events::{Fencing, MemberId, MemberSettings, RejoinSettings, Settings, StandbySettings};
 use serde::{Deserialize, Serialize};
 
 /// A member of a scenario.
@@ -134,6 +135,9 @@ pub struct Scenario {
     /// `rejoin.loss_max` in bytes. If it is set, the daemons try a rejoin before the operator does. This requires `rejoins`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejoin_loss_max: Option<u64>,
+    /// Whether each member's `upstream` is also configured in the daemons, which then repoint their standbys (M11).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repoints: bool,
     /// Whether the fence after a postmaster's exit starts before its flush if no other effect is waiting, as in a real daemon
     /// (L7). Otherwise the fence waits as if it were queued behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -168,6 +172,7 @@ impl Default for Scenario {
             postgres_unit: false,
             rejoins: false,
             rejoin_loss_max: None,
+            repoints: false,
             sweeps_at_once: false,
         }
     }
@@ -212,6 +217,20 @@ impl Scenario {
             promote_timeout: ms(t.promote_ms),
             follow_timeout: ms(t.follow_ms),
         }
+    }
+
+    /// Returns the settings of automatic rejoins, if the scenario has any.
+    pub(super) fn rejoin_settings(&self) -> Option<RejoinSettings> {
+        let limit = Limit { bytes: self.rejoin_loss_max.filter(|_| self.rejoins)?, span: Nanos(0) };
+        Some(RejoinSettings { rebuild: true, keep_copy: false, limit })
+    }
+
+    /// Returns the standby settings that each daemon records, or `None` if the scenario uses none of them.
+    pub(super) fn standby_settings(&self) -> Option<StandbySettings> {
+        let rejoin = self.rejoin_settings();
+        let upstreams = self.members.iter().map(|m| m.upstream.filter(|_| self.repoints));
+        (rejoin.is_some() || self.repoints)
+            .then(|| StandbySettings { rejoin, upstreams: upstreams.collect() })
     }
 
     /// Returns the initial upstream of a member's PostgreSQL instance, or `None` for the primary.

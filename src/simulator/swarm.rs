@@ -93,6 +93,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     let data: Vec<MemberId> = all.iter().copied().filter(|m| !members[usize::from(m.0)].witness).collect();
     let primary = s.pick(&data);
     cascade(seed, &mut members, primary);
+    let repoints = super::swarm_rare::repoints(seed, &members);
     let for_ms = s.next().between(20, 300) * 1_000;
     let quiet_ms = if s.next().happens(200) { s.next().below(QUIET_MS) } else { QUIET_MS };
     let for_ms = end_ms.map_or(for_ms, |end| end.saturating_sub(AFTER_MS + quiet_ms).max(1_000));
@@ -139,6 +140,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         postgres_unit: knows_unit(seed),
         rejoins: rejoins(seed),
         rejoin_loss_max: super::swarm_rare::rejoin_loss_max(seed),
+        repoints,
         sweeps_at_once: sweeps_at_once(seed),
     }
 }

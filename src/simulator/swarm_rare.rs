@@ -24,6 +24,11 @@ pub(super) fn cascade(seed: u64, members: &mut [ScenarioMember], primary: Member
     }
 }
 
+/// Returns whether the daemons know the upstreams, which they do in half of the seeds that have cascading replication.
+pub(super) fn repoints(seed: u64, members: &[ScenarioMember]) -> bool {
+    members.iter().any(|m| m.upstream.is_some()) && Dice::new(seed ^ 0x02E9_0147, Domain::Swarm).one_in(2)
+}
+
 /// Draws the time limit for signs of life, the election timings and the maximum replication lag. Values that a daemon would
 /// reject are never drawn.
 pub(super) fn more_timings(seed: u64, timings: &mut Timings) {

@@ -2,7 +2,9 @@
 
 use super::messages::{candidacy, describe_pre_vote_response};
 use super::wording::{fence_reason, grouped, in_term, left, lineage, position, report, verdict};
-use super::{Description, Level, Scene, description, elections, membership, pause, rejoin, switchover};
+use super::{
+    Description, Level, Scene, description, elections, membership, pause, rejoin, standby, switchover,
+};
 use crate::events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
 
 pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Description {
@@ -389,6 +391,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         Decision::ForcedAdoptionRefused { why } => super::adoption::refused(scene, *why),
         Decision::RejoinForwarded { to, .. } => rejoin::forwarded(scene, *to),
         Decision::RejoinOrdered(request) => rejoin::ordered(scene, request),
+        Decision::RejoinCheckOrdered => standby::check_ordered(scene),
+        Decision::AutomaticRejoinOrdered { .. } => rejoin::begun(scene),
+        Decision::LossCountOrdered { .. } => standby::count_ordered(scene),
+        Decision::RepointOrdered { upstream, .. } => standby::repoint_ordered(scene, *upstream),
         Decision::RejoinReportSent(_) => rejoin::passed_on(scene),
         Decision::DiscardJudged { verdict, .. } => super::losses::judged(scene, *verdict),
         Decision::LossesShared { losses, .. } => super::losses::shared(scene.me(), losses),

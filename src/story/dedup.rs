@@ -76,6 +76,10 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             GuardReport::Fenced { term } => if_repeated(memory.repeats("guard", LOCAL, (5, Some(*term)))),
             GuardReport::FenceBegun { .. } => None,
         },
+        Observation::RejoinChecked(check) => if_repeated(memory.repeats("rejoin check", LOCAL, check)),
+        Observation::RepointCompleted { upstream, outcome } => {
+            if_repeated(memory.repeats("repoint outcome", LOCAL, (upstream, outcome)))
+        }
         Observation::RejoinReported(report) => of_rejoin(LOCAL, report, memory),
         Observation::ServiceSeen { service, .. } => if_repeated(memory.repeats("service", LOCAL, service)),
         _ => None,
@@ -134,7 +138,10 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
     let no_member = MemberId(u8::MAX);
     match decision {
         Decision::MassageOrdered { .. } => Some(Noise::Probe),
-        Decision::RejoinReportSent(_) | Decision::LossesShared { .. } => Some(Noise::Step),
+        Decision::RejoinReportSent(_) | Decision::LossesShared { .. } | Decision::RejoinCheckOrdered => {
+            Some(Noise::Step)
+        }
+        Decision::RepointOrdered { term, upstream } => repeats("repoint", no_member, &(*term, *upstream)),
         Decision::LeaseGranted { first: false, .. }
         | Decision::LeaseRequested(_)
         | Decision::RenewalRequested(_) => Some(Noise::Renewal),

@@ -15,6 +15,7 @@ mod poolers;
 mod rejoin;
 mod restart;
 mod settings;
+mod standby;
 mod switchover;
 mod wording;
 
@@ -150,6 +151,8 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         Observation::FreezeCompleted { term, .. }
         | Observation::PromotionCompleted { term, .. }
         | Observation::FollowCompleted { term, .. }
+        | Observation::AutomaticRejoinCompleted { term, .. }
+        | Observation::LossCountCompleted { term, .. }
         | Observation::CatchUpCompleted { term, .. } => Some(*term),
         Observation::MessageReceived { message, .. } => heard_term(message),
         Observation::GuardReported(report) => observations::guard_term(report),
@@ -164,6 +167,9 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
         | Observation::RejoinBegun
+        | Observation::StandbyConfigured(_)
+        | Observation::RejoinChecked(_)
+        | Observation::RepointCompleted { .. }
         | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::RejoinReported(_)
@@ -261,6 +267,9 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::PromotionOrdered { term }
         | Decision::PromotionOrderedOf { term, .. }
         | Decision::FollowOrdered { term, .. }
+        | Decision::AutomaticRejoinOrdered { term, .. }
+        | Decision::LossCountOrdered { term }
+        | Decision::RepointOrdered { term, .. }
         | Decision::SwitchoverGivenUp { term, .. }
         | Decision::FollowRefused { term, .. } => Some(*term),
         Decision::SwitchoverOrdered { switchover, .. }
@@ -302,6 +311,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::RestartNoticeSent(_)
         | Decision::RejoinForwarded { .. }
         | Decision::RejoinOrdered(_)
+        | Decision::RejoinCheckOrdered
         | Decision::DiscardJudged { .. }
         | Decision::LossesShared { .. }
         | Decision::RejoinReportSent(_)

@@ -3,7 +3,7 @@
 use super::settings::{describe_settings_changes, fencing_word, mode};
 use super::wording::{commands, identity, left, report, service};
 use super::{
-    Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, switchover,
+    Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, standby, switchover,
 };
 use crate::events::{
     Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
@@ -221,6 +221,13 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             rejoin::asked(scene, *member, request)
         }
         Observation::RejoinBegun => rejoin::begun(scene),
+        Observation::StandbyConfigured(settings) => standby::configured(scene, settings),
+        Observation::RejoinChecked(check) => standby::checked(scene, check),
+        Observation::AutomaticRejoinCompleted { succeeded, .. } => {
+            standby::rejoin_completed(scene, *succeeded)
+        }
+        Observation::LossCountCompleted { succeeded, .. } => standby::count_completed(scene, *succeeded),
+        Observation::RepointCompleted { upstream, outcome } => standby::repointed(scene, *upstream, outcome),
         Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
         Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses)) => {
             super::losses::acknowledged(scene, losses)
@@ -400,7 +407,7 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
     }
 }
 
-fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Description {
+pub(super) fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Description {
     match outcome {
         FollowOutcome::Streaming { timeline, lsn } => {
             let at = lsn.map_or(String::new(), |lsn| format!(" at {lsn}"));

@@ -1,6 +1,7 @@
 //! The deciding roles, record by record.
 
 mod core_assertions;
+mod core_automatic_rejoin;
 mod core_ballots;
 mod core_candidate;
 mod core_copies;
@@ -25,6 +26,7 @@ mod core_pause;
 mod core_pause_ends;
 mod core_reasons;
 mod core_rejoin;
+mod core_repoint;
 mod core_restart;
 mod core_rules;
 mod core_stale_standby;

@@ -19,5 +19,6 @@ mod simulate_pause;
 mod simulate_peers;
 mod simulate_scenarios;
 mod simulate_serving;
+mod simulate_standbys;
 mod simulate_support;
 mod simulate_visibility;

@@ -24,17 +24,12 @@ impl Handler<AdjustArchiveAccess> for PostgresController {
     type Result = bool;
 
     fn handle(&mut self, request: AdjustArchiveAccess, _: &mut Context<Self>) -> bool {
-        let mut begun = false;
-        self.begin_if_free(|tools| {
-            begun = true;
-            async move {
-                match tools.adjust_archive_access(&request).await {
-                    Ok(()) => tools.archive_access.clear(),
-                    Err(why) => tools.archive_access.say("could not check or adjust restore_command", &why),
-                }
+        self.begin_if_free(|tools| async move {
+            match tools.adjust_archive_access(&request).await {
+                Ok(()) => tools.archive_access.clear(),
+                Err(why) => tools.archive_access.say("could not check or adjust restore_command", &why),
             }
-        });
-        begun
+        })
     }
 }
 

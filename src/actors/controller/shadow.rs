@@ -55,6 +55,8 @@ impl PostgresController {
             | Effect::ReleaseGuard { .. }
             | Effect::Restart { .. }
             | Effect::Rejoin(_)
+            | Effect::RunRejoinJob(_)
+            | Effect::Repoint { .. }
             | Effect::AnswerRejoin { .. }
             | Effect::PrepareSwitchover { .. }
             | Effect::SwitchOver { .. }
@@ -67,7 +69,7 @@ impl PostgresController {
         }
     }
 
-    fn report(&self, observation: Observation) {
+    pub(super) fn report(&self, observation: Observation) {
         let observer = self.shared_tools().observer;
         actix::spawn(async move { observer.report(observation).await });
     }

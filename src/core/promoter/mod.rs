@@ -2,8 +2,10 @@
 //! winner. It never votes and performs no effects.
 //!
 //! It has one state machine for each of these jobs, each in its own file. A machine changes on observations (`observe`) and
-//! decisions (`apply`). The rules in its file make the decisions, and may read all machines.
+//! decisions (`apply`). The rules in its file make the decisions, and may read all machines. `AutomaticRejoin` and `Repoint` decide
+//! from their own state and the view alone.
 
+mod automatic_rejoin;
 mod candidacy;
 mod candidate;
 mod election;
@@ -16,6 +18,8 @@ mod prevote;
 mod projection;
 mod promotion;
 mod rejoin;
+mod rejoin_turns;
+mod repoint;
 mod restart;
 mod reunion;
 mod roster;
@@ -30,12 +34,14 @@ use crate::events::{
     OperatorRequest, Record, Settings, Term,
 };
 use crate::prelude::*;
+use automatic_rejoin::AutomaticRejoin;
 pub(super) use candidacy::precedes;
 use candidate::{Candidate, Phase};
 use fence::Orders;
 use follow::Follower;
 use lease::LeaseHolder;
 use pgfo_replay::{Machine, Seq};
+use repoint::Repoint;
 use reunion::Reunion;
 use roster::Registrar;
 use serde::{Deserialize, Serialize};
@@ -60,6 +66,8 @@ pub struct Promoter {
     departure: Departure,
     starting: Starting,
     reunion: Reunion,
+    automatic_rejoin: AutomaticRejoin,
+    repoint: Repoint,
 }
 
 impl Promoter {
@@ -83,6 +91,8 @@ impl Promoter {
             departure: Departure::default(),
             starting: Starting::default(),
             reunion: Reunion::default(),
+            automatic_rejoin: AutomaticRejoin::default(),
+            repoint: Repoint::default(),
         }
     }
 
@@ -182,6 +192,8 @@ impl Promoter {
         self.departure.observe(view, observation);
         self.starting.observe(view, observation);
         self.reunion.observe(view, observation);
+        self.automatic_rejoin.observe(view, observation);
+        self.repoint.observe(view, observation);
     }
 
     fn apply(&mut self, seq: Seq, decision: &Decision) {
@@ -204,6 +216,8 @@ impl Promoter {
         self.departure.apply(view, seq, decision);
         self.starting.apply(view, decision);
         self.reunion.apply(decision);
+        self.automatic_rejoin.apply(view, decision);
+        self.repoint.apply(view, decision);
     }
 }
 
@@ -249,6 +263,8 @@ impl Machine for Promoter {
                 self.decide_planned_pause(o, record.wall, out);
                 self.decide_restart(o, out);
                 self.decide_rejoin(o, out);
+                self.automatic_rejoin.decide(&self.view, o, out);
+                self.repoint.decide(&self.view, o, out);
             }
             Event::Decided(d) => {
                 self.answer_tenure(d, out);

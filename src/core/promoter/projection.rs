@@ -48,7 +48,8 @@ impl Promoter {
         counts_until(echo) <= self.now()
     }
 
-    /// Adds the promoter's state, without the view, to the shape.
+    /// Adds the promoter's state, without the view, to the shape. The model has no automatic rejoins and no configured upstreams,
+    /// so their machines stay in their initial state.
     pub fn project(&self, s: &mut Shape<'_>) {
         self.project_phase(s);
         s.instant("retry_at", self.candidate.retry_at);

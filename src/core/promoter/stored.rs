@@ -2,10 +2,12 @@
 //! layout 1. The machines may change. This layout may change only by a field that is omitted while it has its default value.
 
 use super::Promoter;
+use super::automatic_rejoin::AutomaticRejoin;
 use super::candidate::{Candidate, Phase, Tries};
 use super::fence::Orders;
 use super::follow::{Follower, Following};
 use super::lease::LeaseHolder;
+use super::repoint::Repoint;
 use super::reunion::Reunion;
 use super::roster::{Proposal, Registrar};
 use super::shutdown::{Departure, Pausing};
@@ -74,6 +76,10 @@ pub(super) struct Stored {
     apart_since: Option<BootNanos>,
     #[serde(default, skip_serializing_if = "is_default")]
     reunited_at: Option<BootNanos>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    automatic_rejoin: AutomaticRejoin,
+    #[serde(default, skip_serializing_if = "is_default")]
+    repoint: Repoint,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -128,6 +134,8 @@ impl From<Promoter> for Stored {
             starting: p.starting,
             apart_since: p.reunion.apart_since,
             reunited_at: p.reunion.reunited_at,
+            automatic_rejoin: p.automatic_rejoin,
+            repoint: p.repoint,
         }
     }
 }
@@ -177,6 +185,8 @@ impl From<Stored> for Promoter {
             departure: Departure { pausing: s.pausing, leaving: s.leaving },
             starting: s.starting,
             reunion: Reunion { apart_since: s.apart_since, reunited_at: s.reunited_at },
+            automatic_rejoin: s.automatic_rejoin,
+            repoint: s.repoint,
         }
     }
 }

@@ -3,13 +3,14 @@
 
 use super::ahead;
 use super::exposure::old_primary_awaited;
-use super::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
+use super::instances::{has_diverged, is_unidentified, takes_writes};
 use super::local_status::Beside;
 use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::readiness;
 use super::renumbered::removed_primary;
 use super::serving::unserved;
 use crate::core::MemberView;
+use crate::core::instances::{Diverged, divergence_of};
 use crate::daemon::api::status::{HealthFault, Member, Role, State};
 use crate::events::{MemberId, Unelectable};
 use crate::rejoin::RejoinState;
@@ -323,32 +324,11 @@ fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<St
 }
 
 /// Describes why a standby cannot follow the primary, if its data is the cause.
-pub(crate) fn cannot_follow(view: &MemberView, member: MemberId) -> Option<String> {
-    let winner = view.announced().filter(|a| a.primary != member)?;
-    let past = if member == view.me() {
-        view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
-        match view.past_fork_bytes() {
-            // A standby that is frozen and past a fork can no longer learn its timeline history.
-            None if view.data.lineage.is_none()
-                && !view.diverged()
-                && (view.frozen_at().is_none() || view.before_any_fork()) =>
-            {
-                return None;
-            }
-            past => past,
-        }
-    } else {
-        // A standby whose position is not past the fork may still have diverged. Only its own event log shows that.
-        let diverged = view.heartbeat(member).is_some_and(|h| h.electable == Err(Unelectable::Diverged));
-        match past_fork_of(view, member) {
-            None | Some(0) if diverged => None,
-            past => Some(past?),
-        }
-    };
-    let why = match past {
-        Some(0) => return None,
-        Some(bytes) => format!("it has {} bytes of WAL past the timeline fork", grouped(bytes)),
-        None => "its timeline is not part of the primary's timeline history".to_owned(),
+fn cannot_follow(view: &MemberView, member: MemberId) -> Option<String> {
+    let winner = view.announced()?;
+    let why = match divergence_of(view, member)? {
+        Diverged::PastFork(bytes) => format!("it has {} bytes of WAL past the timeline fork", grouped(bytes)),
+        Diverged::OtherTimeline => "its timeline is not part of the primary's timeline history".to_owned(),
     };
     let (name, primary) = (view.settings.name(member), view.settings.name(winner.primary));
     Some(format!(

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 const WAITING_MAX: usize = 64;
 
 /// A rejoin that makes no progress for this long counts as stuck, and other rejoins stop waiting for it.
-const STUCK_AFTER: Duration = Duration::from_secs(600);
+const STUCK_AFTER: Duration = Duration::from_nanos(crate::events::rejoin::STUCK_AFTER.0);
 
 /// A rejoin that is changing a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,13 +157,6 @@ impl Rejoins {
         seen
     }
 
-    /// R2: returns whether another rejoin has to wait. A stopped PostgreSQL has no WAL position, and each copy loads the
-    /// primary's disk and network.
-    pub(crate) fn is_busy(&self, now: Instant) -> bool {
-        let makes_progress = |heard: &Heard| heard.goes_on(now) && !heard.is_stuck(now);
-        self.last.borrow().values().any(|heard| makes_progress(heard) && !heard.only_starts())
-    }
-
     /// Subscribes to all future reports.
     pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<RejoinReport>> {
         self.reports.subscribe()
@@ -245,37 +238,6 @@ fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Returns whether other rejoins wait after these reports. Each report has its offset in seconds from the start.
-    fn is_waited_for(reports: &[(u64, u64, News)]) -> bool {
-        let (rejoins, begun) = (Rejoins::new(), Instant::now());
-        let mut now = begun;
-        for (after_s, run, news) in reports {
-            now = begun + Duration::from_secs(*after_s);
-            rejoins.note(MemberId(1), &RejoinReport::new(RunId(*run), news.clone()), now);
-        }
-        rejoins.is_busy(now)
-    }
-
-    #[test]
-    fn a_run_is_waited_for_from_its_first_check_until_it_starts_ends_or_hangs() {
-        let (rewind, ended) = ((0, 1, News::Step(Step::Rewind)), News::Result(Outcome::default()));
-        let copied = |done_bytes| {
-            News::Progress(Progress {
-                step: Step::Rewind,
-                done_bytes,
-                total_bytes: 9,
-                bytes_per_s: 0,
-                left_s: None,
-            })
-        };
-        assert!(is_waited_for(&[(0, 1, News::Busy(None))]));
-        assert!(!is_waited_for(&[rewind.clone(), (1, 1, News::Step(Step::Start))]));
-        assert!(!is_waited_for(&[rewind.clone(), (1, 1, ended.clone())]));
-        assert!(is_waited_for(&[rewind.clone(), (1, 2, News::Busy(None)), (2, 2, ended)]), "a dry run ended");
-        assert!(!is_waited_for(&[rewind, (600, 1, News::Busy(Some(Step::Rewind)))]));
-        assert!(is_waited_for(&[(0, 1, copied(1)), (600, 1, copied(2))]));
-    }
 
     #[test]
     fn status_reports_which_run_hangs() {

@@ -53,7 +53,7 @@ pub(crate) async fn serve(
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::drive_poolers(&parts);
     background::check_readiness(&parts, &config, &keeper)?;
-    background::maintain_postgres(&parts, &config, inputs.rejoin_orders);
+    background::maintain_postgres(&parts, &config, inputs.rejoin_orders, inputs.rejoin_jobs);
     background::supervise(&parts);
     // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

@@ -6,6 +6,7 @@ use crate::actors::{
     watch_postmaster,
 };
 use crate::config::Config;
+use crate::core::RejoinJob;
 use crate::daemon::certificate;
 use crate::daemon::health::components::{OwnParts, check_units};
 use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
@@ -14,7 +15,7 @@ use crate::daemon::tasks::guard::keep_guard;
 use crate::daemon::tasks::history::HistoryWatch;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
-use crate::daemon::tasks::{cascade, preference};
+use crate::daemon::tasks::{preference, standby_settings};
 use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
 use crate::retention::Keeper;
@@ -100,6 +101,7 @@ pub(super) fn maintain_postgres(
     parts: &Parts,
     config: &Config,
     rejoin_orders: mpsc::Receiver<RejoinRequest>,
+    rejoin_jobs: mpsc::Receiver<RejoinJob>,
 ) {
     let (Some(controller), Some(postgres)) = (&parts.operator, &config.postgres) else { return };
     let Parts { logger, sequencer, configured, .. } = parts;
@@ -113,12 +115,13 @@ pub(super) fn maintain_postgres(
     let rejoining = Rc::new(Rejoining {
         config: configured.subscribe(),
         path: parts.path.clone(),
-        sequencer: sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
         rejoins: parts.rejoins.clone(),
     });
     spawn_vital("rejoin on request", logger, Rc::clone(&rejoining).obey(rejoin_orders));
-    spawn_vital("rejoin", logger, rejoining.watch());
+    spawn_vital("automatic rejoin", logger, rejoining.run_jobs(rejoin_jobs));
+    let recording = standby_settings::record(configured.subscribe(), parts.observer(Actor::Daemon));
+    spawn_vital("standby settings", logger, recording);
 
     let daemon = parts.observer(Actor::Daemon);
     let checking = parts.start_checks.clone().serve(configured.subscribe(), sequencer.clone(), daemon);
@@ -142,9 +145,6 @@ pub(super) fn maintain_postgres(
         logger: logger.clone(),
     };
     spawn_vital("WAL archive check", logger, gap.run());
-
-    let attaching = cascade::watch(configured.subscribe(), sequencer.clone(), controller.clone());
-    spawn_vital("standby upstream check", logger, attaching);
 }
 
 /// Exits the process if an actor stops or hangs.

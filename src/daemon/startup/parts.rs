@@ -8,7 +8,7 @@ use crate::actors::{
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
 };
 use crate::config::Config;
-use crate::core::{MemberView, Nanos};
+use crate::core::{MemberView, Nanos, RejoinJob};
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
@@ -65,6 +65,7 @@ pub(super) struct Parts {
 pub(super) struct Inputs {
     pub(super) orders: mpsc::Receiver<DaemonOrder>,
     pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
+    pub(super) rejoin_jobs: mpsc::Receiver<RejoinJob>,
     pub(super) postgres: PostgresInputs,
     pub(super) events: EventSources,
 }
@@ -106,6 +107,7 @@ impl Parts {
 
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
         let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
+        let (rejoin_jobs_in, rejoin_jobs) = mpsc::channel(ORDERS_MAX);
         let (lost_guard, guard_lost) = mpsc::channel(1);
         let (guard_in, guard) = watch::channel(GuardSeen::default());
         let (taken_in, taken) = watch::channel(false);
@@ -157,6 +159,7 @@ impl Parts {
                 operator,
                 daemon: orders_in,
                 rejoins: rejoin_orders_in,
+                rejoin_jobs: rejoin_jobs_in,
                 logger: logger.clone(),
             }
         });
@@ -190,7 +193,7 @@ impl Parts {
             driven: watch::Sender::new(settings::poolers(config)?),
         };
         let events = EventSources { clock, peers: peer_events, disk: conditions };
-        Ok((parts, Inputs { orders, rejoin_orders, postgres, events }))
+        Ok((parts, Inputs { orders, rejoin_orders, rejoin_jobs, postgres, events }))
     }
 
     /// Returns an observer that reports under the name `actor`.

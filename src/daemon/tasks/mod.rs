@@ -1,11 +1,11 @@
 //! The background loops of the daemon.
 
 pub(super) mod archive_gap;
-pub(super) mod cascade;
 pub(super) mod disk;
 pub(super) mod guard;
 pub(super) mod history;
 pub(super) mod preference;
 pub(super) mod rejoin;
 pub(super) mod shadow;
+pub(super) mod standby_settings;
 pub(super) mod start_checks;

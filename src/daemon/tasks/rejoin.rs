@@ -1,20 +1,16 @@
-//! Runs `pgfo rejoin` if `[rejoin]` allows it, or if an operator requests it from another member. The command outlives the
-//! daemon and reports its own progress. An automatic run asks the core before it discards anything (R4). If no rejoin runs, the
-//! lost commits are still counted.
+//! Runs `pgfo rejoin` when the core orders it, and reports the outcome. The command outlives the daemon and reports its own
+//! progress. An automatic run asks the core before it discards anything (R4). This module makes no decisions.
 
-use crate::actors::{GetView, Observer, Sequencer};
-use crate::config::{Config, Rejoin, RejoinMode};
-use crate::core::MemberView;
-use crate::daemon::health::faults::cannot_follow;
-use crate::daemon::health::instances::is_primary;
+use crate::actors::Observer;
+use crate::config::Config;
+use crate::core::{Nanos, RejoinJob};
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::settings;
 use crate::events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
-use crate::events::{Observation, Term};
+use crate::events::{Observation, RejoinCheck};
 use crate::exit::Exit;
 use crate::postgres::replay_delay;
 use crate::rejoin::{RejoinState, rejoin_state};
-use actix::Addr;
 use std::io;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -24,37 +20,15 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-/// The poll interval. A state must be seen in two consecutive polls, so that transient states are ignored.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ASK_MAX: Duration = Duration::from_secs(3);
-/// The delay after a failed rejoin. Each further failure doubles it, up to `PAUSE_MAX`.
-const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Rejoining {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) path: PathBuf,
-    pub(crate) sequencer: Addr<Sequencer>,
     pub(crate) observer: Observer,
     pub(crate) rejoins: Rejoins,
-}
-
-/// The last failed rejoin.
-struct Failed {
-    term: Term,
-    /// The settings of that attempt. The operator may change them so that the next attempt succeeds.
-    settings: Rejoin,
-    again_at: Instant,
-    pause: Duration,
-}
-
-/// The last count of lost commits.
-struct Counted {
-    term: Term,
-    /// When to retry. Set only if the count failed.
-    again_at: Option<Instant>,
 }
 
 impl Rejoining {
@@ -70,98 +44,46 @@ impl Rejoining {
         }
     }
 
-    /// Checks whether a rejoin is needed, for as long as the daemon runs.
-    pub(crate) async fn watch(self: Rc<Self>) {
-        let (mut seen, mut failed, mut counted) = (None::<(Term, usize)>, None::<Failed>, None::<Counted>);
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let before = seen.take();
-            // The watchdog detects a sequencer that has stopped.
-            let Ok(view) = self.sequencer.send(GetView).await else { continue };
-            let Some((term, ahead)) = self.needed(&view).await else {
-                self.count_loss(&view, &mut counted).await;
-                continue;
-            };
-            let checks = before.filter(|(of, _)| *of == term).map_or(0, |(_, checks)| checks) + 1;
-            seen = Some((term, checks));
-            let settings = self.config.borrow().rejoin.clone();
-            // A new primary may have the WAL that the previous one lacked, so a new term resets the backoff.
-            failed = failed.filter(|f| f.term == term && f.settings == settings);
-            if failed.as_ref().is_some_and(|f| Instant::now() < f.again_at) {
-                self.count_loss(&view, &mut counted).await;
-                continue;
+    /// Runs the jobs of automatic rejoins, for as long as the daemon runs. A job that hangs must not block the queue.
+    pub(crate) async fn run_jobs(self: Rc<Self>, mut jobs: mpsc::Receiver<RejoinJob>) {
+        while let Some(job) = jobs.recv().await {
+            let this = Rc::clone(&self);
+            actix::spawn(async move { this.observer.report(this.run_job(job).await).await });
+        }
+    }
+
+    async fn run_job(&self, job: RejoinJob) -> Observation {
+        match job {
+            RejoinJob::Check => Observation::RejoinChecked(RejoinCheck {
+                interrupted: self.is_interrupted().await,
+                replay_delay: self.replay_delay().await,
+            }),
+            RejoinJob::Rejoin { term, run } => {
+                let succeeded = self.run(run, &["--in-turn".to_owned()]).await;
+                Observation::AutomaticRejoinCompleted { term, succeeded }
             }
-            if checks < 2 + 2 * ahead {
-                continue;
+            RejoinJob::CountLoss { term } => {
+                let ended = self.command(&["--count-loss".to_owned()]).await;
+                Observation::LossCountCompleted {
+                    term,
+                    succeeded: ended.is_ok_and(|status| status.success()),
+                }
             }
-            self.observer.report(Observation::RejoinBegun).await;
-            failed = (!self.run(RunId(rand::random()), &["--in-turn".to_owned()]).await).then(|| {
-                let pause = failed.map_or(PAUSE_MIN, |f| f.pause * 2).min(PAUSE_MAX);
-                Failed { term, settings, again_at: Instant::now() + pause, pause }
-            });
-            seen = None;
         }
     }
 
-    /// R5: counts the commits past the fork once per term, so that a loss is recorded regardless of how the member is repaired.
-    async fn count_loss(&self, view: &MemberView, counted: &mut Option<Counted>) {
-        if cannot_follow(view, view.me()).is_none() {
-            *counted = None;
-            return;
-        }
-        let (term, now) = (view.announced_term(), Instant::now());
-        let done = counted.as_ref().is_some_and(|c| c.term == term && c.again_at.is_none_or(|at| now < at));
-        let has_primary = view.primary().is_some_and(|primary| is_primary(view, primary));
-        if done || !has_primary || !view.settled() || self.rejoins.is_busy(now) {
-            return;
-        }
-        let ended = self.command(&["--count-loss".to_owned()]).await;
-        let again_at = (!ended.is_ok_and(|status| status.success())).then(|| Instant::now() + PAUSE_MIN);
-        *counted = Some(Counted { term, again_at });
-    }
-
-    /// If this member needs a rejoin and may start one, returns the primary's term and the number of members that rejoin first.
-    async fn needed(&self, view: &MemberView) -> Option<(Term, usize)> {
-        if self.config.borrow().rejoin.mode == RejoinMode::Manual {
-            return None;
-        }
-        let primary = view.primary().filter(|p| *p != view.me())?;
-        // O1, O2: the operator decides when data of a former history is discarded.
-        if view.keeps_its_data() {
-            return None;
-        }
-        // In manual mode, only the operator starts a rejoin.
-        let inactive =
-            !view.settings.automatic || view.pauses.paused.is_some() || view.leadership.tenure.is_some();
-        let is_busy = self.rejoins.is_busy(Instant::now());
-        if inactive || is_busy || !is_primary(view, primary) || !self.is_apart(view).await {
-            return None;
-        }
-        let ahead = view.settings.ids().filter(|m| *m < view.me() && cannot_follow(view, *m).is_some());
-        Some((view.announced_term(), ahead.count()))
-    }
-
-    async fn is_apart(&self, view: &MemberView) -> bool {
-        // R3: the data may have been rewound or rebuilt by other means, or while this daemon was down.
-        let unconfirmed = view.needs_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
-        if unconfirmed || cannot_follow(view, view.me()).is_some() {
-            return !self.replays_late().await;
-        }
-        if view.local.runs != Some(false) {
-            return false;
-        }
+    async fn is_interrupted(&self) -> bool {
         let state_dir = self.config.borrow().log.directory.clone();
         let inspection = tokio::task::spawn_blocking(move || rejoin_state(&state_dir)).await;
         // If the state cannot be read, PostgreSQL does not start, and the failed start reports the reason.
         matches!(inspection, Ok(Ok(RejoinState::Interrupted { .. })))
     }
 
-    /// Returns whether this is a delayed standby. Only the operator rejoins a delayed standby.
-    async fn replays_late(&self) -> bool {
-        let local = settings::local(&self.config.borrow());
-        let Ok(Some(connector)) = local else { return true };
-        // A standby that does not answer counts as delayed, and is queried again at the next poll.
-        !matches!(replay_delay(connector, Instant::now() + ASK_MAX).await, Ok(0))
+    /// Returns `None` if PostgreSQL does not answer. The probes report the reason.
+    async fn replay_delay(&self) -> Option<Nanos> {
+        let connector = settings::local(&self.config.borrow()).ok().flatten()?;
+        let millis = replay_delay(connector, Instant::now() + ASK_MAX).await.ok()?;
+        Some(Nanos::from_millis(millis.unsigned_abs()))
     }
 
     /// Runs the command and returns whether it succeeded. If the command could not report its result, this function reports one

@@ -82,10 +82,15 @@ pub(super) fn invariant() -> Invariant {
                 let promised = promises.entry(*member).or_default();
                 *promised = (*promised).max(*term);
             }
-            Fact::Decided { member, decision: Decision::FollowOrdered { term, primary } } => {
+            Fact::Decided {
+                member,
+                decision:
+                    Decision::FollowOrdered { term, primary }
+                    | Decision::RepointOrdered { term, upstream: primary },
+            } => {
                 if let Some(promised) = promises.get(member).filter(|promised| term < *promised) {
                     return Err(format!(
-                        "m{} promised to stop replication for term {promised}, but follows m{}, the primary of term {term}",
+                        "m{} promised to stop replication for term {promised}, but follows m{} in term {term}",
                         member.0, primary.0
                     ));
                 }

@@ -31,6 +31,7 @@ mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
 mod r1_rejoin;
+mod r2_one_rejoin;
 mod r4_discard;
 mod s10_recovery;
 mod s11_audit;
@@ -189,6 +190,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e14_stale::invariant(),
         g4_successor::invariant(),
         r1_rejoin::invariant(),
+        r2_one_rejoin::invariant(),
         r4_discard::invariant(),
         o1_survivor::invariant(),
         o2_former_data::invariant(),

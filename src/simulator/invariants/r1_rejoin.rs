@@ -9,15 +9,21 @@ pub(super) fn invariant() -> Invariant {
         REST,
         "no rejoin is ordered on a member that accepts writes under a lease",
         |world, fact| {
-            let Fact::Decided { member, decision: Decision::RejoinOrdered(request) } = fact else {
-                return Ok(());
+            let (member, term) = match fact {
+                Fact::Decided { member, decision: Decision::RejoinOrdered(request) } => {
+                    (member, request.term)
+                }
+                Fact::Decided { member, decision: Decision::AutomaticRejoinOrdered { term, .. } } => {
+                    (member, *term)
+                }
+                _ => return Ok(()),
             };
             let node = world.node(*member);
             // A member with a new log does not know that it has won. The command asks the other members.
             if node.writes(world.now()) && node.guard.armed().is_some() && !loses_log(world) {
                 return Err(format!(
                     "m{} is the primary, but was ordered to rejoin the primary of term {}",
-                    member.0, request.term
+                    member.0, term
                 ));
             }
             Ok(())

@@ -68,6 +68,15 @@ pub(super) fn invariant() -> Invariant {
                         ));
                     }
                 }
+                Decision::AutomaticRejoinOrdered { .. } => {
+                    let node = world.node(*member);
+                    if !node.settings.automatic {
+                        return Err(format!("m{} rejoins automatically in manual mode", member.0));
+                    }
+                    if let Some(pause) = node.view().and_then(|view| view.pauses.paused) {
+                        return Err(format!("m{} rejoins automatically during pause {pause:?}", member.0));
+                    }
+                }
                 // E9: a pause that was agreed in the previous term is over.
                 Decision::ElectionWon { kind: CandidacyKind::Incumbent, .. } => {
                     (paused, planned) = (None, false)

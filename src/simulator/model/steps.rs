@@ -172,6 +172,8 @@ impl ClusterModel {
             | Effect::StayRunning
             | Effect::Start { .. }
             | Effect::Restart { .. }
+            | Effect::RunRejoinJob(_)
+            | Effect::Repoint { .. }
             | Effect::AnswerRejoin { .. }
             | Effect::RestartWithNewLog
             | Effect::ChangeMembers(_) => return,

@@ -1,0 +1,35 @@
+//! Records the settings that automatic rejoins (R6) and cascading replication (M11) depend on: at the start, and whenever a
+//! reload changes them.
+
+use crate::actors::Observer;
+use crate::config::{Config, Keep, RejoinMode};
+use crate::events::loss::Limit;
+use crate::events::{Observation, RejoinSettings, StandbySettings};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Runs for as long as the daemon does.
+pub(crate) async fn record(mut config: watch::Receiver<Config>, observer: Observer) {
+    let mut recorded = None;
+    loop {
+        let settings = Arc::new(standby_settings(&config.borrow_and_update()));
+        if recorded.replace(Arc::clone(&settings)).as_ref() != Some(&settings) {
+            observer.report(Observation::StandbyConfigured(settings)).await;
+        }
+        if config.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn standby_settings(config: &Config) -> StandbySettings {
+    let (rejoin, membership) = (&config.rejoin, &config.membership);
+    StandbySettings {
+        rejoin: (rejoin.mode != RejoinMode::Manual).then_some(RejoinSettings {
+            rebuild: rejoin.mode == RejoinMode::Rebuild,
+            keep_copy: rejoin.keep == Keep::Copy,
+            limit: Limit { bytes: rejoin.loss_max.0, span: rejoin.loss_span_max },
+        }),
+        upstreams: membership.members().iter().map(|m| membership.id_of(m.upstream.as_ref()?)).collect(),
+    }
+}
