@@ -4,6 +4,7 @@
 
 use crate::analysis::Verdict;
 use crate::control::ClientError;
+use crate::journal::{self, Priority};
 use crate::rejoin::RejoinError;
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
@@ -111,7 +112,7 @@ impl Refusal {
 
     /// Prints the reason and returns the exit code.
     pub fn report(&self) -> Exit {
-        anstream::eprintln!("pgfo: {}", self.why);
+        journal::report(Priority::Error, format_args!("pgfo: {}", self.why));
         self.exit
     }
 }

@@ -124,7 +124,7 @@ fn as_word(command: &str) -> String {
     format!(r#""$(printf %%s {} | tr '\001' '\012')""#, quoted.replace('\n', &LINE_FEED.to_string()))
 }
 
-/// Lets a promotion look up which timelines exist in the archive.
+/// Lets a promotion look up which timelines exist in the archive, so that it reuses none of their IDs (E3).
 pub fn let_ask(data_dir: &Path) -> io::Result<()> {
     match fs::create_dir(data_dir.join(ASKING)) {
         Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(e),

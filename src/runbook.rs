@@ -33,40 +33,40 @@ macro_rules! headings {
 
 headings! {
     PrimaryDown = "primary-down", "The primary is down";
-    NoFailover = "nobody-takes-over", "Nobody takes over";
-    PrimaryNotServing = "primary-not-serving", "The primary lives, but does not serve";
+    NoFailover = "nobody-takes-over", "No standby takes over";
+    PrimaryNotServing = "primary-not-serving", "The primary is running but cannot serve clients";
     Paused = "paused", "The cluster is paused";
-    NeverAdopted = "never-adopted", "No primary was ever adopted";
-    LogsLost = "logs-lost", "The logs of most members are lost";
+    NeverAdopted = "never-adopted", "The cluster has no first primary yet";
+    LogsLost = "logs-lost", "The event logs of most members are lost";
     MajorityLost = "majority-lost", "Most members are lost permanently";
-    OutOfTouch = "out-of-touch", "A member hears too few others";
-    NoHeartbeat = "not-heard", "A member is not heard";
-    PostgresDown = "postgres-down", "PostgreSQL does not answer on a member";
+    OutOfTouch = "out-of-touch", "A member cannot reach a quorum";
+    NoHeartbeat = "not-heard", "A member is unreachable";
+    PostgresDown = "postgres-down", "PostgreSQL does not respond on a member";
     StaleLock = "stale-lock", "postmaster.pid names another process";
-    CannotFollow = "cannot-follow", "A standby can't follow the primary";
+    CannotFollow = "cannot-follow", "A standby cannot follow the primary";
     CommitsLost = "commits-lost", "Commits were lost";
     OtherHistory = "other-history", "A member has restored, upgraded or outdated data";
     NotStreaming = "not-streaming", "A standby does not stream";
     StandbysBehind = "standbys-behind", "All standbys are far behind";
-    PrimaryOutOfReach = "primary-out-of-reach", "One member alone can't reach the primary";
-    UnelectedPrimary = "unelected-primary", "A primary that nobody elected";
+    PrimaryOutOfReach = "primary-out-of-reach", "Only one member cannot reach the primary";
+    UnelectedPrimary = "unelected-primary", "A primary was promoted without an election";
     DuplicateMember = "duplicate-member", "Two processes use one member's name";
     StandbyAhead = "standby-ahead", "A standby is ahead of its primary";
     Unidentified = "unidentified", "A member is unidentified";
-    CannotVote = "cannot-vote", "A member can't vote";
-    CannotBePromoted = "cannot-be-promoted", "A standby can't be promoted";
-    MembersChanged = "members-changed", "The list of members was changed";
+    CannotVote = "cannot-vote", "A member cannot vote";
+    CannotBePromoted = "cannot-be-promoted", "A standby cannot be promoted";
+    MembersChanged = "members-changed", "The member list was changed";
     ChangePending = "change-pending", "A membership change is pending";
     TwoVoters = "two-voters", "There are only two voters";
     Unguarded = "unguarded", "A member is unguarded";
-    LoginRefused = "login-refused", "PostgreSQL refuses pgfo";
+    LoginRefused = "login-refused", "PostgreSQL rejects pgfo's login";
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
     DiskFull = "disk-full", "A disk is full";
-    ArchiveFails = "archive-fails", "The WAL archive fails";
+    ArchiveFails = "archive-fails", "WAL archiving fails";
     CertificateExpires = "certificate-expires", "A certificate expires";
     CommandFails = "command-fails", "A configured command fails";
-    PoolerLost = "pooler-lost", "A pooler does not lead to the primary";
-    DaemonTrouble = "daemon-trouble", "A part of the daemon fails";
+    PoolerLost = "pooler-lost", "A pooler does not route to the primary";
+    DaemonTrouble = "daemon-trouble", "A component of the daemon fails";
 }
 
 /// Formats a reference: the heading in double quotes, followed by `in /usr/share/doc/pgfo/runbook.md`.

@@ -90,7 +90,8 @@ pub struct Confusable {
     /// The character.
     pub found: char,
     pub name: &'static str,
-    pub instead: &'static str,
+    /// What the user should do about the character.
+    pub remedy: &'static str,
 }
 
 impl fmt::Display for Confusable {
@@ -102,31 +103,39 @@ impl fmt::Display for Confusable {
 /// Returns the look-alike for `c` if it is a character that cannot be told apart by sight: a special space or a zero-width
 /// character.
 pub fn invisible(c: char) -> Option<Confusable> {
-    let (name, instead) = match c {
-        '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "a plain space"),
+    let (name, remedy) = match c {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "write a plain space instead"),
         '\u{2000}'..='\u{2006}' | '\u{2008}'..='\u{200a}' | '\u{3000}' => {
-            ("a typographic space", "a plain space")
+            ("a typographic space", "write a plain space instead")
         }
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "nothing"),
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+            ("an invisible character", "delete it")
+        }
         _ => return None,
     };
-    Some(Confusable { found: c, name, instead })
+    Some(Confusable { found: c, name, remedy })
 }
 
 /// Returns the look-alike for `c`, including typographic quotes and dashes.
 pub fn confusable(c: char) -> Option<Confusable> {
-    let (name, instead) = match c {
-        '“' | '”' | '„' | '‟' | '«' | '»' => ("a typographic quote", "a plain \""),
-        '‘' | '’' | '‚' | '‛' | '´' => ("a typographic quote", "a plain '"),
-        '‐'..='―' | '−' => ("a typographic dash", "a plain -"),
+    let (name, remedy) = match c {
+        '“' | '”' | '„' | '‟' | '«' | '»' => ("a typographic quote", "write a plain \" instead"),
+        '‘' | '’' | '‚' | '‛' | '´' => ("a typographic quote", "write a plain ' instead"),
+        '‐'..='―' | '−' => ("a typographic dash", "write a plain - instead"),
         _ => return invisible(c),
     };
-    Some(Confusable { found: c, name, instead })
+    Some(Confusable { found: c, name, remedy })
 }
 
 /// Returns the first look-alike character in a line. Lines are counted from 1.
 pub fn odd_in_line(text: &str, line: usize) -> Option<Confusable> {
     text.lines().nth(line.checked_sub(1)?)?.chars().find_map(confusable)
+}
+
+/// Returns a number followed by the singular or the plural of a noun.
+pub fn counted(number: impl fmt::Display, singular: &str, plural: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {}", if number == "1" { singular } else { plural })
 }
 
 /// Returns the candidate that `word` was probably meant to be, if one is close enough.
@@ -180,7 +189,7 @@ mod tests {
 
     #[test]
     fn confusable_characters_are_named() {
-        assert_eq!(confusable('“').unwrap().instead, "a plain \"");
+        assert_eq!(confusable('“').unwrap().remedy, "write a plain \" instead");
         assert_eq!(confusable('\u{a0}').unwrap().to_string(), "a non-breaking space (U+00A0)");
         assert_eq!(confusable('ö').or(confusable('"')), None);
         assert_eq!(invisible('“'), None, "a password may contain it");

@@ -102,6 +102,27 @@ fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
     left[0]
 }
 
+/// Checks the form of every journal entry of pgfo on a host, and returns the priorities and texts of the entries.
+fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
+    let entries = hosts.run(host, "journalctl --sync; journalctl --identifier pgfo --all --output json");
+    let check = |entry: &str| {
+        let entry: serde_json::Value = serde_json::from_str(entry).unwrap();
+        let priority: u8 = entry["PRIORITY"].as_str().unwrap().parse().unwrap();
+        let text = entry["MESSAGE"].as_str().unwrap();
+        let first = text.split(' ').next().unwrap();
+        assert!(humantime::parse_rfc3339(first).is_err(), "{host}: a second timestamp: {text}");
+        let levels = [("CRIT", 2), ("ERRO", 3), ("WARN", 4), ("INFO", 6)];
+        let is_right = levels.iter().all(|(level, number)| *level != first || *number == priority);
+        assert!(is_right, "{host}: priority {priority}: {text}");
+        let is_tuple = |word: &str| word.starts_with(char::is_uppercase) && word.contains('(');
+        let is_debug = text.contains(" { ") || text.contains(": None") || text.split(' ').any(is_tuple);
+        assert!(!is_debug, "{host}: debug output: {text}");
+        assert!(!text.contains(": ,") && !text.ends_with(':'), "{host}: an empty field: {text}");
+        (priority, text.to_owned())
+    };
+    entries.lines().map(check).collect()
+}
+
 #[test]
 fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     if !hosts::possible() {
@@ -142,6 +163,15 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     await_healthy(&hosts, "the postmaster was killed");
     let second = primary(&hosts, &NODES);
     assert_ne!(second, "node1");
+    let logged = NODES.map(|host| journal(&hosts, host)).concat();
+    for (priority, start) in
+        [(6, "INFO running"), (6, "guard: armed for term"), (2, "guard: fencing"), (2, "CRIT node1")]
+    {
+        let found = logged.iter().any(|entry| entry.0 == priority && entry.1.starts_with(start));
+        assert!(found, "no entry {start:?} has priority {priority}: {logged:#?}");
+    }
+    let warnings = hosts.run(second, "journalctl -u pgfo -p warning");
+    assert!(warnings.contains(": WARN ") && !warnings.contains(": INFO "), "{warnings}");
 
     hosts.kill(second);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != second).collect();

@@ -184,6 +184,112 @@ fn rules_name_files_that_exist() {
     assert!(missing.is_empty(), "docs/protocol.md names what is not there: {missing:?}");
 }
 
+/// A reader who searches a file for a rule's number finds the code that implements the rule.
+#[test]
+fn files_cite_the_rules_that_name_them() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(root.join("docs/protocol.md")).unwrap();
+    let (rules, _) = page.split_once("\n## Invariants").unwrap();
+    let (mut checked, mut missing) = (0, Vec::new());
+    for rule in rules.split("\n- **").skip(1) {
+        let (number, text) = rule.split("\n## ").next().unwrap().split_once("**").unwrap();
+        for file in text.split('`').filter(|word| word.ends_with(".rs") && !word.contains(' ')) {
+            let code = std::fs::read_to_string(root.join("src").join(file)).unwrap_or_default();
+            checked += 1;
+            if !code.split(|c: char| !c.is_alphanumeric()).any(|word| word == number) {
+                missing.push(format!("src/{file} does not mention {number}"));
+            }
+        }
+    }
+    assert!(checked > 100, "only {checked} file names were found");
+    assert!(missing.is_empty(), "{}", missing.join("\n"));
+}
+
+/// Words that a DBA would not understand, each with the standard term. A word is listed only if it has no ordinary use here.
+const PRIVATE_WORDS: [(&[&str], &str); 13] = [
+    (&["give over", "gives over", "giving over", "given over", "gave over"], "switch over"),
+    (&["make whole", "makes whole", "made whole"], "rejoin"),
+    (&["foresight", "foreseen"], "readiness check"),
+    (&["deed", "deeds"], "action"),
+    (&["mend", "mends", "mended", "mending"], "fix"),
+    (&["anew"], "again"),
+    (&["wish", "wishes"], "request"),
+    (&["testimony", "testimonies"], "pre-vote response"),
+    (&["vouch", "vouches", "vouched"], "confirm"),
+    (&["stranger", "strangers", "unshown"], "unidentified"),
+    (&["not heard"], "unreachable"),
+    (&["untold"], "suppressed"),
+    (&["nobody", "somebody", "whoever"], "no member, a client or the operator"),
+];
+
+/// Identifiers that are also configuration keys, JSON keys, or names in scenario files and on the command line.
+const STORED_NAMES: [&str; 12] = [
+    "testimony_timeout",
+    "testimony_ms",
+    "AdoptVouched",
+    "ResumeVouched",
+    "BetweenDeeds",
+    "GaveOver",
+    "RegisteredAnew",
+    "StrangerRefused",
+    "StrangerLeads",
+    "SupersededUntold",
+    "PromotesWhoeverRuns",
+    "\"vouched\":",
+];
+
+/// Returns a line without its stored names. In Rust, these include the string literals that consist of at most three plain words:
+/// serde names, JSON values and keys. In Markdown, they include the words in backticks.
+fn without_stored_names(line: &str, quote: char) -> String {
+    let is_name = |part: &str| {
+        part.split(' ').count() <= 3 && part.chars().all(|c| c.is_alphanumeric() || " -_".contains(c))
+    };
+    let line = STORED_NAMES.iter().fold(line.to_owned(), |line, name| line.replace(name, " "));
+    let parts = line.split(quote).enumerate();
+    parts
+        .filter(|(at, part)| at % 2 == 0 || !is_name(part))
+        .map(|(_, part)| part)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+#[test]
+fn texts_and_identifiers_use_no_private_words() {
+    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
+    let pages = files("docs", ".md").into_iter().chain([readme]).map(|path| (path, '`'));
+    let mut found = Vec::new();
+    for (path, quote) in files("src", ".rs").into_iter().map(|path| (path, '"')).chain(pages) {
+        let text = std::fs::read_to_string(&path).unwrap();
+        // This quick search spares most files the slower search by lines.
+        let letters = text.to_ascii_lowercase().replace([' ', '_', '-'], "");
+        if !PRIVATE_WORDS
+            .iter()
+            .flat_map(|(words, _)| *words)
+            .any(|word| letters.contains(&word.replace(' ', "")))
+        {
+            continue;
+        }
+        for (at, line) in text.lines().enumerate() {
+            // Every word, also in snake case and camel case, is put between spaces.
+            let (mut words, mut last) = (String::from(" "), ' ');
+            for c in without_stored_names(line, quote).chars().chain([' ']) {
+                if c.is_uppercase() && last.is_lowercase() {
+                    words.push(' ');
+                }
+                words.push(if c.is_alphabetic() { c.to_ascii_lowercase() } else { ' ' });
+                last = c;
+            }
+            for (private, standard) in PRIVATE_WORDS {
+                let is_used = |word: &&&str| words.contains(**word) && words.contains(&format!(" {word} "));
+                if let Some(word) = private.iter().find(is_used) {
+                    found.push(format!("{}:{}: replace \"{word}\" with: {standard}", path.display(), at + 1));
+                }
+            }
+        }
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
 /// `cargo install --git` takes a repository only if one of its packages has a program.
 #[test]
 fn there_is_one_program_to_install() {

@@ -9,4 +9,4 @@ use pgfo_daemon::{daemon, exit, peer};
 use pgfo_log::{analysis, detection, log, retention};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, os, runbook, text};
+use pgfo_system::{control, control_file, journal, os, runbook, text};

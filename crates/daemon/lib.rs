@@ -16,4 +16,4 @@ use pgfo_core::{core, events};
 use pgfo_log::{analysis, log, retention};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, names, os, restore_command, runbook, tcp, text};
+use pgfo_system::{control, control_file, journal, names, os, restore_command, runbook, tcp, text};

@@ -4,6 +4,8 @@
 pub mod control;
 #[path = "../../src/control_file.rs"]
 pub mod control_file;
+#[path = "../../src/journal.rs"]
+pub mod journal;
 #[path = "../../src/names.rs"]
 pub mod names;
 #[path = "../../src/os.rs"]

@@ -33,7 +33,7 @@ use super::poolers::Poolers;
 use crate::core::{BootNanos, Effect, Watch};
 use crate::events::{Announcement, FenceDate, FenceReason, GuardReport, Observation, Term};
 use crate::guard::protocol::{GuardState, Reply, Request};
-use crate::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, kept};
+use crate::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, describe, kept};
 use crate::peer::PeerHandle;
 use crate::postgres::Session;
 use crate::story::fence_reason;
@@ -316,7 +316,7 @@ impl PostgresController {
                 .report(Observation::GuardReported(match answer {
                     Ok(Reply::Ok) => GuardReport::StoodDown,
                     other => {
-                        error!(logger, "the guard did not cancel its deadline"; "answer" => ?other);
+                        error!(logger, "the guard did not cancel its deadline"; "answer" => describe::answer(&other));
                         GuardReport::Lost
                     }
                 }))
@@ -408,7 +408,8 @@ impl Handler<GuardReached> for PostgresController {
                     }
                 }
                 (hello, status) => {
-                    warn!(logger, "unexpected response from the guard"; "hello" => ?hello, "status" => ?status)
+                    warn!(logger, "unexpected response from the guard";
+                        "hello" => describe::answer(&hello), "status" => describe::answer(&status))
                 }
             }
             drop(client);
@@ -430,12 +431,12 @@ impl Handler<GuardReached> for PostgresController {
                         });
                     }
                     GuardEvent::Notice(crate::guard::protocol::Notice::FenceStarted { why }) => {
-                        warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => ?why);
+                        warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => %why);
                         let lease_over = matches!(why, crate::guard::protocol::FenceReason::Deadline { .. });
                         let begun = GuardReport::FenceBegun { lease_over };
                         observer.report(Observation::GuardReported(begun)).await;
                     }
-                    GuardEvent::Notice(notice) => info!(logger, "{}", notice; "what" => ?notice),
+                    GuardEvent::Notice(notice) => info!(logger, "{}", notice; "what" => %notice),
                     GuardEvent::Lagged { missed } => {
                         warn!(logger, "some notices from the guard were lost"; "missed" => missed)
                     }

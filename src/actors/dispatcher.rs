@@ -46,10 +46,13 @@ impl EffectDispatcher {
         let taken = match effect {
             Effect::Send { to, message } => {
                 let Some(message) = for_release(message, self.peers.release(to)) else { return };
-                match self.peers.send(to, &Envelope { sent_by, message }) {
-                    SendOutcome::Queued | SendOutcome::NotConnected => {}
-                    lost => debug!(self.logger, "a message was dropped"; "to" => to.0, "why" => ?lost),
-                }
+                let why = match self.peers.send(to, &Envelope { sent_by, message }) {
+                    SendOutcome::Queued | SendOutcome::NotConnected => return,
+                    SendOutcome::QueueFull => "the member is not accepting data",
+                    SendOutcome::NotEncodable => "the message is too large or cannot be encoded",
+                    SendOutcome::NoSuchMember => "there is no such member",
+                };
+                debug!(self.logger, "a message was dropped"; "to" => to.0, "why" => why);
                 true
             }
             Effect::Massage { target, attempt } => self.prober.try_send(Massage { target, attempt }).is_ok(),

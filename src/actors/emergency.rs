@@ -2,9 +2,9 @@
 //! must be able to find the reason, so it is written directly and does not depend on the text log's thread, which ends with the
 //! process.
 
+use crate::journal::{self, Priority};
 use slog::{Logger, crit};
 use std::fmt::Display;
-use std::io::Write;
 use tokio::task::JoinHandle;
 
 /// The exit code of an internal failure (`EX_SOFTWARE`).
@@ -35,10 +35,8 @@ async fn failure_of(task: JoinHandle<()>) -> Option<String> {
 /// Logs the problem and its cause, and exits the process immediately.
 pub fn end_at_once(logger: &Logger, what: &str, why: &dyn Display) -> ! {
     crit!(logger, "{}", what; "why" => %why);
-    // A single write keeps the line intact while the log's thread also writes. If standard error is closed, the error cannot
-    // be reported anywhere.
-    let line = format!("pgfo: exiting, to be restarted and recover from the event log: {what}: {why}\n");
-    let _ignored = std::io::stderr().write_all(line.as_bytes());
+    let line = format!("pgfo: exiting, to be restarted and recover from the event log: {what}: {why}");
+    journal::report(Priority::Critical, line);
     std::process::exit(EXIT_INTERNAL);
 }
 

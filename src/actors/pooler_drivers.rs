@@ -65,7 +65,7 @@ impl PoolerDrivers {
                 changed = config.changed() => if changed.is_err() { return },
                 Some(ended) = drivers.join_next() => {
                     // This failure must not cause PostgreSQL to be stopped.
-                    error!(self.logger, "a pooler driver failed; restarting all pooler drivers"; "why" => ?ended.err());
+                    error!(self.logger, "a pooler driver failed; restarting all pooler drivers"; "why" => ended.err().map(|error| error.to_string()));
                     sleep(POLL_INTERVAL).await;
                 }
             }

@@ -152,7 +152,8 @@ impl Sequencer {
             && let Err(why) = assert_allowed(&self.with.view.borrow(), decision)
         {
             let what = "a decision violates an invariant and was not carried out";
-            end_at_once(&self.with.logger, what, &format_args!("{why}: {decision:?}"));
+            let decision = serde_json::to_string(decision).unwrap_or_else(|error| error.to_string());
+            end_at_once(&self.with.logger, what, &format_args!("{why}: {decision}"));
         }
     }
 

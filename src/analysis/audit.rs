@@ -365,7 +365,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
                 Some(settings) if !exact => {
                     format!("{role}: {}", describe(&record, settings, &self.memory).text)
                 }
-                _ => format!("{role}: {event:?}"),
+                _ => format!("{role}: {}", serde_json::to_string(event).unwrap_or_else(|e| e.to_string())),
             })
         };
         let exact = words(&recorded, false) == words(&derived, false);

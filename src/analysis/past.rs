@@ -38,7 +38,7 @@ pub enum Mixed {
     },
     /// One log received messages only from processes that do not appear in the other logs.
     #[error(
-        "{} does not belong with the other logs: all {messages} messages in it came from daemon processes that do \
+        "{} does not belong with the other logs: every message in it ({messages} in total) came from a daemon process that does \
          not appear in the other logs; specify only logs from the same cluster and period",
         path.display()
     )]

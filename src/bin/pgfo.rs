@@ -1,8 +1,9 @@
 //! The `pgfo` command: parses the command line and dispatches to one module per subcommand.
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use pgfo::cli;
 use pgfo::exit::Exit;
+use pgfo::journal::{self, Priority};
 use pgfo::lab::{commands, what_if};
 use std::process::ExitCode;
 
@@ -81,7 +82,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    journal::report_panics();
+    let matches = cli::help::grouped(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let serves = match &cli.command {
         Command::Daemon(args) => !args.check,
         Command::Guard(args) => args.serves(),
@@ -91,7 +94,7 @@ fn main() -> ExitCode {
         Ok(None) => {}
         Ok(Some(code)) => return code.into(),
         Err(error) => {
-            anstream::eprintln!("pgfo: {error:#}");
+            journal::report(Priority::Error, format_args!("pgfo: {error:#}"));
             return Exit::of(&error).into();
         }
     }
@@ -101,8 +104,9 @@ fn main() -> ExitCode {
         Command::Join(args) => cli::join::run(args),
         Command::Daemon(args) => cli::daemon::run(args),
         Command::Status(args) => cli::status::run(args),
-        Command::Replay(args) if args.what_if.is_asked() => what_if::run(args),
-        Command::Replay(args) => cli::replay::run(args),
+        Command::Replay(args) => args.with_default_log().and_then(|args| {
+            if args.what_if.is_asked() { what_if::run(&args) } else { cli::replay::run(&args) }
+        }),
         Command::Incident(args) => cli::incident::run(args),
         Command::Explain(args) => cli::explain::run(args),
         Command::Adopt(args) => cli::adopt::run(args),
@@ -127,7 +131,7 @@ fn main() -> ExitCode {
     match done {
         Ok(exit) => exit.into(),
         Err(error) => {
-            anstream::eprintln!("pgfo: {error:#}");
+            journal::report(Priority::Error, format_args!("pgfo: {error:#}"));
             Exit::of(&error).into()
         }
     }

@@ -8,6 +8,7 @@ use crate::daemon::health::renumbered;
 use crate::daemon::settings;
 use crate::daemon::startup::preflight;
 use crate::exit::Exit;
+use crate::journal::{self, Priority};
 use std::io::Write as _;
 use std::path::PathBuf;
 
@@ -35,7 +36,7 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
         Ok((config, warnings)) if args.shadow => (config.into_shadow(), warnings),
         Ok(loaded) => loaded,
         Err(errors) => {
-            anstream::eprintln!("{errors}");
+            journal::report(Priority::Error, errors);
             return Ok(Exit::Usage);
         }
     };
@@ -50,7 +51,7 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
             listen
         }
         Err(errors) => {
-            anstream::eprintln!("{errors}");
+            journal::report(Priority::Error, errors);
             return Ok(Exit::Usage);
         }
     };
@@ -58,11 +59,11 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
         let control = config.node.run_directory.join(crate::control::CONTROL_SOCKET);
         let settings = settings::settings(&config);
         if let Some(why) = renumbered::renumbered_since(&config.log.directory, &control, &settings) {
-            anstream::eprintln!("{}: member: {why}", args.config.display());
+            journal::report(Priority::Error, format_args!("{}: member: {why}", args.config.display()));
             return Ok(Exit::Usage);
         }
         for warning in &warnings {
-            anstream::eprintln!("{warning}");
+            journal::report(Priority::Warning, warning);
         }
         write!(pipe::stdout(), "{}", config.effective().text)?;
         return Ok(Exit::Ok);

@@ -26,9 +26,12 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Args)]
 pub struct ExplainArgs {
     /// Event logs to read, from one or more members of the same cluster. Each is a log directory, its events.db, an exported
-    /// file, or a directory that contains such logs.
-    #[arg(required = true, value_name = "LOG")]
+    /// file, or a directory that contains such logs. The default is this host's event log.
+    #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
+    /// Configuration file of the member whose event log to read if no LOG is given. The default is /etc/pgfo/pgfo.toml.
+    #[arg(long, short, value_name = "FILE", conflicts_with = "logs")]
+    pub config: Option<PathBuf>,
     /// Print the report as JSON.
     #[arg(long)]
     pub json: bool,
@@ -99,7 +102,11 @@ fn clock_set(stretch: &Stretch) -> Option<ClockSet> {
 
 /// Runs `pgfo explain`, writing to standard output.
 pub fn run(args: &ExplainArgs) -> anyhow::Result<Exit> {
-    run_to(args, &mut pipe::buffered(), &mut anstream::stderr())
+    let mut args = args.clone();
+    if args.logs.is_empty() {
+        args.logs.push(super::own_log(args.config.as_deref())?);
+    }
+    run_to(&args, &mut pipe::buffered(), &mut anstream::stderr())
 }
 
 /// Runs `pgfo explain`, writing the report to `out` and usage errors to `err`.

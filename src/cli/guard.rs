@@ -7,6 +7,7 @@ use crate::daemon::start_guard::decided;
 use crate::daemon::unit::{self, Installed, Units, monitor};
 use crate::exit::Exit;
 use crate::guard::{self, GuardError, ServeOptions};
+use crate::journal::{self, Priority};
 use crate::rejoin::{self, RejoinState};
 use crate::set_up::systemd;
 use anyhow::Context as _;
@@ -55,7 +56,7 @@ impl GuardArgs {
 pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
     if args.install {
         return Ok(install(&args.target.config).unwrap_or_else(|why| {
-            anstream::eprintln!("pgfo: {why:#}");
+            journal::report(Priority::Error, format_args!("pgfo: {why:#}"));
             Exit::NotInstalled
         }));
     }
@@ -92,7 +93,7 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
             Err(why @ GuardError::NotOwner { .. }) => Err(why.into()),
             // Another guard may have to exit first, or the run directory may not exist yet, so the next start may succeed.
             Err(why) => {
-                anstream::eprintln!("pgfo: {why}");
+                journal::report(Priority::Error, format_args!("pgfo: {why}"));
                 Ok(Exit::Internal)
             }
         };
@@ -132,14 +133,17 @@ fn install(path: &Path) -> anyhow::Result<Exit> {
     }
     let installed = units.install()?;
     if installed.is_empty() {
-        anstream::eprintln!(
-            "pgfo: found no systemd unit that runs PostgreSQL in {}: whatever starts PostgreSQL must run `pgfo guard` first",
-            postgres.data_directory.display()
+        journal::report(
+            Priority::Warning,
+            format_args!(
+                "pgfo: found no systemd unit that runs PostgreSQL in {}: whatever starts PostgreSQL must run `pgfo guard` first",
+                postgres.data_directory.display()
+            ),
         );
     }
     for Installed { unit, changed, problem } in installed {
         if let Some(problem) = problem {
-            anstream::eprintln!("pgfo: {problem}");
+            journal::report(Priority::Warning, format_args!("pgfo: {problem}"));
         } else {
             let since = if changed { ", from now on" } else { "" };
             writeln!(pipe::stdout(), "{unit} runs `pgfo guard` before each start{since}").ok();

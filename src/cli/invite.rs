@@ -37,6 +37,7 @@ pub struct InviteArgs {
     /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL.
     #[arg(long, value_name = "PORT", conflicts_with = "witness")]
     postgres_port: Option<u16>,
+    /// Location of the new member, such as a data center. `failover.locations` refers to this name.
     #[arg(long, value_name = "NAME", default_value = "default")]
     location: String,
     /// How long the invitation is valid.

@@ -45,9 +45,13 @@ enum MemberCommand {
     /// To set up a new host, `pgfo invite` prepares everything that it needs.
     Add(AddArgs),
     /// Removes a member. Its daemon becomes inactive, and its PostgreSQL will not start as a primary again.
-    Remove { name: String },
+    Remove {
+        /// Name of the member to remove.
+        name: String,
+    },
     /// Changes the settings of a member.
     Set {
+        /// Name of the member to change.
         name: String,
         /// Settings to change: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`,
         /// `conninfo=…`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
@@ -61,6 +65,7 @@ enum MemberCommand {
 
 #[derive(clap::Args, Debug)]
 struct AddArgs {
+    /// Name of the new member.
     name: String,
     /// Address at which the other members reach the new member's daemon.
     #[arg(long, value_name = "HOST[:PORT]")]
@@ -71,7 +76,8 @@ struct AddArgs {
     /// Adds a witness, which has no PostgreSQL and only votes.
     #[arg(long)]
     witness: bool,
-    #[arg(long, default_value = "default")]
+    /// Location of the new member, such as a data center. `failover.locations` refers to this name.
+    #[arg(long, value_name = "NAME", default_value = "default")]
     location: String,
 }
 

@@ -9,6 +9,7 @@ pub mod explain;
 pub mod first_process;
 pub mod generate;
 pub mod guard;
+pub mod help;
 mod host;
 pub mod import;
 pub mod incident;
@@ -29,19 +30,31 @@ pub mod width;
 
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
+use anyhow::Context as _;
 use std::path::{Path, PathBuf};
+
+/// The configuration file that a command reads unless `--config` names another one.
+const DEFAULT_CONFIG: &str = "/etc/pgfo/pgfo.toml";
 
 /// Selects the member whose daemon a command contacts.
 #[derive(clap::Args, Debug, Clone)]
 pub struct Target {
     /// Configuration file of the member whose daemon to contact.
-    #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]
+    #[arg(long, short, value_name = "FILE", default_value = DEFAULT_CONFIG)]
     pub config: PathBuf,
 }
 
 /// Loads the configuration for a client command, ignoring warnings.
 pub fn load(path: &Path) -> anyhow::Result<Config> {
     Config::load(path).map(|(config, _)| config).map_err(|errors| anyhow::anyhow!("{errors}"))
+}
+
+/// Returns the event log directory of the member that `config` selects, for a command that was given no log.
+fn own_log(config: Option<&Path>) -> anyhow::Result<PathBuf> {
+    let config = load(config.unwrap_or(Path::new(DEFAULT_CONFIG)));
+    let context =
+        "no event log was specified, and the configuration that names this host's log could not be loaded";
+    Ok(config.context(context)?.log.directory)
 }
 
 /// Connects to the configured daemon.

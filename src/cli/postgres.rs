@@ -52,7 +52,12 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
     }
     if args.dry_run {
         let data = postgres.data_directory.display();
-        writeln!(pipe::stdout(), "would {:?} the PostgreSQL in {data}", args.what)?;
+        let action = match args.what {
+            What::Start => "start",
+            What::Stop => "stop",
+            What::Reload => "reload",
+        };
+        writeln!(pipe::stdout(), "pgfo would {action} the PostgreSQL instance in {data}")?;
         return Ok(Exit::Ok);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -369,7 +369,11 @@ fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result
         false => Ok(()),
         true => Err(Refusal {
             exit: Exit::Unknown,
-            why: format!("PostgreSQL did not stop ({:?}): {}", report.end, report.output_tail.trim()),
+            why: format!(
+                "PostgreSQL did not stop (the stop command {}): {}",
+                report.end,
+                report.output_tail.trim()
+            ),
         }),
     }
 }

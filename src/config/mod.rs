@@ -104,7 +104,7 @@ impl Config {
             let span = error.span().unwrap_or(0..0);
             let problem = format!("invalid TOML: {}", error.message());
             let remedy = match odd_in_line(text, locate(text, span.start).line) {
-                Some(found) => format!("this line contains {found}: write {} instead", found.instead),
+                Some(found) => format!("this line contains {found}: {}", found.remedy),
                 None => "correct the line; the syntax is key = value, with strings in quotes".to_owned(),
             };
             findings.error_at(&span, "", ConfigFault::new(problem, remedy));

@@ -6,7 +6,7 @@ use super::finding::{ConfigFault, Findings};
 use super::membership::PeerAddress;
 use super::reader::Section;
 use super::values;
-use crate::postgres::{ConnInfo, expand};
+use crate::postgres::{ConnInfo, ConnInfoError, expand};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::de::DeValue;
@@ -36,7 +36,7 @@ pub struct Pooler {
 
 impl Pooler {
     /// Returns the connection string for the admin console, including secrets.
-    pub fn console(&self, database: &str) -> Result<String, crate::postgres::ConnInfoError> {
+    pub fn console(&self, database: &str) -> Result<String, ConnInfoError> {
         ConnInfo::at(self.conninfo.expose(), self.address.host(), self.address.port(), database)
     }
 
@@ -84,10 +84,11 @@ fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     // The server is arbitrary: this only checks that the string does not specify a server itself.
     match ConnInfo::at(conninfo.expose(), "localhost", 1, "x") {
         Ok(_) => Ok(conninfo),
-        Err(error) => Err(ConfigFault::new(
-            error.to_string(),
+        Err(ConnInfoError::Unsupported { key, .. }) => Err(ConfigFault::new(
+            format!("connection parameter \"{key}\" is not allowed here"),
             "remove it: the address key specifies the console's host and port",
         )),
+        Err(error) => Err(ConfigFault::new(error.to_string(), error.remedy())),
     }
 }
 

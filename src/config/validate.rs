@@ -341,13 +341,8 @@ fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
         if let Some(found) = command.expose().chars().find_map(confusable) {
             let problem =
                 format!("the command contains {found}, which the shell treats as an ordinary character");
-            findings.warn(
-                key,
-                ConfigFault::new(
-                    problem,
-                    format!("write {} instead, if that is what you meant", found.instead),
-                ),
-            );
+            findings
+                .warn(key, ConfigFault::new(problem, format!("{}, if that is what you meant", found.remedy)));
         }
         if command.has_secret() {
             let problem = "a password is written in the command, where `ps` shows it";

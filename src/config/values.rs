@@ -36,10 +36,7 @@ fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault
     let text = any_text(value, remedy)?;
     // An invisible character is never intended in a name, number or address, and the operator cannot see it.
     match text.chars().find_map(invisible) {
-        Some(found) => Err(ConfigFault::new(
-            format!("the value contains {found}"),
-            format!("write {} instead", found.instead),
-        )),
+        Some(found) => Err(ConfigFault::new(format!("the value contains {found}"), found.remedy)),
         None => Ok(text),
     }
 }

@@ -199,6 +199,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::HeartbeatSent(_)
         | Decision::StandDownRepeated(_)
         | Decision::HistoryRequested => Urgency::Overtakes,
+        // E6: a vote that a crash erased could be cast a second time.
         Decision::LeaseGranted { first: true, .. }
         | Decision::FreezePromised { .. }
         | Decision::VoteGranted { .. }

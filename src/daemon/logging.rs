@@ -3,14 +3,19 @@
 //! It must never block or stop the daemon. Lines are counted and dropped when the queue is full, and a closed standard error is
 //! ignored. The event log is the authoritative record, not the text log.
 
+mod text;
+
 use crate::config::{LogFormat, LogLevel};
+use crate::journal::{self, Priority};
 use slog::{Drain, FnValue, Level, Logger, Never, OwnedKVList, Record, SendSyncRefUnwindSafeKV, o};
 use slog_async::{Async, AsyncGuard, OverflowStrategy};
-use slog_term::{Decorator, FullFormat, PlainSyncDecorator, TermDecorator};
+use slog_term::{Decorator, PlainDecorator, PlainSyncDecorator, TermDecorator};
+use std::cell::RefCell;
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
+use text::Text;
 
 /// Capacity of the writer thread's queue. It holds several seconds of a busy failover, in less than a few MB.
 const QUEUE_LINES_MAX: usize = 4096;
@@ -40,6 +45,9 @@ pub(crate) fn to_stderr<T>(
 where
     T: SendSyncRefUnwindSafeKV + 'static,
 {
+    if journal::is_stderr() {
+        return start(level, to_journal(format, io::stderr()), values);
+    }
     match format {
         // Use one write per line. The colour decorator needs about twenty, which would compete with a failover for the CPU.
         LogFormat::Terminal
@@ -54,11 +62,58 @@ where
 
 /// Returns the drain for the terminal format: `2026-01-31T12:00:00.000Z INFO message, key: value`.
 fn terminal<D: Decorator + Send + 'static>(decorator: D) -> impl Drain<Ok = (), Err = Never> + Send {
-    FullFormat::new(decorator)
-        .use_custom_timestamp(|out: &mut dyn Write| write!(out, "{}", now()))
-        .use_original_order()
-        .build()
-        .ignore_res()
+    Text { decorator, timestamp: Some(now) }.ignore_res()
+}
+
+/// Returns the drain for the journal. The terminal format has no timestamp there, because the journal adds one.
+fn to_journal<W: Write + Send>(format: LogFormat, out: W) -> impl Drain<Ok = (), Err = Never> + Send {
+    let buffer = SharedBuffer::default();
+    let format: Box<dyn Drain<Ok = (), Err = Never> + Send> = match format {
+        LogFormat::Terminal => {
+            Box::new(Text { decorator: PlainDecorator::new(buffer.clone()), timestamp: None }.ignore_res())
+        }
+        LogFormat::Json => Box::new(json(buffer.clone())),
+    };
+    Journal { format, buffer, out: RefCell::new(out) }.ignore_res()
+}
+
+/// Formats a record into a buffer, and writes each of its lines with the record's priority.
+struct Journal<W> {
+    format: Box<dyn Drain<Ok = (), Err = Never> + Send>,
+    buffer: SharedBuffer,
+    out: RefCell<W>,
+}
+
+impl<W: Write> Drain for Journal<W> {
+    type Ok = ();
+    type Err = io::Error;
+
+    fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
+        // The format drain has no errors.
+        let _ = self.format.log(record, values);
+        let text = std::mem::take(&mut *self.buffer.bytes());
+        let entries = journal::entries(priority(record.level()), &String::from_utf8_lossy(&text));
+        self.out.borrow_mut().write_all(entries.as_bytes())
+    }
+}
+
+#[derive(Clone, Default)]
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
+
+impl SharedBuffer {
+    fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Write for SharedBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns the drain that writes one JSON object per line, with `ts`, `level` and `msg`.
@@ -73,7 +128,7 @@ fn json<W: Write + Send + 'static>(out: W) -> impl Drain<Ok = (), Err = Never> +
         ))
         .build();
     // slog-json keeps its writer in a cell. The single writer thread needs no lock, but `Drain` requires one.
-    std::sync::Mutex::new(drain).ignore_res()
+    Mutex::new(drain).ignore_res()
 }
 
 fn start<D, T>(level: LogLevel, drain: D, values: slog::OwnedKV<T>) -> (Logger, LogFlusher)
@@ -124,6 +179,16 @@ const fn slog_level(level: LogLevel) -> Level {
     }
 }
 
+const fn priority(level: Level) -> Priority {
+    match level {
+        Level::Critical => Priority::Critical,
+        Level::Error => Priority::Error,
+        Level::Warning => Priority::Warning,
+        Level::Info => Priority::Info,
+        Level::Debug | Level::Trace => Priority::Debug,
+    }
+}
+
 /// Returns the word that the configuration uses for a level.
 const fn level_word(level: Level) -> &'static str {
     match level {
@@ -140,22 +205,6 @@ const fn level_word(level: Level) -> &'static str {
 mod tests {
     use super::*;
     use slog::{debug, error, info, warn};
-    use slog_term::PlainDecorator;
-    use std::sync::Mutex;
-
-    #[derive(Clone, Default)]
-    struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
-
-    impl Write for SharedBuffer {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().extend_from_slice(bytes);
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
 
     impl SharedBuffer {
         fn lines(&self) -> Vec<String> {
@@ -191,6 +240,32 @@ mod tests {
         assert_eq!((time.len(), rest), ("2026-01-31T12:00:00.000Z".len(), "INFO lease granted, term: 3"));
         assert!(humantime::parse_rfc3339(time).is_ok(), "{time}");
         assert!(!lines[0].contains('\u{1b}'), "no colour off a terminal");
+    }
+
+    fn journal_lines(format: LogFormat) -> Vec<String> {
+        let out = SharedBuffer::default();
+        let (logger, guard) = start(LogLevel::Info, to_journal(format, out.clone()), o!());
+        warn!(logger, "first\nsecond"; "untold" => 2, "term" => 3);
+        info!(logger, "stopped: no lease"; "kind" => "frozen", "why" => "no lease", "cause" => None::<u64>, "slot" => "");
+        drop(guard);
+        out.lines()
+    }
+
+    #[test]
+    fn journal_lines_have_a_priority_and_no_timestamp_or_empty_field() {
+        let expected = ["<4>WARN first", "<4>second, suppressed: 2, term: 3", "<6>INFO stopped: no lease"];
+        assert_eq!(journal_lines(LogFormat::Terminal), expected);
+    }
+
+    #[test]
+    fn json_in_the_journal_has_a_priority_and_keeps_its_keys() {
+        let lines = journal_lines(LogFormat::Json);
+        let parse = |at: usize, prefix: &str| -> serde_json::Value {
+            serde_json::from_str(lines[at].strip_prefix(prefix).unwrap()).unwrap()
+        };
+        let (first, second) = (parse(0, "<4>"), parse(1, "<6>"));
+        assert!(first["ts"].is_string() && first["untold"] == 2, "{first}");
+        assert!(second["kind"] == "frozen" && second.get("cause").is_some(), "{second}");
     }
 
     #[test]

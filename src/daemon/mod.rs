@@ -19,6 +19,7 @@ pub mod unit;
 use crate::config::Config;
 use crate::events::SHADOW;
 use crate::exit::Exit;
+use crate::journal::{self, Priority};
 use crate::os::{go_to_root_directory, reexec};
 use anyhow::Context as _;
 use listen::Listening;
@@ -40,8 +41,9 @@ pub fn run(
     let path = std::path::absolute(file).context("could not resolve the path of the configuration file")?;
     let me = format!("{}{}", config.node.name, if config.shadow { SHADOW } else { "" });
     if !crate::allocator::return_large_buffers() {
-        anstream::eprintln!(
-            "pgfo: could not configure the allocator to release large freed buffers; the daemon's memory use may grow"
+        journal::report(
+            Priority::Warning,
+            "pgfo: could not configure the allocator to release large freed buffers; the daemon's memory use may grow",
         );
     }
     let (logger, guard) = logging::to_stderr(config.log.level, config.log.format, o!("member" => me));
@@ -62,6 +64,6 @@ pub fn run(
     };
     // The configuration was validated, so a failure here may be temporary, such as a port that is still in use. The text log
     // was closed when `serve` returned.
-    anstream::eprintln!("pgfo: the daemon is exiting: {why:#}");
+    journal::report(Priority::Error, format_args!("pgfo: the daemon is exiting: {why:#}"));
     Ok(Exit::Internal)
 }

@@ -7,6 +7,7 @@ use crate::core::Nanos;
 use crate::guard;
 use crate::guard::protocol::{GuardState, Reply, Status};
 use crate::guard::seal;
+use crate::journal::{self, Priority};
 use crate::os::boot_now;
 use crate::rejoin::{self, RejoinState};
 use anyhow::Context as _;
@@ -38,7 +39,10 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
         && data.join(seal::SEAL_FILE).exists()
         && let Err(why) = rejoin::close_archive_for_start(&postgres.bin_directory, data)
     {
-        anstream::eprintln!("pgfo: the standby may follow any timeline in the WAL archive: {why}");
+        journal::report(
+            Priority::Warning,
+            format_args!("pgfo: the standby may follow any timeline in the WAL archive: {why}"),
+        );
     }
     if config.fencing.mode == FencingMode::Off {
         return Ok("fencing is off: PostgreSQL starts without a check".to_owned());

@@ -7,6 +7,7 @@
 pub mod client;
 mod clients;
 mod clocks;
+pub mod describe;
 mod disk;
 mod error;
 pub mod fence;

@@ -7,6 +7,7 @@ use super::kept;
 use super::log::Log;
 use super::procs::DataDir;
 use super::protocol::{ClientFrame, GuardFrame, Reply, Request, RequestNumber};
+use crate::journal::Priority;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 use std::io::{self, Read, Write};
@@ -48,7 +49,7 @@ pub(super) fn take(
             Ok(()) => locks.push(data),
             Err(Errno::WOULDBLOCK) => return Err(GuardError::AlreadyServed { path: dir.path().to_owned() }),
             // Network file systems may not support locking directories. The run directory's lock still applies.
-            Err(e) => log(&format!("cannot lock {}: {e}", dir.path().display())),
+            Err(e) => log(Priority::Warning, &format!("cannot lock {}: {e}", dir.path().display())),
         },
         Err(Errno::NOENT) => {}
         Err(e) => return Err(GuardError::system(format!("open {}", dir.path().display()))(e.into())),

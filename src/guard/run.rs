@@ -3,6 +3,7 @@
 
 use super::clients::Clients;
 use super::clocks::Reading;
+use super::describe;
 use super::disk::{Disk, SealResult, Sight};
 use super::facts::{Action, Asker, Input};
 use super::fence::{self, Head, SEAL_WAIT_MAX};
@@ -15,6 +16,7 @@ use super::signals::{self, Signals};
 use super::state::{Held, Machine};
 use crate::core::Nanos;
 use crate::events::Term;
+use crate::journal::Priority;
 use crate::os::boot_now;
 use pgfo_replay::BootNanos;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -74,7 +76,7 @@ pub(super) struct Loop {
     tick_at: BootNanos,
     log: Log,
     /// The log lines of this pass. They are written after everything else is done.
-    lines: Vec<String>,
+    lines: Vec<(Priority, String)>,
     last_refusal: String,
     /// The last logged reason why the data could not be marked as guarded.
     unmarked: Option<String>,
@@ -137,10 +139,13 @@ impl Loop {
     pub(super) fn keep(&mut self, kept: Kept, left: Option<Held>) {
         self.kept = Some(kept);
         if let Some(left) = left {
-            self.say(format!(
-                "inherited the deadline of term {} from the previous guard; it remains in force",
-                left.term.0
-            ));
+            self.say(
+                Priority::Info,
+                format!(
+                    "inherited the deadline of term {} from the previous guard; it remains in force",
+                    left.term.0
+                ),
+            );
             self.machine.inherit(left);
             self.keep_deadline();
             self.disk.mark();
@@ -203,7 +208,7 @@ impl Loop {
         self.keep_deadline();
         self.clients.flush();
         for (client, why) in self.clients.sweep() {
-            self.say(format!("connection {} closed: {why}", client.0));
+            self.say(Priority::Info, format!("connection {} closed: {why}", client.0));
             self.step(Input::ClientGone(client));
         }
         self.write_lines();
@@ -284,7 +289,10 @@ impl Loop {
         let unmarked = sight.unmarked.map(|why| why.to_string());
         if unmarked != self.unmarked {
             if let Some(why) = &unmarked {
-                self.say(format!("cannot mark {} as guarded: {why}", self.dir.path().display()));
+                self.say(
+                    Priority::Warning,
+                    format!("cannot mark {} as guarded: {why}", self.dir.path().display()),
+                );
             }
             self.unmarked = unmarked;
         }
@@ -309,7 +317,7 @@ impl Loop {
                 self.postmaster_ended = false;
             }
             Ok(None) => {}
-            Err(e) => self.say(format!("cannot watch process {pid}: {e}")),
+            Err(e) => self.say(Priority::Warning, format!("cannot watch process {pid}: {e}")),
         }
     }
 
@@ -319,7 +327,7 @@ impl Loop {
             Ok((socket, _)) => self.clients.add(socket.into(), self.machine.daemon_client()),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
             Err(e) => {
-                self.say(format!("cannot accept a connection: {e}"));
+                self.say(Priority::Warning, format!("cannot accept a connection: {e}"));
                 std::thread::sleep(POLL_FAILED_PAUSE);
             }
         }
@@ -360,17 +368,20 @@ impl Loop {
             _ => None,
         };
         if let Some(why) = not_now {
-            return self.say(format!("not switching to the installed executable: {why}"));
+            return self.say(Priority::Warning, format!("not switching to the installed executable: {why}"));
         }
         if !self.disk.is_idle(self.seal_wait().min(RENEW_WAIT_MAX)) {
             self.renews = true;
             if !waited {
-                self.say("switching to the installed executable as soon as the disk responds".to_owned());
+                self.say(
+                    Priority::Info,
+                    "switching to the installed executable as soon as the disk responds".to_owned(),
+                );
             }
             return;
         }
         let why = signals::renew(self.sources.listener.as_ref());
-        self.say(format!(
+        self.say(Priority::Error, format!(
             "could not switch to the installed executable: {why}. The current guard keeps running, but logs nothing more"
         ));
         self.write_lines();
@@ -380,8 +391,8 @@ impl Loop {
     }
 
     fn write_lines(&mut self) {
-        for line in self.lines.drain(..) {
-            (self.log)(&line);
+        for (priority, line) in self.lines.drain(..) {
+            (self.log)(priority, &line);
         }
     }
 
@@ -391,7 +402,7 @@ impl Loop {
             && let Err(why) = kept.keep(held)
         {
             self.kept = None;
-            self.say(format!("cannot save the deadline for the next guard: {why}"));
+            self.say(Priority::Warning, format!("cannot save the deadline for the next guard: {why}"));
         }
     }
 
@@ -430,10 +441,10 @@ impl Loop {
             }
             Action::Reply(asker, reply) => {
                 if let Reply::Refused(refusal) = &reply {
-                    let line = format!("refused: {refusal}");
+                    let line = format!("refused: {}", describe::refusal(refusal));
                     // A client that repeats the request gets the refusal each time, but it is logged only once.
                     if line != self.last_refusal {
-                        self.say(line.clone());
+                        self.say(Priority::Warning, line.clone());
                         self.last_refusal = line;
                     }
                 }
@@ -446,12 +457,15 @@ impl Loop {
             Action::CheckRelease(asker, term) => return Some(self.check_release(asker, term)),
             Action::CheckDataDir => self.disk.request_check(),
             Action::Mark => self.disk.mark(),
-            Action::Log(line) => self.say(line),
+            Action::Log(line) => self.say(describe::priority_of(&line), line),
             Action::MakeRoom(asker) => {
                 let reply = match self.why_it_stays() {
                     None => {
                         self.ended = true;
-                        self.say("exiting so that the service manager's guard can take over".to_owned());
+                        self.say(
+                            Priority::Info,
+                            "exiting so that the service manager's guard can take over".to_owned(),
+                        );
                         Reply::Ok
                     }
                     Some(why) => Reply::Refused(Refusal::Stays { why: why.to_owned() }),
@@ -492,33 +506,13 @@ impl Loop {
 
     fn notify(&mut self, notice: &Notice) {
         self.clients.notify(None, notice);
-        self.say(describe(notice));
+        let (priority, line) = describe::notice(notice);
+        self.say(priority, line);
     }
 
-    fn say(&mut self, line: String) {
+    fn say(&mut self, priority: Priority, line: String) {
         if self.lines.len() < LINES_MAX {
-            self.lines.push(line);
+            self.lines.push((priority, line));
         }
-    }
-}
-
-fn describe(notice: &Notice) -> String {
-    match notice {
-        Notice::PostmasterGone { postmaster, .. } => format!("postmaster {} has exited", postmaster.pid),
-        Notice::PostmasterSeen { postmaster } => format!("watching postmaster {}", postmaster.pid),
-        Notice::FenceStarted { why } => format!("fencing: {why}"),
-        Notice::Fenced { outcome } if outcome.is_complete() => {
-            format!(
-                "fenced in {}: sealed, {} processes killed, nothing left after {} scans",
-                outcome.took, outcome.killed, outcome.scans
-            )
-        }
-        Notice::Fenced { outcome } => format!(
-            "fence NOT complete, trying again: {} ({} in uninterruptible sleep), {}",
-            outcome.describe_left(),
-            outcome.uninterruptible,
-            outcome.seal_error.as_deref().unwrap_or("sealed"),
-        ),
-        Notice::SealLost => "standby.signal was removed after the fence: sealing and killing again".into(),
     }
 }

@@ -1,6 +1,7 @@
 //! The guard process. It takes its locks, protects itself against swapping, the OOM killer and CPU starvation, and runs the
 //! loop.
 
+use super::describe;
 use super::error::GuardError;
 use super::fence;
 use super::kept::Kept;
@@ -10,6 +11,7 @@ use super::procs::DataDir;
 use super::run::{Loop, Sources};
 use super::signals::{ASIDE, Signals};
 use crate::core::Nanos;
+use crate::journal::Priority;
 use crate::os::if_there;
 use rustix::fs::Mode;
 use rustix::mm::{MlockAllFlags, mlockall};
@@ -85,7 +87,10 @@ fn prepare(options: ServeOptions) -> Result<(Loop, Vec<OwnedFd>), GuardError> {
     let locks = place::take(&run_dir, &dir, !detach, &mut log)?;
     let signals = Signals::catch()?;
     if detach && let Err(e) = setsid() {
-        log(&format!("cannot detach from the session: {e}; the guard may be killed when that session ends"));
+        log(
+            Priority::Warning,
+            &format!("cannot detach from the session: {e}; the guard may be killed when that session ends"),
+        );
     }
     // If the guard's working directory were in the data directory, other scans would count it as a PostgreSQL process.
     crate::os::go_to_root_directory().map_err(GuardError::system("change directory to /"))?;
@@ -93,10 +98,16 @@ fn prepare(options: ServeOptions) -> Result<(Loop, Vec<OwnedFd>), GuardError> {
     harden(&mut log);
     let listener = bind(&run_dir)?;
     let sources = Sources { listener: Some(listener), signals: Some(signals), only_client: None };
-    log(&format!("guarding {}; fencing begins {fence_reserve} before each deadline", dir.path().display()));
+    log(
+        Priority::Info,
+        &format!("guarding {}; fencing begins {fence_reserve} before each deadline", dir.path().display()),
+    );
     let kept = Kept::open(&run_dir);
     if let Err(why) = &kept {
-        log(&format!("cannot save deadlines for the next guard in {}: {why}", run_dir.display()));
+        log(
+            Priority::Warning,
+            &format!("cannot save deadlines for the next guard in {}: {why}", run_dir.display()),
+        );
     }
     let mut ready = Loop::new(dir, fence_reserve, sources, log)
         .map_err(GuardError::system("set up the guard's event loop"))?;
@@ -148,11 +159,14 @@ fn rehearse(run_dir: &Path, log: &mut Log) {
     let rehearsed = std::fs::create_dir_all(&stage).and_then(|()| DataDir::resolve(&stage)).map(|dir| {
         let outcome = fence::fence_directly(&dir, None);
         if !outcome.is_complete() {
-            log(&format!("the test fence in {} failed: {outcome:?}", stage.display()));
+            log(
+                Priority::Warning,
+                &format!("the test fence in {} failed: {}", stage.display(), describe::remains(&outcome)),
+            );
         }
     });
     if let Err(e) = rehearsed.and_then(|()| std::fs::remove_dir_all(&stage)) {
-        log(&format!("cannot run a test fence in {}: {e}", stage.display()));
+        log(Priority::Warning, &format!("cannot run a test fence in {}: {e}", stage.display()));
     }
 }
 
@@ -164,17 +178,23 @@ fn harden(log: &mut Log) {
         flags |= MlockAllFlags::FUTURE;
     }
     if let Err(e) = mlockall(flags) {
-        log(&format!("memory is not locked: {e}; raise LimitMEMLOCK to {MEMLOCK_BYTES_MIN} bytes"));
+        log(
+            Priority::Warning,
+            &format!("memory is not locked: {e}; raise LimitMEMLOCK to {MEMLOCK_BYTES_MIN} bytes"),
+        );
     }
     if let Err(e) = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ) {
-        log(&format!("the out-of-memory killer may kill the guard: {e}; set OOMScoreAdjust={OOM_SCORE_ADJ}"));
+        log(
+            Priority::Warning,
+            &format!("the out-of-memory killer may kill the guard: {e}; set OOMScoreAdjust={OOM_SCORE_ADJ}"),
+        );
     }
     // A real-time policy, which the unit may have set, takes precedence over any nice value.
     if !is_real_time()
         && let Err(e) = setpriority_process(None, NICE)
     {
         let nice = getpriority_process(None).unwrap_or_default();
-        log(&format!("the guard runs at nice value {nice}: {e}; set Nice={NICE}"));
+        log(Priority::Warning, &format!("the guard runs at nice value {nice}: {e}; set Nice={NICE}"));
     }
 }
 

@@ -107,7 +107,7 @@ fn setting(line: &str) -> Result<Option<(String, String)>, String> {
 fn value(text: &str) -> Result<String, String> {
     let Some(quoted) = text.strip_prefix('\'') else {
         if let Some(found) = text.chars().next().and_then(confusable) {
-            return Err(format!("the value begins with {found}: write {} instead", found.instead));
+            return Err(format!("the value begins with {found}: {}", found.remedy));
         }
         // Old repmgr releases read everything up to the comment, including spaces.
         let plain = text.split('#').next().unwrap_or_default().trim_end();

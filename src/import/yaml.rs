@@ -111,9 +111,7 @@ fn unseen(text: &str, line: usize) -> String {
     let found = (1..)
         .zip(text.lines().take(line))
         .find_map(|(at, line)| Some((at, line.chars().find_map(invisible)?)));
-    found.map_or_else(String::new, |(at, found)| {
-        format!("; line {at} contains {found}: write {} instead", found.instead)
-    })
+    found.map_or_else(String::new, |(at, found)| format!("; line {at} contains {found}: {}", found.remedy))
 }
 
 /// Builds a tree from parser events.

@@ -113,13 +113,10 @@ impl Audited {
     }
 }
 
-/// Separates the changes after the first one from the log paths. A path rarely has the form of a change.
+/// Separates the changes after the first one from the log paths.
 fn changes_and_logs(args: &ReplayArgs) -> Result<(Vec<String>, Vec<PathBuf>), String> {
-    let is_change = |named: &&PathBuf| {
-        let text = named.to_str().filter(|text| text.contains('=') && !text.contains('/'));
-        text.is_some() && !named.exists()
-    };
-    let (more, logs): (Vec<&PathBuf>, Vec<&PathBuf>) = args.logs.iter().partition(is_change);
+    let (more, logs): (Vec<&PathBuf>, Vec<&PathBuf>) =
+        args.logs.iter().partition(|argument| ReplayArgs::is_change(argument));
     if logs.is_empty() {
         return Err("no event log was specified; add its path after the changes".to_owned());
     }

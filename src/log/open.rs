@@ -65,6 +65,20 @@ pub enum Condition {
     },
 }
 
+impl std::fmt::Display for Condition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Fresh => f.write_str("new"),
+            Self::Intact => f.write_str("intact"),
+            Self::TailLost { head, last } => write!(f, "records {} to {} are missing", last.0 + 1, head.0),
+            Self::HeadLost { last } => write!(f, "records after record {} may be missing", last.0),
+            Self::PutAside { path, why } => {
+                write!(f, "new; the old log was moved to {}: {why}", path.display())
+            }
+        }
+    }
+}
+
 /// [`is_open`] holds the lock briefly, which must not prevent a daemon from starting.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -51,7 +51,7 @@ impl Claimant {
     }
 }
 
-/// Decides whether the process that connected from `source` is `member`. Returns whether its session may replace others.
+/// Decides whether the process that connected from `source` is `member` (I5). Returns whether its session may replace others.
 pub(crate) async fn admit<M>(
     context: &Context<M>,
     member: MemberId,

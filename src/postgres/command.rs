@@ -28,6 +28,18 @@ pub enum CommandEnd {
     NotStarted(i32),
 }
 
+/// Formats the predicate of a sentence whose subject is the command.
+impl std::fmt::Display for CommandEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exited with exit code {code}"),
+            Self::Signalled(signal) => write!(f, "was killed by signal {signal}"),
+            Self::TimedOut => f.write_str("timed out"),
+            Self::NotStarted(code) => write!(f, "could not be started (system error {code})"),
+        }
+    }
+}
+
 /// The result of running a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandReport {

@@ -47,6 +47,15 @@ pub enum DivergenceHint {
     ReceiverFlaps,
 }
 
+impl std::fmt::Display for DivergenceHint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::OldTimeline(timeline) => write!(f, "the standby stays on timeline {}", timeline.0),
+            Self::ReceiverFlaps => f.write_str("the WAL receiver exits repeatedly and no WAL is replayed"),
+        }
+    }
+}
+
 /// The result of following a new primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Followed {

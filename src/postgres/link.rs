@@ -101,8 +101,14 @@ impl LinkError {
         // The library does not expose the error kind, so only the text distinguishes it.
         let in_tls = step == Step::Tls || error.to_string().contains("TLS handshake");
         if let Some(cause) = source.and_then(|s| s.downcast_ref::<io::Error>()) {
-            let alert = cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
-            if alert {
+            if let Some(alert) = cause.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+                // rustls would print the reason from our own verifier as debug output.
+                let detail = match alert {
+                    rustls::Error::InvalidCertificate(rustls::CertificateError::Other(why)) => {
+                        format!("{error}: {why}")
+                    }
+                    _ => detail,
+                };
                 return Self { wants_other_tls: true, ..Self::new(ProbeOutcome::TlsFailed, detail) };
             }
             return Self { detail, ..Self::io(cause) };

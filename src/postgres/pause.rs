@@ -32,9 +32,7 @@ impl Session {
         let report = run_command(&line, &[], deadline).await;
         match report.end {
             CommandEnd::Exited(0) => Ok(lower(&settings, &report.output_tail)),
-            other => {
-                Err(OperationError::Unknown(format!("pg_controldata: {other:?}: {}", report.output_tail)))
-            }
+            other => Err(OperationError::Unknown(format!("pg_controldata {other}: {}", report.output_tail))),
         }
     }
 }

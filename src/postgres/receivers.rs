@@ -5,7 +5,7 @@ use super::outcome::Outcome;
 use super::session::Session;
 use tokio::time::Instant;
 
-/// The largest lag of a receiver that a shutdown may wait for. A network sends this amount in a fraction of a second.
+/// The largest lag of a receiver that a shutdown may wait for (G3). A network sends this amount in a fraction of a second.
 pub const BEHIND_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A shutdown aborts a base backup, so backups are excluded. `pg_receivewal` may never report a flush position.

@@ -1,5 +1,5 @@
 //! Pure functions that compare timeline histories and find where two of them diverge. Timeline IDs alone prove nothing, because
-//! two promotions may have chosen the same ID. A timeline is shared only if its contents match (`twin`).
+//! two promotions may have chosen the same ID. A timeline is shared only if its contents match.
 
 use crate::events::{Lsn, Timeline};
 use crate::postgres::parse_history;

@@ -7,7 +7,7 @@ use super::tools::Tools;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STATE_QUERY: &str = "SELECT coalesce(w.status, 'nothing'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
+const STATE_QUERY: &str = "SELECT coalesce(w.status, 'stopped'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
     pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
@@ -30,7 +30,7 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
                 }
                 let at = row.get(3).map_or("", String::as_str);
                 format!(
-                    "its WAL receiver reports {}; WAL was replayed up to {at}",
+                    "the status of its WAL receiver is \"{}\"; WAL was replayed up to {at}",
                     row.first().map_or("", String::as_str)
                 )
             }

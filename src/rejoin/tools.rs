@@ -84,13 +84,10 @@ impl Tools {
 
 /// Returns an error with the program's own message if the program failed.
 pub(super) fn succeeded(program: &str, report: &CommandReport) -> Result<(), RejoinError> {
-    let how = match report.end {
-        CommandEnd::Exited(0) => return Ok(()),
-        CommandEnd::Exited(code) => format!("exited with exit code {code}"),
-        CommandEnd::Signalled(signal) => format!("was killed by signal {signal}"),
-        CommandEnd::TimedOut => "timed out".to_owned(),
-        CommandEnd::NotStarted(code) => format!("could not be started (system error {code})"),
-    };
+    let how = report.end;
+    if how == CommandEnd::Exited(0) {
+        return Ok(());
+    }
     let said = last_words(&report.output_tail);
     Err(RejoinError::Failed(format!("{program} {how}{}{said}", if said.is_empty() { "" } else { ": " })))
 }

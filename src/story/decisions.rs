@@ -304,7 +304,9 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         Decision::ReadinessSent { to, readiness } => {
             let whom = to.map_or("all members", |to| w.name(to));
             let found = readiness.found.len();
-            let text = format!("{me} sends the result of its readiness checks to {whom} ({found} findings)");
+            let s = if found == 1 { "" } else { "s" };
+            let text =
+                format!("{me} sends the result of its readiness checks to {whom} ({found} finding{s})");
             description(Level::Debug, "foresight told", text)
         }
         Decision::HistoryRequested => description(

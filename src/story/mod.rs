@@ -67,8 +67,6 @@ pub struct Line {
     pub subject: &'static str,
     /// One sentence that states what happened, to which member and why. It has no line breaks or control characters.
     pub text: String,
-    /// The record's number, actor and cause, for structured logging.
-    pub fields: Vec<(&'static str, String)>,
     /// True for a decision of a role, false for an observation.
     pub decision: bool,
     /// The term that the event refers to, if any.
@@ -128,14 +126,7 @@ pub fn describe(record: &Record, settings: &Settings, memory: &StoryMemory) -> L
         Event::Observed(observation) => (false, observations::describe_record(&scene, observation)),
         Event::Decided(decision) => (true, decisions::describe_record(&scene, decision)),
     };
-    let mut fields = vec![("record", record.seq.0.to_string())];
-    if let Some(cause) = record.cause {
-        fields.push(("cause", cause.0.to_string()));
-    }
-    if let Some(actor) = crate::events::Actor::from_number(record.actor) {
-        fields.push(("actor", actor.name().to_owned()));
-    }
-    Line { level, subject, text: printable(text), fields, decision, term: term_of(&record.event) }
+    Line { level, subject, text: printable(text), decision, term: term_of(&record.event) }
 }
 
 /// Returns the term that an event is about.

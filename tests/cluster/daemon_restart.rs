@@ -180,9 +180,9 @@ fn a_changed_list_of_members_is_reported() {
     with("witness3");
     changed.start_daemon().unwrap();
     cluster
-        .wait_until("the reason why it is not heard", within(20), || {
+        .wait_until("the reason why it is unreachable", within(20), || {
             let said = primary.status().map_err(|e| e.to_string())?.raw["complaints"].to_string();
-            if said.contains("not heard") && said.contains("the memberships differ") {
+            if said.contains("unreachable") && said.contains("the memberships differ") {
                 Ok(())
             } else {
                 Err(said)

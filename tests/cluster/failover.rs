@@ -51,6 +51,7 @@ fn a_killed_postmaster_is_replaced(shape: Builder) {
     assert!(client.lost(new).unwrap().len() < 20, "asynchronous replication loses what was in flight");
     assert_eq!(client.split_brain(new).unwrap(), []);
     an_incident_of_a_live_log_replays(new);
+    the_members_own_log_is_the_default(new);
     finish(&cluster);
 }
 
@@ -67,6 +68,22 @@ fn an_incident_of_a_live_log_replays(new: &Node) {
     let (exit, page) = pgfo(new, &["explain", file]);
     assert_eq!(exit, 0, "{page}");
     assert!(page.contains(new.name()), "{page}");
+}
+
+/// Without a path, `explain` and `replay` read the log of the member that `--config` selects, while its daemon runs.
+fn the_members_own_log_is_the_default(new: &Node) {
+    let config = new.config_file();
+    let run = |args: &[&str]| pgfo(new, &[args, &["--config", config.to_str().unwrap()]].concat());
+    let (exit, page) = run(&["explain"]);
+    assert!(exit == 0 && page.contains("Duration of each phase"), "{exit}: {page}");
+    let (exit, said) = run(&["replay"]);
+    assert!(exit == 0 && said.contains(&format!("{} was promoted", new.name())), "{exit}: {said}");
+    let changes = ["lease.duration=8s", "escalation.attempts=4"];
+    let (_, said) = run(&["replay", "--json", "--runs", "2", "--what-if", changes[0], changes[1]]);
+    let answer: serde_json::Value = serde_json::from_str(&said).expect(&said);
+    assert_eq!(answer["what_if"].as_array().unwrap().len(), changes.len(), "{said}");
+    assert_eq!(answer["logs"][0]["member"], new.name(), "{said}");
+    assert!(new.is_daemon_running());
 }
 
 #[test]

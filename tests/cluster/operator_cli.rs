@@ -6,6 +6,11 @@ use crate::support;
 use pgfo::lab::testbed::Node;
 use support::{await_primary_above, finish, pgfo, within};
 
+/// Returns whether the table of `pgfo status` has a member in the state "unreachable".
+fn shows_unreachable(status: &str) -> bool {
+    status.lines().any(|row| row.starts_with("node") && row.split_whitespace().nth(2) == Some("unreachable"))
+}
+
 const BAD: &str = "[escalation]\natempts = 3\n";
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
@@ -76,7 +81,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     cluster
         .wait_until("all members to hear each other", within(30), || {
             let statuses = [node1, node2, node3].map(|node| run(node, &["status"]).1);
-            match statuses.iter().find(|text| text.contains("not heard")) {
+            match statuses.iter().find(|text| shows_unreachable(text)) {
                 Some(text) => Err(text.clone()),
                 None => Ok(()),
             }
@@ -95,13 +100,13 @@ fn from_the_first_adoption_to_a_guarded_start() {
     node3.kill_daemon().unwrap();
     cluster
         .wait_until("node3 to be missed", within(30), || match run(node2, &["status"]) {
-            (1, text) if text.contains("not heard") => Ok(()),
+            (1, text) if shows_unreachable(&text) => Ok(()),
             (code, text) => Err(format!("{code}: {text}")),
         })
         .unwrap();
     let (code, text) = run(node2, &["status"]);
     assert_eq!(code, 1, "{text}");
-    for words in ["degraded", "term 1", "primary node1", "node3", "not heard"] {
+    for words in ["degraded", "term 1", "primary node1", "node3"] {
         assert!(text.contains(words), "{words:?} is missing:\n{text}");
     }
     assert!(!text.contains('\u{1b}'), "colours in {text:?}");
@@ -110,7 +115,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
         text.find("! node3 ").unwrap() < text.find("\nmember ").unwrap(),
         "what is wrong comes first:\n{text}"
     );
-    assert!(text.contains("runbook: \"A member is not heard\""), "{text}");
+    assert!(text.contains("runbook: \"A member is unreachable\""), "{text}");
     let (code, text) = run(node2, &["status", "--json"]);
     assert_eq!(code, 1);
     let json: serde_json::Value = serde_json::from_str(&text).unwrap();

@@ -92,7 +92,7 @@ fn a_switchover_costs_no_client_an_error() {
     let reported = cluster.wait_until("the dead pooler to be told", within(30), || {
         let (code, status) =
             support::pgfo(second, &["status", "--config", &second.config_file().to_string_lossy()]);
-        let reported = code == 1 && status.contains("A pooler does not lead to the primary");
+        let reported = code == 1 && status.contains("A pooler does not route to the primary");
         if reported { Ok(()) } else { Err(format!("exit code {code}: {status}")) }
     });
     reported.unwrap();

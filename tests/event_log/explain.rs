@@ -262,7 +262,7 @@ fn logs_that_do_not_belong_together_are_refused() {
     let twice = [logs[0].clone(), logs[1].clone(), dirs[1].path().join("copy")];
     cluster.node(NODE1).write(&twice[2]);
     for (logs, says) in [
-        (&past, "does not belong with the other logs: all "),
+        (&past, "does not belong with the other logs: every message "),
         (
             &mixed,
             "two clusters with the same name, or the cluster was recreated; specify the logs of one of them only",

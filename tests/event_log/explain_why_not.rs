@@ -105,7 +105,8 @@ fn a_cluster_in_which_no_member_knows_of_a_primary_has_a_page() {
     assert!(page["headline"].as_str().unwrap().starts_with(says), "{page:#}");
     let why = page["why_not"].as_array().unwrap();
     assert!(
-        why.len() == 4 && why[3].as_str().unwrap().contains("see \"The logs of most members are lost\" in "),
+        why.len() == 4
+            && why[3].as_str().unwrap().contains("see \"The event logs of most members are lost\" in "),
         "{why:#?}"
     );
 }

@@ -139,8 +139,15 @@ fn explain_and_what_if_take_incidents_as_they_take_logs() {
         })
         .collect();
     let page = |logs: &[PathBuf]| {
-        let asked =
-            ExplainArgs { logs: logs.to_vec(), json: false, all: false, at: None, term: None, list: false };
+        let asked = ExplainArgs {
+            logs: logs.to_vec(),
+            config: None,
+            json: false,
+            all: false,
+            at: None,
+            term: None,
+            list: false,
+        };
         let mut out = anstream::StripStream::new(Vec::new());
         let exit = run_to(&asked, &mut out, &mut Vec::new()).unwrap();
         let text = String::from_utf8(out.into_inner()).unwrap();

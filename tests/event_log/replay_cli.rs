@@ -122,7 +122,7 @@ fn only_the_first_divergences_are_shown() {
     assert_eq!(audit.divergences.len(), 10);
     // The same words, so the exact values are shown.
     assert!(
-        audit.divergences[0].recorded.as_ref().unwrap().contains("priority: 7"),
+        audit.divergences[0].recorded.as_ref().unwrap().contains("\"priority\":7"),
         "{:?}",
         audit.divergences[0]
     );

@@ -6,9 +6,9 @@ use super::guard_link::{FENCE_ANSWER_MAX, ask};
 use crate::actors::held::Held;
 use crate::core::{BootNanos, Nanos};
 use crate::events::FenceOutcome;
-use crate::guard::GuardClient;
 use crate::guard::procs::DataDir;
 use crate::guard::protocol::{Reply, Request};
+use crate::guard::{GuardClient, describe};
 use crate::os;
 use slog::{Logger, error, warn};
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ impl Fence {
         };
         match answer {
             Ok(Reply::Fenced(outcome)) => judged(&outcome, dir, &held, &logger).await,
-            other => fence_without_guard(dir, &held, begun, format!("{other:?}")).await,
+            other => fence_without_guard(dir, &held, begun, describe::answer(&other)).await,
         }
     }
 }
@@ -93,7 +93,7 @@ pub(super) async fn judged(
         return Fenced { outcome: outcome_of(o, held), begun: o.started };
     };
     error!(logger, "the postmaster is still running after the guard's fence"; "pid" => pid.0);
-    fence_without_guard(dir, held, o.started, format!("{o:?}")).await
+    fence_without_guard(dir, held, o.started, format!("the guard's fence missed postmaster {pid}")).await
 }
 
 /// Performs the same fence in the daemon, because no guard can do it.

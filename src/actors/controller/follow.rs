@@ -77,7 +77,7 @@ impl Tools {
                 // The data has not diverged: after the next start PostgreSQL reads a different setting and follows.
                 match session.fixed_timeline(self.until(QUERY_TIMEOUT)).await.ok().flatten() {
                     Some(fixed) => FollowOutcome::Failed { why: Obstacle::FixedTimeline(fixed).to_string() },
-                    None => FollowOutcome::Diverged { why: format!("following {name}: {hint:?}") },
+                    None => FollowOutcome::Diverged { why: format!("while it follows {name}, {hint}") },
                 }
             }
             Err(OperationError::Failed(why)) => FollowOutcome::Failed { why },

@@ -6,6 +6,7 @@ use super::operations::{QUERY_TIMEOUT, Tools};
 use super::saved_upstream;
 use crate::core::Nanos;
 use crate::events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
+use crate::guard::describe;
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, seal};
 use crate::postgres::{
@@ -122,7 +123,7 @@ impl Tools {
             Ok((taken, _)) if taken.is_empty() => {}
             Ok((taken, given_up)) => {
                 info!(self.logger, "the WAL archive has timelines of earlier primaries; their numbers are not reused";
-                    "timelines" => ?taken.iter().map(|timeline| timeline.0).collect::<Vec<_>>(),
+                    "timelines" => taken.iter().map(|timeline| timeline.0.to_string()).collect::<Vec<_>>().join(" "),
                     "not archived, since one of them has archived its own" => given_up.join(" "));
             }
             Err(why) => {
@@ -167,10 +168,12 @@ impl Tools {
                     {
                         return Ok(());
                     }
-                    other => format!("the guard is not armed for term {term}: {other:?}"),
+                    GuardState::Armed { term: armed, .. } if armed == term => {
+                        format!("the guard's deadline for term {term} has passed")
+                    }
+                    other => format!("the guard is not armed for term {term}: {}", describe::state(&other)),
                 },
-                Ok(other) => format!("unexpected response from the guard: {other:?}"),
-                Err(e) => e.to_string(),
+                other => describe::answer(&other),
             },
         };
         Err(PromotionOutcome::Failed { why })

@@ -1,6 +1,6 @@
 //! Restarts the local PostgreSQL instance when ordered to, either with the configured command or in the same way as `pgfo
 //! postgres start`. PostgreSQL is never started unsealed without a valid lease (L9). It is not started if its data has been
-//! changed since it stopped.
+//! changed since it stopped (E12).
 
 use super::config::Starter;
 use super::operations::Tools;
@@ -74,7 +74,7 @@ impl Tools {
         };
         let last_line =
             || report.output_tail.lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned);
-        let reason = reason.or_else(last_line).unwrap_or_else(|| format!("{:?}", report.end));
+        let reason = reason.or_else(last_line).unwrap_or_else(|| format!("the start command {}", report.end));
         Err(reason.chars().take(WORDS_MAX).collect())
     }
 }

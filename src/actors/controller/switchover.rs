@@ -1,4 +1,4 @@
-//! Stops the local primary cleanly so that another member can take over (G2). Open transactions finish, a checkpoint reduces
+//! Stops the local primary cleanly so that another member can take over (G2, G3). Open transactions finish, a checkpoint reduces
 //! what the shutdown has to write, clients behind a pooler are paused, the data is sealed, and PostgreSQL gets a fast shutdown
 //! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 

@@ -139,8 +139,8 @@ pub fn kept(logs: &[Gathered], mark: Mark) -> &Kept {
 /// Returns the terms whose winner was seen to be promoted but was never announced. Most members never knew of such a primary.
 pub(super) fn silent_terms(logs: &[Gathered]) -> BTreeSet<Term> {
     let terms = |is: fn(&What) -> bool| {
-        let deeds = logs.iter().flat_map(|log| &log.kept).map(|k| k.action);
-        deeds.filter(|action| is(&action.what)).filter_map(|action| action.term).collect::<BTreeSet<Term>>()
+        let actions = logs.iter().flat_map(|log| &log.kept).map(|k| k.action);
+        actions.filter(|action| is(&action.what)).filter_map(|action| action.term).collect::<BTreeSet<Term>>()
     };
     let promoted = terms(|what| matches!(what, What::Promoted { done: true }));
     let announced = terms(|what| matches!(what, What::Announced | What::Learned));

@@ -30,6 +30,20 @@ pub struct Phase {
     pub what: String,
 }
 
+impl Phase {
+    /// Returns the name for the text output. `name` is the value in the JSON output, which does not change.
+    pub fn label(&self) -> &'static str {
+        match self.name {
+            "earlier tries" => "failed elections",
+            "freeze" => "stop replication",
+            "arming" => "arm the guard",
+            "others follow" => "standbys follow",
+            "not told" => "not recorded",
+            name => name,
+        }
+    }
+}
+
 /// Returns the phases in the order in which they begin.
 pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<Phase> {
     if back_too_late(logs, incident).is_some() {

@@ -330,7 +330,7 @@ fn become_member(
         }
         match listed.conninfo.is_none() || own.state == State::Streaming {
             true => Ok(()),
-            false => Err(format!("the state of the local PostgreSQL is \"{}\"", own.state.word())),
+            false => Err(format!("the state of the local PostgreSQL is \"{}\"", own.state.label())),
         }
     };
     if was_here && host::await_report(config, FOLLOWS_WITHIN.min(within), &mut takes_part).is_err() {

@@ -1,9 +1,10 @@
 //! The command line of `pgfo replay`.
 
 use crate::analysis::{Bound, Moment, time};
+use crate::cli::own_log;
 use clap::Args;
 use pgfo_replay::{Seq, WallNanos};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo replay`.
 ///
@@ -12,8 +13,8 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Args)]
 pub struct ReplayArgs {
     /// Event logs to read. Each is a log directory, its events.db, an exported file, an incident file, or a directory that
-    /// contains such logs. Several logs of one cluster are merged into one sequence.
-    #[arg(required = true, value_name = "LOG")]
+    /// contains such logs. Several logs of one cluster are merged into one sequence. The default is this host's event log.
+    #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
     /// Print the result as JSON.
     #[arg(long)]
@@ -46,8 +47,9 @@ pub struct WhatIfArgs {
     /// could not be modelled, or if the model does not reproduce the recorded outcome.
     #[arg(long = "what-if", value_name = "KEY=VALUE")]
     pub changes: Vec<String>,
-    /// Show what would have happened with this configuration file.
-    #[arg(long, value_name = "FILE")]
+    /// With LOG, show what would have happened with this configuration file. Without LOG, read the event log of the member
+    /// that this file configures; the default is /etc/pgfo/pgfo.toml.
+    #[arg(long, short, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Apply --what-if or --config to the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with = "term")]
@@ -80,7 +82,7 @@ impl WhatIfArgs {
         match given.iter().find(|(is_given, _)| *is_given && !self.is_asked()) {
             None => Ok(()),
             Some((_, option)) => Err(format!(
-                "{option} requires --what-if or --config; use `pgfo explain` to show one incident, or --from and \
+                "{option} requires --what-if or --config with a log; use `pgfo explain` to show one incident, or --from and \
                  --to to print a part of the log"
             )),
         }
@@ -88,6 +90,25 @@ impl WhatIfArgs {
 }
 
 impl ReplayArgs {
+    /// Returns whether a positional argument is a further change after `--what-if`. A path rarely has the form of a change.
+    pub fn is_change(argument: &Path) -> bool {
+        argument.to_str().is_some_and(|text| text.contains('=') && !text.contains('/')) && !argument.exists()
+    }
+
+    /// Returns these arguments, with this host's event log if they name no log. `--config` then selects the member, and is not a
+    /// change to simulate.
+    ///
+    /// # Errors
+    /// Returns an error if the member's configuration is needed and cannot be loaded.
+    pub fn with_default_log(&self) -> anyhow::Result<Self> {
+        let mut args = self.clone();
+        let has_changes = !args.what_if.changes.is_empty();
+        if args.logs.iter().all(|argument| has_changes && Self::is_change(argument)) {
+            args.logs.push(own_log(args.what_if.config.take().as_deref())?);
+        }
+        Ok(args)
+    }
+
     /// Rejects a range that ends before it begins.
     pub(super) fn is_a_part(&self) -> Result<(), String> {
         let is_turned = match (self.from, self.to) {

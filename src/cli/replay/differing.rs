@@ -52,15 +52,15 @@ mod tests {
     #[test]
     fn only_what_differs_is_left() {
         let of = |lsn: u64| {
-            format!(
-                "voter: VoteGranted {{ candidate: MemberId(0), ask: LeaseAsk {{ term: Term(2), number: 7, duration: \
-                 Nanos(5000000000) }}, position: None, own: Some(Position {{ lineage: Lineage {{ opened: Term(1) }}, lsn: \
-                 Lsn({lsn}) }}), verdict: ConfirmedDown, loss_bytes: 0 }}"
-            )
+            let own = serde_json::json!({ "lineage": { "opened": 1 }, "lsn": lsn, "settled": true });
+            let ask = serde_json::json!({ "duration": 5_000_000_000_u64, "number": 7, "term": 2 });
+            let vote =
+                serde_json::json!({ "ask": ask, "candidate": 0, "own": own, "verdict": "ConfirmedDown" });
+            format!("voter: {}", serde_json::json!({ "VoteGranted": vote }))
         };
         let (one, other) = differing(&of(16), &of(17));
-        assert_eq!(one, "voter: VoteGranted { own: Some(Position { … lsn: Lsn(16) }) …");
-        assert_eq!(other, "voter: VoteGranted { own: Some(Position { … lsn: Lsn(17) }) …");
+        assert_eq!(one, r#"voter: {"VoteGranted":{"own":{ … "lsn":16 …"#);
+        assert_eq!(other, r#"voter: {"VoteGranted":{"own":{ … "lsn":17 …"#);
         assert_eq!(differing("nothing", "something"), ("nothing".to_owned(), "something".to_owned()));
         let (long, none) = ("x".repeat(300), "y".repeat(300));
         assert_eq!(differing(&long, &none), (long.clone(), none.clone()), "nothing is shared");

@@ -5,6 +5,7 @@ use super::differing::differing;
 use crate::analysis::{Audit, Deviation, Log, Missing, StoryLine, Timeline, Verdict, time};
 use crate::core::CORE_REVISION;
 use crate::story::{Level, grouped};
+use crate::text::counted;
 use anstyle::{AnsiColor, Style};
 use std::io::{self, Write};
 
@@ -157,21 +158,22 @@ fn contradictions(timeline: &Timeline, out: &mut impl Write) -> io::Result<()> {
 
 /// Reports the messages whose sending record is missing, although a log of the sender is available.
 pub(crate) fn missing(missing: Missing, out: &mut impl Write) -> io::Result<()> {
+    let messages = |count| counted(grouped(count), "message", "messages");
     if missing.lost > 0 {
         writeln!(
             out,
-            "{DIM}the sender's records of {} messages were lost when its daemon crashed; these messages are shown as \
-             they were received, and the rest of the output is not affected{DIM:#}",
-            grouped(missing.lost)
+            "{DIM}the sender's records of {} were lost when its daemon crashed; the output shows what was \
+             received instead, and the rest of the output is not affected{DIM:#}",
+            messages(missing.lost)
         )?;
     }
     if missing.of_unknown_senders > 0 {
         writeln!(
             out,
-            "{WARNING}{} messages came from daemon processes that do not appear in the sender's log: that log was \
+            "{WARNING}{} came from daemon processes that do not appear in the sender's log: that log was \
              replaced by a new one, or does not belong with the others; specify only logs from the same cluster and \
              period{WARNING:#}",
-            grouped(missing.of_unknown_senders)
+            messages(missing.of_unknown_senders)
         )?;
     }
     Ok(())

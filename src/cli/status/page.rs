@@ -5,7 +5,7 @@ use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
 use crate::daemon::api::status::{Health, Member, Role, SeesPrimary, StatusReport, bytes};
 use crate::events::Lsn;
-use crate::runbook::PAGE;
+use crate::runbook::{Heading, PAGE};
 use anstyle::Style;
 use std::io::{self, Write};
 
@@ -27,7 +27,7 @@ fn lag(member: &Member) -> String {
 const COLUMNS: [Column; 12] = [
     Column { title: "member", cell: |_, m| m.name.clone(), gives_way: None },
     Column { title: "role", cell: |_, m| m.role.word().to_owned(), gives_way: None },
-    Column { title: "state", cell: |_, m| m.state.word().to_owned(), gives_way: None },
+    Column { title: "state", cell: |_, m| m.state.label().to_owned(), gives_way: None },
     Column { title: "TL", cell: |_, m| or_dash(m.timeline), gives_way: Some(6) },
     Column { title: "LSN", cell: |_, m| or_dash(position(m)), gives_way: None },
     Column { title: "replay LSN", cell: |_, m| or_dash(m.replay_lsn.as_ref()), gives_way: Some(4) },
@@ -60,7 +60,10 @@ pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -
     writeln!(out)?;
     for fault in &report.faults {
         styled(BAD, "!", &lines("! ", &fault.what), out)?;
-        styled(DIM, "  runbook:", &lines("  ", &format!("runbook: \"{}\"", fault.runbook)), out)?;
+        // The daemon may be of an older release, whose headings are not those of the installed runbook.
+        let known = Heading::ALL.iter().find(|heading| heading.kind() == fault.kind);
+        let heading = known.map_or(fault.runbook.as_str(), |heading| heading.text());
+        styled(DIM, "  runbook:", &lines("  ", &format!("runbook: \"{heading}\"")), out)?;
     }
     if let Some(seen) = &report.switchover {
         let to = seen.to.as_ref().map_or_else(String::new, |to| format!(" to {to}"));
@@ -190,7 +193,6 @@ fn seconds(ms: u64) -> String {
 mod tests {
     use super::*;
     use crate::daemon::api::status::{HealthFault, State};
-    use crate::runbook::Heading;
 
     fn member(name: &str, role: Role, state: State) -> Member {
         Member {

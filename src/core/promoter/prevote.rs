@@ -151,6 +151,7 @@ impl Promoter {
         if let Some((member, position)) = self.starting(&placements, answers) {
             return self.abandon(None, NoElection::BetterStarts { member, position }, out);
         }
+        // G4: the successor of a switchover does not wait for members that rank before it.
         let first = self.candidate.tries.preferred || self.is_successor();
         let ranked = if first { 0 } else { u64::from(rank) * self.settings().rank_delay.0 };
         let delay = ranked.max(self.successor_head_start().0);

@@ -1,4 +1,4 @@
-//! After an outage of the network or of all hosts, the election waits for members that may still come back (E5).
+//! After an outage of the network or of all hosts, the election waits for members that may still come back (E12).
 
 use super::Promoter;
 use super::candidate::Answers;

@@ -1,5 +1,5 @@
 //! Starting the local PostgreSQL instance again after it was fenced or crashed. While it is down it has no position, and an
-//! election may pass over the only copy of acknowledged writes (E5). A clean stop is not undone, unless no standby may take
+//! election may pass over the only copy of acknowledged writes (E12). A clean stop is not undone, unless no standby may take
 //! over (E14). This module does not decide whether the instance may accept writes (L9).
 
 use super::{Promoter, decided};
@@ -119,6 +119,7 @@ impl Starting {
             Decision::RestartOrdered { postmaster_started } => {
                 self.replaced = Some((*postmaster_started, view.now));
             }
+            // G5: the instance is started again although it was stopped cleanly.
             Decision::SwitchoverConfirmed(_) => self.returns = true,
             Decision::SwitchoverGivenUp { .. } => self.returns = false,
             Decision::StopRefused { .. } => self.ends = false,

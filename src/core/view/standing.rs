@@ -124,6 +124,7 @@ impl MemberView {
     }
 
     /// Like [`MemberView::ability`], but with some reasons waived. A waived reason does not hide the reasons after it.
+    /// An unidentified PostgreSQL instance is one of the reasons (I2).
     pub fn ability_but(&self, waived: impl Fn(&Refusal) -> bool) -> Ability {
         let silent = self.silence_left() > Nanos(0);
         let unidentified = self.unidentified_primary();
@@ -140,7 +141,7 @@ impl MemberView {
         first.map_or(Ok(()), |(_, why)| Err(why))
     }
 
-    /// Returns whether this member could be promoted (E5).
+    /// Returns whether this member could be promoted (E5, I2).
     pub fn electable(&self) -> Result<(), Unelectable> {
         if !self.settings.has_postgres() {
             return Err(Unelectable::Witness);

@@ -58,6 +58,7 @@ impl Voter {
         if unsafe_adoption || !view.peer_registered(from, &ask.ask.process) {
             return Ballot::Refuse(Refusal::NotRegistered);
         }
+        // O2: a candidate that replaces the history may have another system identifier.
         if view.system_id().is_some_and(|id| id != ask.system_id) && ask.kind != CandidacyKind::NewHistory {
             return Ballot::Refuse(Refusal::OtherSystem);
         }

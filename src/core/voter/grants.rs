@@ -68,6 +68,7 @@ impl Voter {
         if !view.heard_from(from) {
             return Some(Refusal::NoHeartbeatYet);
         }
+        // M2: the quorums of two rosters need not have a member in common.
         if ask.roster_number != view.membership.roster.number {
             return Some(Refusal::OtherConfiguration { own: view.membership.roster.number });
         }

@@ -16,7 +16,7 @@ macro_rules! words {
         }
 
         impl $name {
-            /// Returns the word used in both the text and the JSON output.
+            /// Returns the value in the JSON output. The text output uses it too, unless the type has a label.
             pub const fn word(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
@@ -61,6 +61,16 @@ words! {
         Running = "running",
         /// The instance is running, but may be starting up or rejecting connections.
         NoAnswerYet = "no answer yet",
+    }
+}
+
+impl State {
+    /// Returns the word for the text output.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::NoHeartbeat => "unreachable",
+            other => other.word(),
+        }
     }
 }
 

@@ -193,7 +193,7 @@ fn of_member(
     has_primary: bool,
 ) -> Vec<HealthFault> {
     let name = &m.name;
-    let so = format!("{name} ({}): {}", m.role.word(), m.state.word());
+    let so = format!("{name} ({}): {}", m.role.word(), m.state.label());
     let down = |more: &str| Some(HealthFault::new(Heading::PostgresDown, format!("{so}{more}")));
     let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
     let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));

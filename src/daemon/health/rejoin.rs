@@ -1,5 +1,5 @@
 //! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`, whose request
-//! this module forwards. It starts no rejoin itself.
+//! this module forwards. It starts no rejoin itself. `pgfo rejoin` uses this state to wait for its turn (R2).
 
 use super::instances::is_primary;
 use crate::actors::Observer;

@@ -68,7 +68,7 @@ pub(super) fn recover(config: &Config, logger: &Logger) -> anyhow::Result<Contro
         nonce: rand::random(),
     };
     let next = opened.last.map_or(Seq(1), |(seq, _)| seq.next());
-    info!(logger, "recovered from the log"; "records" => next.0 - 1, "condition" => ?opened.condition,
+    info!(logger, "recovered from the log"; "records" => next.0 - 1, "condition" => %opened.condition,
         "checkpoint" => recovered.from.map(|seq| seq.0), "folded" => recovered.folded);
     let started = Observation::ProcessStarted(Box::new(ProcessStart {
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -103,6 +103,7 @@ fn pooler((address, trouble): (&String, &Option<Trouble>)) -> Pooler {
     }
 }
 
+/// Describes the fencing mode, including its risk (L10).
 fn fencing(fencing: Fencing) -> &'static str {
     match fencing {
         Fencing::Guard => "guard",

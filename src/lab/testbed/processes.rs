@@ -153,7 +153,8 @@ fn signal_until_none(dir: &Path, signal: Signal, left: impl Fn() -> Vec<Process>
         }
     });
     done.unwrap_or_else(|seen| {
-        let what = format!("could not send {signal:?} to the processes below {}", dir.display());
+        let what =
+            format!("could not send signal {} to the processes below {}", signal.as_raw(), dir.display());
         Err(DemoError::State(format!("{what}: {seen}")))
     })
 }

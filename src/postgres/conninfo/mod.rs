@@ -40,7 +40,7 @@ pub enum ConnInfoError {
         meant: Option<&'static str>,
     },
     /// The text contains a character that only looks like the intended one.
-    #[error("connection parameter \"{}\" contains {found}: write {}", key.escape_debug(), found.instead)]
+    #[error("connection parameter \"{}\" contains {found}: {}", key.escape_debug(), found.remedy)]
     Confusable {
         key: String,
         /// The character.

@@ -45,7 +45,7 @@ pub(super) fn invariant() -> Invariant {
         }
         let held = |(node, view): (&&Node, _)| format!("{} according to m{}", words(view), node.id.0);
         let held: Vec<String> = nodes.iter().zip(views).map(held).collect();
-        let writes = writer.map_or("nobody".to_owned(), |id| format!("m{}", id.0));
+        let writes = writer.map_or("no member".to_owned(), |id| format!("m{}", id.0));
         Err(format!("the primary is {}; {writes} accepts writes", held.join(", ")))
     })
 }

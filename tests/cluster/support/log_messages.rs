@@ -33,7 +33,7 @@ impl Reason {
             Self::TooFewHoldItDown => &["did not run for election: only", "are needed"],
             Self::Fenced => &["fences its PostgreSQL (seals and stops it)"],
             // The guard fences before the daemon would. The daemon then finds PostgreSQL already stopped.
-            Self::LeaseExpired => &["the guard is fencing PostgreSQL", "Deadline"],
+            Self::LeaseExpired => &["the guard is fencing PostgreSQL", "the lease expired"],
             Self::PastTheFork => &["cannot follow the primary"],
         }
     }

@@ -39,7 +39,15 @@ pub fn replay_json(args: &ReplayArgs) -> (Exit, serde_json::Value) {
 }
 
 pub fn page_args(logs: &[PathBuf]) -> ExplainArgs {
-    ExplainArgs { logs: logs.to_vec(), json: false, all: false, at: None, term: None, list: false }
+    ExplainArgs {
+        logs: logs.to_vec(),
+        config: None,
+        json: false,
+        all: false,
+        at: None,
+        term: None,
+        list: false,
+    }
 }
 
 pub fn explain(args: &ExplainArgs) -> (Exit, String, String) {

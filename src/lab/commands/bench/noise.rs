@@ -34,6 +34,18 @@ enum Disturbance {
     Loss,
 }
 
+impl std::fmt::Display for Disturbance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Stall(member, length) => {
+                write!(f, "node{} stalls for {} ms", member + 1, length.as_millis())
+            }
+            Self::Disk => write!(f, "the disk flushes {FLUSHED_MB} MB"),
+            Self::Loss => write!(f, "the network loses {LOST}% of the packets for {} s", LOST_FOR.as_secs()),
+        }
+    }
+}
+
 impl Disturbance {
     /// Every member gets every stall duration, because the number of members and the number of durations are coprime.
     fn of(turn: usize) -> Self {
@@ -102,7 +114,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
     let mut disturbances = 0;
     while start.elapsed() < length {
         let disturbance = Disturbance::of(disturbances);
-        bench.say(&format!("noise: {:.0} s: {disturbance:?}", start.elapsed().as_secs_f64()));
+        bench.say(&format!("noise: {:.0} s: {disturbance}", start.elapsed().as_secs_f64()));
         disturbance.strike(&clusters).context("could not inject the disturbance")?;
         disturbances += 1;
         std::thread::sleep(REST);

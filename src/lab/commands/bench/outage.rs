@@ -89,7 +89,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         steps += &format!("\n{name:<36}{:>10}{:>10}{:>10}", "min ms", "median", "max");
         steps += &format!("{:>10}{:>6}\n", "step", "runs");
         for p in &phases {
-            steps += &format!("{}{:>10.1}{:>6}\n", row(p.milestone, p.after_kill), p.step_ms, p.runs);
+            steps += &format!("{}{:>10.1}{:>6}\n", row(p.label(), p.after_kill), p.step_ms, p.runs);
         }
         json[kind.key] = json!({
             "outage": outage, "over_floor_ms": over, "over_floor_max_ms": over_max, "reached": is_reached,

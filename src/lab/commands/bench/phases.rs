@@ -93,6 +93,22 @@ pub(super) struct Phase {
     pub(super) runs: usize,
 }
 
+impl Phase {
+    /// Returns the name for the text output. `milestone` is the value in the JSON output, which does not change.
+    pub(super) fn label(&self) -> &'static str {
+        match self.milestone {
+            "postmaster gone seen" => "postmaster exit detected",
+            "told to the new primary" => "new primary notified",
+            "verdict down" => "primary considered down",
+            "others asked" => "pre-vote requested",
+            "candidacy opened" => "election started",
+            "frozen" => "WAL receiver stopped",
+            "votes asked" => "votes requested",
+            name => name,
+        }
+    }
+}
+
 /// Combines the timelines of several runs.
 pub(super) fn breakdown<'a>(timelines: impl Iterator<Item = &'a Timeline> + Clone) -> Vec<Phase> {
     let names = MILESTONES.iter().map(|m| m.name).chain([FIRST_COMMIT]);

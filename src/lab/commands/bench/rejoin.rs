@@ -136,6 +136,7 @@ fn await_true(cluster: &Cluster, asked: &[&Node], sql: &str) -> anyhow::Result<(
         }
         // Each query starts a backend, so more frequent polling would distort the measurement.
         std::thread::sleep(Duration::from_millis(100));
-        Err(format!("{answers:?}"))
+        let answers = answers.into_iter().map(|answer| answer.unwrap_or_else(|error| error.to_string()));
+        Err(answers.collect::<Vec<_>>().join("; "))
     })?)
 }

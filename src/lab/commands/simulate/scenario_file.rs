@@ -49,7 +49,7 @@ fn parse(text: &str) -> Result<Scenario, Vec<String>> {
     let found = match serde_json::from_str::<Value>(text) {
         Err(error) => {
             let remedy = match odd_in_line(text, error.line()) {
-                Some(found) => format!("that line contains {found}: write {} instead", found.instead),
+                Some(found) => format!("that line contains {found}: {}", found.remedy),
                 None => "correct that line".to_owned(),
             };
             vec![format!("invalid JSON: {error}; {remedy}")]

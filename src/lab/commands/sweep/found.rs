@@ -28,6 +28,8 @@ pub(super) struct TransientFaults {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Kind {
     what: &'static str,
+    #[serde(skip)]
+    label: &'static str,
     times: usize,
     /// The median duration, in milliseconds.
     median_ms: u64,
@@ -56,35 +58,38 @@ impl TransientFaults {
 
     /// Summarizes the faults by kind.
     pub(super) fn kinds(&self) -> Vec<Kind> {
-        let mut lengths: BTreeMap<&'static str, Vec<u64>> = BTreeMap::new();
+        let mut lengths: BTreeMap<(&'static str, &'static str), Vec<u64>> = BTreeMap::new();
         for passing in &self.passing {
             lengths.entry(words(passing.struck)).or_default().push(passing.for_ms);
         }
-        let kinds = lengths.into_iter().map(|(what, mut lengths)| {
+        let kinds = lengths.into_iter().map(|((what, label), mut lengths)| {
             lengths.sort_unstable();
             let times = lengths.len();
             let [median_ms, longest_ms] = [lengths[(times - 1) / 2], lengths[times - 1]];
-            Kind { what, times, median_ms, longest_ms }
+            Kind { what, label, times, median_ms, longest_ms }
         });
         kinds.collect()
     }
 }
 
-const fn words(struck: Struck) -> &'static str {
+/// Returns the value in the JSON output, which does not change, and the label for the text output.
+const fn words(struck: Struck) -> (&'static str, &'static str) {
     match struck {
-        Struck::Host => "a host stood still",
-        Struck::Daemon => "a daemon got no time",
-        Struck::Postgres => "a PostgreSQL was slow to answer",
-        Struck::Connections(_) => "a member lost connections, which came back",
+        Struck::Host => ("a host stood still", "a host stalled"),
+        Struck::Daemon => ("a daemon got no time", "a daemon stalled"),
+        Struck::Postgres => ("a PostgreSQL was slow to answer", "PostgreSQL responded slowly"),
+        Struck::Connections(_) => {
+            ("a member lost connections, which came back", "a member briefly lost its connections")
+        }
     }
 }
 
 impl std::fmt::Display for Kind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { what, times, .. } = self;
+        let Self { label, times, .. } = self;
         let [median, longest] = [self.median_ms, self.longest_ms].map(|ms| ms as f64 / 1e3);
         let times = if *times == 1 { "once".to_owned() } else { format!("{times} times") };
-        write!(f, "{what}: {times}, median {median:.1} s, longest {longest:.1} s")
+        write!(f, "{label}: {times}, median {median:.1} s, longest {longest:.1} s")
     }
 }
 
