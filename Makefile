@@ -2,10 +2,10 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb check lint test model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb check lint test upgrade-test model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
-	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
 setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, shellcheck, a C compiler and iproute2.
 	@scripts/setup tests
@@ -27,6 +27,12 @@ lint: ## Checks the formatting, and runs shellcheck and clippy.
 
 test: ## Runs all tests. The tests that use PostgreSQL need `make setup` first.
 	@CARGO="$(CARGO)" scripts/test
+
+# To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
+OLD ?= 40734d8
+
+upgrade-test: ## Builds release 0.2.0 from git, and tests a rolling upgrade from it. This takes several minutes.
+	@CARGO="$(CARGO)" scripts/upgrade-test $(OLD)
 
 model: ## Runs the model checker on the larger models. This takes several minutes.
 	$(CARGO) run --locked --release --example model_campaign

@@ -5,12 +5,13 @@ use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
 use crate::core::{Effect, RejoinJob};
-use crate::events::{ListedRoster, for_release, rejoin};
+use crate::events::{ListedRoster, Message, for_peer, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
 use pgfo_replay::Seq;
 use slog::{Logger, debug};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::mpsc;
 
 /// An effect that the daemon itself has to perform.
@@ -36,6 +37,8 @@ pub struct EffectDispatcher {
     pub rejoins: mpsc::Sender<rejoin::RejoinRequest>,
     /// The task that runs the jobs of automatic rejoins.
     pub rejoin_jobs: mpsc::Sender<RejoinJob>,
+    /// The location rank in the last heartbeat that was sent. Earlier releases also expect it in other messages.
+    pub location_rank: Arc<AtomicU32>,
     pub logger: Logger,
 }
 
@@ -45,7 +48,13 @@ impl EffectDispatcher {
     pub fn perform(&self, effect: Effect, sent_by: Seq) {
         let taken = match effect {
             Effect::Send { to, message } => {
-                let Some(message) = for_release(message, self.peers.release(to)) else { return };
+                if let Message::Heartbeat(heartbeat) = &message {
+                    self.location_rank.store(heartbeat.extensions.location_rank, Ordering::Relaxed);
+                }
+                let location_rank = self.location_rank.load(Ordering::Relaxed);
+                let Some(message) = for_peer(message, self.peers.capabilities(to), location_rank) else {
+                    return;
+                };
                 let why = match self.peers.send(to, &Envelope { sent_by, message }) {
                     SendOutcome::Queued | SendOutcome::NotConnected => return,
                     SendOutcome::QueueFull => "the member is not accepting data",

@@ -37,6 +37,9 @@ pub async fn listen_to_peers(
     while let Some(event) = events.recv().await {
         match event {
             PeerEvent::Connected { member, hello } => {
+                observer
+                    .report(Observation::PeerCapabilities { member, capabilities: hello.capabilities() })
+                    .await;
                 observer.report(Observation::PeerConnected { member, process: identity(&hello) }).await;
             }
             PeerEvent::Disconnected { member, why } => {

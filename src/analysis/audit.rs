@@ -143,8 +143,8 @@ impl Audit {
         self.settings.as_ref().map(|s| s.name(s.me))
     }
 
-    pub fn cluster(&self) -> Option<&str> {
-        self.settings.as_ref().map(|s| s.cluster.as_str())
+    pub fn cluster(&self) -> Option<String> {
+        self.settings.as_ref().map(Settings::cluster_title)
     }
 
     pub fn verdict(&self) -> Verdict {

@@ -3,7 +3,6 @@
 use super::schema::Config;
 use super::words::RejoinMode;
 use crate::core::Nanos;
-use crate::events::SHADOW;
 
 /// How long the tool that actually manages PostgreSQL may take to promote a standby.
 const OTHERS_TAKE_MAX: Nanos = Nanos::from_millis(3_600_000);
@@ -26,11 +25,5 @@ impl Config {
             (postgres.start_command, postgres.stop_command, postgres.reload_command) = (None, None, None);
         }
         self
-    }
-
-    /// Returns the name of the cluster as it appears in logs and reports.
-    pub fn cluster_title(&self) -> String {
-        // The suffix is unambiguous, because a cluster name cannot contain a space.
-        format!("{}{}", self.cluster.name, if self.shadow { SHADOW } else { "" })
     }
 }

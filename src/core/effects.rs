@@ -148,6 +148,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::PostmasterSeen { .. }
         | Observation::PostmasterGone { .. }
         | Observation::MessageReceived { .. }
+        | Observation::PeerCapabilities { .. }
         | Observation::PeerConnected { .. }
         | Observation::PeerDisconnected { .. }
         | Observation::FenceCompleted(_)

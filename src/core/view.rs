@@ -18,6 +18,7 @@ mod local_instance;
 mod losses;
 mod membership;
 mod pauses;
+mod preference;
 mod primary_status;
 mod projection;
 mod serving;
@@ -29,8 +30,8 @@ mod winners;
 
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Announcement, Answer, Fencing, FlushedMark, Heartbeat, MemberId, PauseId, PostgresState, ProbeReport,
-    ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
+    Announcement, Answer, Capabilities, Capability, Fencing, FlushedMark, Heartbeat, MemberId, PauseId,
+    PostgresState, ProbeReport, ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
 };
 use crate::prelude::*;
 pub use adoption::Adoption;
@@ -102,6 +103,9 @@ pub struct Peer {
     /// When the current connection was made.
     #[serde(default, skip_serializing_if = "never")]
     pub connected_at: BootNanos,
+    /// The capabilities of the connected process; `None` without a connection, and in logs that do not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capabilities: Option<Capabilities>,
 }
 
 /// One member's knowledge of itself and the cluster, grouped by subject. `stored` defines its layout in a checkpoint.
@@ -328,6 +332,11 @@ impl MemberView {
     /// Returns whether a member's daemon is reachable: it is this daemon, or it is connected.
     pub fn reaches(&self, member: MemberId) -> bool {
         member == self.me() || self.peer(member).is_some_and(|p| p.connected)
+    }
+
+    /// Returns whether a member is connected, and is known not to have this capability.
+    pub fn lacks(&self, member: MemberId, capability: Capability) -> bool {
+        self.peer(member).and_then(|p| p.capabilities).is_some_and(|known| !known.has(capability))
     }
 
     /// Returns the cluster's system identifier, once a primary was announced.

@@ -4,8 +4,8 @@
 use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
 use crate::events::loss::{Count, LostCommits};
 use crate::events::{
-    Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, MemberId, Message, NoSwitchover,
-    Observation, OperatorRequest, PreVoteResponse, Record, Refusal, Settings, Verdict,
+    Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions, MemberId, Message,
+    NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, Refusal, Settings, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -59,6 +59,10 @@ impl Witness {
             paused: view.pauses.paused,
             resumed: view.pauses.resumed,
             lease_left,
+            extensions: HeartbeatExtensions {
+                location_rank: view.location_rank(),
+                ..HeartbeatExtensions::default()
+            },
         })))
     }
 

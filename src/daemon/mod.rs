@@ -17,7 +17,6 @@ mod tasks;
 pub mod unit;
 
 use crate::config::Config;
-use crate::events::SHADOW;
 use crate::exit::Exit;
 use crate::journal::{self, Priority};
 use crate::os::{go_to_root_directory, reexec};
@@ -39,7 +38,7 @@ pub fn run(
     warnings: &[impl Display],
 ) -> anyhow::Result<Exit> {
     let path = std::path::absolute(file).context("could not resolve the path of the configuration file")?;
-    let me = format!("{}{}", config.node.name, if config.shadow { SHADOW } else { "" });
+    let me = format!("{}{}", config.node.name, if config.shadow { " (shadow)" } else { "" });
     if !crate::allocator::return_large_buffers() {
         journal::report(
             Priority::Warning,

@@ -5,7 +5,7 @@ use crate::config::{CommandLine, Config, FailoverMode, FencingMode, MemberRole};
 use crate::core::Nanos;
 use crate::daemon::local_postgres::control;
 use crate::daemon::start_guard;
-use crate::events::{Fencing, MemberId, MemberSettings, Settings};
+use crate::events::{Fencing, MemberId, MemberSettings, Settings, SettingsExtensions};
 use crate::pooler::{CONSOLE, Pooler};
 use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment};
 use crate::rejoin::slot_name;
@@ -19,7 +19,7 @@ use std::time::Duration;
 pub fn settings(config: &Config) -> Settings {
     let members = config.membership.members().iter();
     Settings {
-        cluster: config.cluster_title(),
+        cluster: config.cluster.name.clone(),
         members: members
             .map(|m| MemberSettings {
                 name: m.name.clone(),
@@ -48,6 +48,12 @@ pub fn settings(config: &Config) -> Settings {
         },
         promote_timeout: config.failover.promote_timeout,
         follow_timeout: config.failover.follow_timeout,
+        extensions: SettingsExtensions {
+            shadow: config.shadow,
+            locations: config.membership.members().iter().map(|m| m.location.clone()).collect(),
+            preferred_locations: config.failover.locations.clone(),
+            ..SettingsExtensions::default()
+        },
     }
 }
 

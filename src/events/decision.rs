@@ -1,5 +1,6 @@
 //! The decisions of the roles. These types are part of the log's format, so new variants must be added at the end.
 
+use super::extension::extensible;
 use super::facts::{
     Announcement, FenceReason, LeaseAsk, Lineage, ListedRoster, MemberList, NoAdoption, NoSwitchover,
     PauseId, PauseRequest, PlannedPause, Position, ProbeReport, Refusal, Roster, Switchover, Unelectable,
@@ -9,7 +10,7 @@ use super::loss::{DiscardVerdict, LostCommits};
 use super::message::{CandidacyKind, Heartbeat, PreVoteResponse, VoteAsk};
 use super::readiness::Readiness;
 use super::rejoin;
-use crate::events::{BootId, Lsn, MemberId, Term};
+use crate::events::{BootId, Lsn, MemberId, Preference, Term};
 use crate::prelude::*;
 use alloc::sync::Arc;
 use pgfo_replay::{BootNanos, Nanos, Seq};
@@ -46,12 +47,32 @@ pub enum NoElection {
 
 /// The values of one member that a candidate compared to rank the candidates (E5).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Placement {
     pub member: MemberId,
     pub position: Option<Position>,
     pub priority: u32,
     /// Whether the member could be promoted.
     pub electable: Result<(), Unelectable>,
+    #[serde(default, skip_serializing_if = "PlacementExtensions::is_empty")]
+    pub extensions: PlacementExtensions,
+}
+
+extensible!(Placement { member: MemberId, position, priority, electable });
+
+crate::extensions! {
+    /// The values of a placement that were added after release 0.2.
+    pub struct PlacementExtensions {
+        /// The rank of the member's location.
+        1 => location_rank: u32,
+    }
+}
+
+impl Placement {
+    /// Returns the member's preference as the next primary.
+    pub fn preference(&self) -> Preference {
+        Preference::new(self.priority, self.extensions.location_rank)
+    }
 }
 
 /// A decision of a role. Large, rare variants are boxed, because a decision is moved several times and most decisions are

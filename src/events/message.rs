@@ -1,5 +1,6 @@
 //! The messages between members. These types are part of the log's format, so new variants must be added at the end.
 
+use super::extension::extensible;
 use super::facts::{
     Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId,
     PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
@@ -7,7 +8,7 @@ use super::facts::{
 use super::loss::LostCommits;
 use super::readiness::Readiness;
 use super::rejoin;
-use crate::events::{BootId, Incarnation, Lsn, MemberId, SystemId, Term, Timeline};
+use crate::events::{BootId, Incarnation, Lsn, MemberId, Preference, SystemId, Term, Timeline};
 use crate::prelude::*;
 use alloc::sync::Arc;
 use pgfo_replay::Nanos;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// The state that a member reports with every heartbeat. A heartbeat is not binding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Heartbeat {
     /// The latest announcement that the sender knows.
     pub announced: Option<Announcement>,
@@ -40,6 +42,40 @@ pub struct Heartbeat {
     pub resumed: Option<PauseId>,
     /// The remaining time of the sender's lease, if it holds one.
     pub lease_left: Option<Nanos>,
+    #[serde(default, skip_serializing_if = "HeartbeatExtensions::is_empty")]
+    pub extensions: HeartbeatExtensions,
+}
+
+extensible!(Heartbeat {
+    announced: Option<Announcement>,
+    verdict,
+    term_seen,
+    roster_number,
+    incarnation,
+    flushed,
+    heard_flushed,
+    postgres,
+    electable,
+    priority,
+    able,
+    paused,
+    resumed,
+    lease_left,
+});
+
+crate::extensions! {
+    /// The fields of a heartbeat that were added after release 0.2.
+    pub struct HeartbeatExtensions {
+        /// The rank of the sender's location (E5). It also applies to the sender's responses during an election.
+        1 => location_rank: u32,
+    }
+}
+
+impl Heartbeat {
+    /// Returns the sender's preference as the next primary.
+    pub fn preference(&self) -> Preference {
+        Preference::new(self.priority, self.extensions.location_rank)
+    }
 }
 
 /// The state of a member's PostgreSQL instance, as reported in its heartbeat.

@@ -1,26 +1,32 @@
 //! The event types: observations, decisions, and the identifiers of the protocol.
 
+mod capabilities;
 mod decision;
+pub mod extension;
 mod facts;
 mod ids;
 pub mod loss;
 mod message;
 mod observation;
 mod older;
+mod older_encodings;
 mod preference;
 mod readiness;
 pub mod rejoin;
 mod settings;
 
-pub use decision::{Decision, NoElection, Placement};
+pub use capabilities::{Capabilities, Capability};
+pub use decision::{Decision, NoElection, Placement, PlacementExtensions};
 pub use facts::*;
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
-pub use message::{CandidacyKind, Heartbeat, Message, PostgresState, PreVoteResponse, VoteAsk};
+pub use message::{
+    CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, VoteAsk,
+};
 pub use observation::{Deadline, GuardReport, LogFound, Observation, OperatorRequest, ProcessStart};
-pub use older::{Release, for_release};
-pub use preference::{preference_words, preferred, priority_of};
+pub use older::for_peer;
+pub use preference::Preference;
 pub use readiness::{Readiness, ReadinessFinding, printable};
-pub use settings::{Fencing, MemberSettings, SHADOW, Settings};
+pub use settings::{Fencing, MemberSettings, Settings, SettingsExtensions};
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use super::message::Message;
 use super::readiness::Readiness;
 use super::rejoin;
 use super::settings::Settings;
-use crate::events::{Lsn, MemberId, Term};
+use crate::events::{Capabilities, Lsn, MemberId, Term};
 use crate::prelude::*;
 use alloc::sync::Arc;
 use pgfo_replay::Nanos;
@@ -345,5 +345,10 @@ pub enum Observation {
     RepointCompleted {
         upstream: MemberId,
         outcome: RepointOutcome,
+    },
+    /// The capabilities of a peer, according to its handshake. Recorded before [`Self::PeerConnected`].
+    PeerCapabilities {
+        member: MemberId,
+        capabilities: Capabilities,
     },
 }

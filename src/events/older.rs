@@ -3,40 +3,25 @@
 //!
 //! Each match is complete on purpose: the author of a new variant has to say here what earlier releases receive.
 
+use super::capabilities::{Capabilities, Capability};
 use super::facts::{Ability, Refusal, Unelectable, Verdict};
-use super::message::{CandidacyKind, Heartbeat, Message, PreVoteResponse, VoteAsk};
+use super::message::{CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PreVoteResponse, VoteAsk};
+use super::older_encodings::pack_priority;
+use super::preference::Preference;
 use crate::prelude::*;
 use alloc::sync::Arc;
 
-/// The release of another member, as far as it determines which messages that member can read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Release {
-    V0_1,
-    V0_2,
-    /// This release or a later one.
-    Current,
-}
-
-impl Release {
-    /// Returns the release of a member, given the software name from its handshake.
-    pub fn of(software: &str) -> Self {
-        match software.strip_prefix("pgfo ") {
-            Some(version) if version.starts_with("0.1.") => Self::V0_1,
-            Some(version) if version.starts_with("0.2.") => Self::V0_2,
-            _ => Self::Current,
-        }
-    }
-}
-
-/// Returns `message` in a form that a member of release `to` can read, or `None` if there is no such form.
-pub fn for_release(message: Message, to: Release) -> Option<Message> {
-    if to == Release::Current {
+/// Returns `message` in a form that a member with the capabilities `to` can read, or `None` if there is no such form.
+/// `location_rank` is the rank in the sender's last heartbeat.
+pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Option<Message> {
+    if to.includes(Capabilities::CURRENT) {
         return Some(message);
     }
+    let requiring = |capability, message| to.has(capability).then_some(message);
     Some(match message {
         Message::Heartbeat(heartbeat) => Message::Heartbeat(of_heartbeat(heartbeat, to)),
         Message::PreVoteAnswered(response) => {
-            Message::PreVoteAnswered(Box::new(of_pre_vote_response(*response, to)))
+            Message::PreVoteAnswered(Box::new(of_pre_vote_response(*response, to, location_rank)))
         }
         Message::LeaseRefused(ask, why) => Message::LeaseRefused(ask, of_refusal(why, to)),
         Message::VoteRefused(ask, why) => Message::VoteRefused(ask, of_refusal(why, to)),
@@ -45,14 +30,13 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         }
         Message::FreezeReported { term, nonce, position, electable, priority } => {
             let electable = electable.map_err(|why| of_unelectable(why, to));
+            let priority = of_priority(priority, to, location_rank);
             Message::FreezeReported { term, nonce, position, electable, priority }
         }
         Message::VoteRequested(ask) => {
-            let kind = of_kind(ask.kind)?;
+            let kind = of_kind(ask.kind, to)?;
             Message::VoteRequested(Box::new(VoteAsk { kind, ..*ask }))
         }
-        // Release 0.2 added these. A member of 0.1 is not asked for a switchover or a pause, and the membership is not changed
-        // while the cluster has such a member.
         added @ (Message::ReadinessChecked(_)
         | Message::SwitchoverRequested { .. }
         | Message::SwitchoverRefused(_)
@@ -64,17 +48,18 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
         | Message::RestartRequestRelayed { .. }
         | Message::RejoinRequestRelayed(_)
         | Message::RejoinReported(_)
-        | Message::PauseDeclaredOver(_)
-        | Message::MembersRequestRelayed(_)
+        | Message::PauseDeclaredOver(_)) => requiring(Capability::Maintenance, added)?,
+        // The membership is not changed while the cluster has a member without this capability.
+        added @ (Message::MembersRequestRelayed(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
-        | Message::MembersCommitted(_)) => return (to >= Release::V0_2).then_some(added),
+        | Message::MembersCommitted(_)) => requiring(Capability::MembershipChanges, added)?,
         // An earlier release cannot check its configuration, and `pgfo restart` reports that.
-        Message::RestartNotice(_) => return None,
+        added @ Message::RestartNotice(_) => requiring(Capability::RestartChecks, added)?,
         // Earlier releases do not show lost commits. A member receives the list when it connects after its upgrade.
-        Message::Losses(_) => return None,
+        added @ Message::Losses(_) => requiring(Capability::LostCommits, added)?,
         // A primary of an earlier release raises the number of its proposal one at a time.
-        Message::RosterNumberTaken(_) => return None,
+        added @ Message::RosterNumberTaken(_) => requiring(Capability::RosterNumbers, added)?,
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }
@@ -100,26 +85,44 @@ pub fn for_release(message: Message, to: Release) -> Option<Message> {
 }
 
 /// Translates a heartbeat. All recipients share one heartbeat, so it is copied only if it needs a translation.
-fn of_heartbeat(heartbeat: Arc<Heartbeat>, to: Release) -> Arc<Heartbeat> {
+fn of_heartbeat(heartbeat: Arc<Heartbeat>, to: Capabilities) -> Arc<Heartbeat> {
     let (verdict, electable) =
         (of_verdict(heartbeat.verdict), heartbeat.electable.map_err(|why| of_unelectable(why, to)));
     let able = of_ability(heartbeat.able, to);
-    if (verdict, electable, able) == (heartbeat.verdict, heartbeat.electable, heartbeat.able) {
+    let drops_extensions = !to.has(Capability::Extensions) && !heartbeat.extensions.is_empty();
+    if !drops_extensions
+        && (verdict, electable, able) == (heartbeat.verdict, heartbeat.electable, heartbeat.able)
+    {
         return heartbeat;
     }
-    Arc::new(Heartbeat { verdict, electable, able, ..Arc::unwrap_or_clone(heartbeat) })
+    let mut heartbeat = Heartbeat { verdict, electable, able, ..Arc::unwrap_or_clone(heartbeat) };
+    if drops_extensions {
+        heartbeat.priority = of_priority(heartbeat.priority, to, heartbeat.extensions.location_rank);
+        heartbeat.extensions = HeartbeatExtensions::default();
+    }
+    Arc::new(heartbeat)
 }
 
-fn of_pre_vote_response(response: PreVoteResponse, to: Release) -> PreVoteResponse {
+fn of_pre_vote_response(response: PreVoteResponse, to: Capabilities, location_rank: u32) -> PreVoteResponse {
     PreVoteResponse {
         verdict: of_verdict(response.verdict),
         able: of_ability(response.able, to),
         electable: response.electable.map_err(|why| of_unelectable(why, to)),
+        priority: of_priority(response.priority, to, location_rank),
         ..response
     }
 }
 
-fn of_ability(able: Ability, to: Release) -> Ability {
+/// A member that receives no extensions expects the location rank in every priority.
+fn of_priority(priority: u32, to: Capabilities, location_rank: u32) -> u32 {
+    if to.has(Capability::Extensions) {
+        return priority;
+    }
+    let Preference { location_rank, priority } = Preference::new(priority, location_rank);
+    pack_priority(priority, location_rank)
+}
+
+fn of_ability(able: Ability, to: Capabilities) -> Ability {
     able.map_err(|why| of_refusal(why, to))
 }
 
@@ -135,22 +138,33 @@ const fn of_verdict(verdict: Verdict) -> Verdict {
 
 /// Returns `None` for a kind of candidacy that the earlier release does not know. A substitute would make that member vote on a
 /// different question.
-const fn of_kind(kind: CandidacyKind) -> Option<CandidacyKind> {
+const fn of_kind(kind: CandidacyKind, to: Capabilities) -> Option<CandidacyKind> {
     match kind {
         known @ (CandidacyKind::Failover
         | CandidacyKind::Incumbent
         | CandidacyKind::FirstAdoption
         | CandidacyKind::OperatorAdoption
         | CandidacyKind::OperatorConfirmed) => Some(known),
+        CandidacyKind::NewHistory if to.has(Capability::ForcedAdoption) => Some(kind),
         CandidacyKind::NewHistory => None,
     }
 }
 
 /// Returns the nearest older reason. It must cause the same reaction in the other members: wait, yield, or stream first (E5,
 /// E7).
-fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
+fn of_unelectable(why: Unelectable, to: Capabilities) -> Unelectable {
     match why {
-        Unelectable::PostgresNotShown | Unelectable::Unguarded if to >= Release::V0_2 => why,
+        Unelectable::PostgresNotShown | Unelectable::Unguarded if to.has(Capability::Maintenance) => why,
+        Unelectable::Restarting { .. } | Unelectable::BeingRemoved | Unelectable::PrimaryNotServing
+            if to.has(Capability::DetailedReasons) =>
+        {
+            why
+        }
+        Unelectable::DataChanged | Unelectable::FormerData | Unelectable::AdoptionUnderWay
+            if to.has(Capability::ForcedAdoption) =>
+        {
+            why
+        }
         Unelectable::PostgresNotShown => Unelectable::PostgresDown,
         Unelectable::Unguarded => Unelectable::PromotionFailed,
         Unelectable::Restarting { .. } => Unelectable::PostgresDown,
@@ -177,9 +191,14 @@ fn of_unelectable(why: Unelectable, to: Release) -> Unelectable {
 }
 
 /// Returns the nearest older reason. It must cause the same reaction in the candidate or lease holder that receives it.
-fn of_refusal(why: Refusal, to: Release) -> Refusal {
+fn of_refusal(why: Refusal, to: Capabilities) -> Refusal {
     match why {
-        Refusal::PostgresNotShown { .. } if to >= Release::V0_2 => why,
+        Refusal::PostgresNotShown { .. } if to.has(Capability::Maintenance) => why,
+        Refusal::MoreWalElsewhere { .. } | Refusal::CandidateBeingRemoved
+            if to.has(Capability::DetailedReasons) =>
+        {
+            why
+        }
         Refusal::PostgresNotShown { member } => Refusal::PostgresUnknown { member },
         Refusal::MoreWalElsewhere { .. } => Refusal::CatchingUp,
         Refusal::CandidateBeingRemoved => Refusal::NotRegistered,

@@ -1,12 +1,11 @@
 //! The settings that decisions depend on, which each process start records. They contain no secrets and no paths.
 
+use super::extension::extensible;
+use super::older_encodings::strip_shadow_suffix;
 use crate::events::MemberId;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
-
-/// The suffix of the cluster name in shadow mode, in which the daemons change nothing.
-pub const SHADOW: &str = " (shadow)";
 
 /// One registered member. Every member's configuration must describe it identically.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -31,6 +30,7 @@ pub enum Fencing {
 
 /// The input that `decide` may depend on in addition to the events. Each process start records it in full.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Settings {
     pub cluster: String,
     /// Registered members, sorted by name; a [`MemberId`] is an index into this.
@@ -67,12 +67,63 @@ pub struct Settings {
     pub promote_timeout: Nanos,
     /// How long an attempt to follow a new primary may take before it is retried.
     pub follow_timeout: Nanos,
+    #[serde(default, skip_serializing_if = "SettingsExtensions::is_empty")]
+    pub extensions: SettingsExtensions,
+}
+
+extensible!(Settings {
+    cluster: String,
+    members,
+    me,
+    automatic,
+    priority,
+    lag_bytes_max,
+    heartbeat_interval,
+    escalation_attempts,
+    escalation_interval,
+    sign_of_life_max,
+    testimony_timeout,
+    rank_delay,
+    retry_interval,
+    freeze_timeout,
+    lease_duration,
+    fence_reserve,
+    fencing,
+    promote_timeout,
+    follow_timeout,
+});
+
+crate::extensions! {
+    /// The settings that were added after release 0.2.
+    pub struct SettingsExtensions {
+        /// Whether the daemon runs in shadow mode, in which it changes nothing.
+        1 => shadow: bool,
+        /// The location of each member, in membership order. Earlier releases recorded no locations.
+        2 => locations: Vec<String>,
+        /// The preferred locations for the next primary, best first (`failover.locations`).
+        3 => preferred_locations: Vec<String>,
+    }
 }
 
 impl Settings {
     /// Returns whether these are the settings of a daemon in shadow mode.
     pub fn is_shadow(&self) -> bool {
-        self.cluster.ends_with(SHADOW)
+        self.extensions.shadow || strip_shadow_suffix(&self.cluster).is_some()
+    }
+
+    /// Returns the configured name of the cluster.
+    pub fn cluster_name(&self) -> &str {
+        strip_shadow_suffix(&self.cluster).unwrap_or(&self.cluster)
+    }
+
+    /// Returns the name of the cluster as reports show it, which includes whether the daemon runs in shadow mode.
+    pub fn cluster_title(&self) -> String {
+        format!("{}{}", self.cluster_name(), if self.is_shadow() { " (shadow)" } else { "" })
+    }
+
+    /// Returns a member's location, if the locations were recorded.
+    pub fn location(&self, member: MemberId) -> Option<&str> {
+        self.extensions.locations.get(usize::from(member.0)).map(String::as_str)
     }
 
     /// Returns this member's entry.

@@ -1,7 +1,7 @@
 //! The configuration of a link, and the check that plain TCP never leaves the host.
 
 use crate::events::MemberId;
-use crate::peer::handshake::{Hello, NAME_BYTES_MAX};
+use crate::peer::handshake::{Hello, NAME_BYTES_MAX, version_string};
 use crate::peer::tls::TlsPaths;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -106,7 +106,8 @@ impl LinkConfig {
                 return Err(ConfigError::Members { what: format!("\"{}\" appears twice", member.name) });
             }
         }
-        let names = self.members.iter().map(|m| &m.name).chain([&self.hello.cluster, &self.hello.software]);
+        let version = version_string(&self.hello);
+        let names = self.members.iter().map(|m| &m.name).chain([&self.hello.cluster, &version]);
         if let Some(long) = names.into_iter().find(|n| n.len() > NAME_BYTES_MAX) {
             return Err(ConfigError::Members {
                 what: format!("\"{long}\" is longer than {NAME_BYTES_MAX} bytes"),

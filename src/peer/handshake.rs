@@ -3,11 +3,18 @@
 //! The accepting side sends first. A TLS 1.3 client learns only at its first read that its certificate was refused. Because the
 //! client has no data in flight at that point, the alert cannot be lost to a connection reset. No message may pass before both
 //! sides have accepted.
+//!
+//! The frames are, in this order: the accepting side's hello, the dialling side's hello and extensions, the accepting side's
+//! extensions, the dialling side's verdict, and the accepting side's verdict. Earlier releases exchange no extensions.
+
+mod older;
 
 pub use crate::core::admission::ProcessNonce;
-use crate::events::{BootId, Incarnation, MemberId};
+use crate::events::{BootId, Capabilities, Incarnation, MemberId};
 use crate::peer::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::peer::known_members::KnownMembers;
+pub(super) use older::version_string;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -33,29 +40,35 @@ pub struct Hello {
     pub incarnation: Incarnation,
     pub boot: BootId,
     pub process: ProcessNonce,
-    /// The software version, for display. The part after `MEMBERS` is parsed by other members.
+    /// The name and version of the software, such as `pgfo 0.3.0`.
     pub software: String,
+    /// The extensions are sent in a frame of their own, because earlier releases refuse a longer hello.
+    #[serde(skip)]
+    pub extensions: HelloExtensions,
 }
 
-/// Since 0.2.0, `software` continues with this separator and [`KnownMembers`]. Older members treat it as part of the version.
-const MEMBERS: &str = ", members ";
-
-/// Precedes `MEMBERS` in the hello of a daemon in shadow mode.
-const SHADOW: &str = ", shadow";
-
-/// Returns the `software` field of a hello: the version, whether the daemon is in shadow mode, and the members that it knows.
-pub fn software(version: &str, shadow: bool, members: KnownMembers) -> String {
-    format!("pgfo {version}{}{MEMBERS}{members}", if shadow { SHADOW } else { "" })
+pgfo_core::extensions! {
+    /// The fields of a hello that were added after release 0.2.
+    pub struct HelloExtensions {
+        /// The announced capabilities. [`Hello::capabilities`] also covers members that announce none.
+        1 => capabilities: Capabilities,
+        /// Whether the daemon runs in shadow mode.
+        2 => shadow: bool,
+        /// The digests of the members that the sender knows.
+        3 => members: Option<KnownMembers>,
+    }
 }
 
 impl Hello {
-    /// Returns the digests of the members that the sender knows. A member of the previous release does not send them.
-    pub fn members(&self) -> Option<KnownMembers> {
-        self.software.split_once(MEMBERS).and_then(|(_, said)| KnownMembers::read(said))
+    /// Returns the sender's capabilities.
+    pub fn capabilities(&self) -> Capabilities {
+        let announced = self.extensions.capabilities;
+        if announced == Capabilities::default() { older::capabilities_of(&self.software) } else { announced }
     }
 
-    fn is_shadow(&self) -> bool {
-        self.software.split_once(MEMBERS).is_some_and(|(said, _)| said.ends_with(SHADOW))
+    /// Returns the digests of the members that the sender knows. Release 0.1 does not send them.
+    pub fn members(&self) -> Option<KnownMembers> {
+        self.extensions.members
     }
 
     fn is_bounded(&self) -> bool {
@@ -197,7 +210,7 @@ impl Local {
             let certified = self.name(*id);
             return Err(Refusal::NameMismatch { claimed: hello.member.clone(), certified });
         }
-        if hello.is_shadow() != self.hello.is_shadow() {
+        if hello.extensions.shadow != self.hello.extensions.shadow {
             return Err(Refusal::Shadow);
         }
         let both = hello.members().zip(self.hello.members());
@@ -229,12 +242,16 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Identity,
 ) -> Result<(MemberId, Hello), HandshakeError> {
     write_hello(stream, &local.hello).await?;
-    let theirs = read_hello(stream).await;
-    let ours = judge(theirs, local, identity, None)?;
+    let mut theirs = read_hello(stream).await?;
+    if let Ok((hello, true)) = &mut theirs {
+        hello.extensions = read_frame(stream).await?;
+        write_frame(stream, &local.hello.extensions).await?;
+    }
+    let ours = judge(theirs, local, identity, None);
     let verdict_in = match &ours {
         // A peer with another protocol version may not use the same verdict format.
         Err(Refusal::ProtocolVersion { .. }) => None,
-        _ => Some(read_verdict(stream).await?),
+        _ => Some(read_frame(stream).await?),
     };
     match (&ours, &verdict_in) {
         (Ok(_), Some(Verdict::Accepted)) => {}
@@ -262,9 +279,7 @@ pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Identity,
     dialled: MemberId,
 ) -> Result<Hello, HandshakeError> {
-    let theirs = read_hello(stream).await;
-    let ours = judge(theirs, local, identity, Some(dialled))?;
-    write_hello(stream, &local.hello).await?;
+    let ours = answer_hello(stream, local, identity, dialled).await?;
     write_verdict(stream, &Err::<(), _>(Refusal::AddressCheck)).await?;
     ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
 }
@@ -276,33 +291,40 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Identity,
     dialled: MemberId,
 ) -> Result<(MemberId, Hello), HandshakeError> {
-    let theirs = read_hello(stream).await;
-    let ours = judge(theirs, local, identity, Some(dialled))?;
-    write_hello(stream, &local.hello).await?;
+    let ours = answer_hello(stream, local, identity, dialled).await?;
     write_verdict(stream, &ours).await?;
     // Wait for the verdict even after a refusal, so that the other side reads ours before the connection closes.
-    let verdict_in = read_verdict(stream).await;
+    let verdict_in = read_frame(stream).await;
     match (ours, verdict_in) {
         (Err(refusal), _) => Err(HandshakeError::RefusedByUs(refusal)),
         (ours, verdict_in) => settle(ours, Some(verdict_in?)),
     }
 }
 
-type Judged = Result<(MemberId, Hello), Refusal>;
-
-fn judge(
-    hello: Result<Hello, HelloError>,
+/// Exchanges the hellos and the extensions as the dialling side, and judges the other side.
+async fn answer_hello<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
     local: &Local,
     identity: &Identity,
-    dialled: Option<MemberId>,
+    dialled: MemberId,
 ) -> Result<Judged, FrameError> {
-    match hello {
-        Ok(hello) => Ok(local.check(&hello, identity, dialled).map(|id| (id, hello))),
-        Err(HelloError::Version { theirs }) => {
-            Ok(Err(Refusal::ProtocolVersion { ours: PROTOCOL_VERSION, theirs }))
-        }
-        Err(HelloError::Frame(e)) => Err(e),
+    let mut theirs = read_hello(stream).await?;
+    write_hello(stream, &local.hello).await?;
+    if let Ok((hello, true)) = &mut theirs {
+        write_frame(stream, &local.hello.extensions).await?;
+        hello.extensions = read_frame(stream).await?;
     }
+    Ok(judge(theirs, local, identity, Some(dialled)))
+}
+
+/// A hello and whether its sender offers extensions, or the refusal of another protocol version.
+type Received = Result<(Hello, bool), Refusal>;
+
+type Judged = Result<(MemberId, Hello), Refusal>;
+
+fn judge(received: Received, local: &Local, identity: &Identity, dialled: Option<MemberId>) -> Judged {
+    let (hello, _) = received?;
+    local.check(&hello, identity, dialled).map(|id| (id, hello))
 }
 
 fn settle(ours: Judged, theirs: Option<Verdict>) -> Result<(MemberId, Hello), HandshakeError> {
@@ -313,31 +335,31 @@ fn settle(ours: Judged, theirs: Option<Verdict>) -> Result<(MemberId, Hello), Ha
     }
 }
 
-enum HelloError {
-    Version { theirs: u16 },
-    Frame(FrameError),
-}
-
 async fn write_hello<S: AsyncWrite + Unpin>(stream: &mut S, hello: &Hello) -> Result<(), FrameError> {
     let mut body = MAGIC.to_vec();
     body.extend_from_slice(&PROTOCOL_VERSION.to_be_bytes());
-    body.extend_from_slice(&frame::encode_body(hello, HANDSHAKE_FRAME_BYTES_MAX)?);
+    let first_frame = Hello { software: version_string(hello), ..hello.clone() };
+    body.extend_from_slice(&frame::encode_body(&first_frame, HANDSHAKE_FRAME_BYTES_MAX)?);
     write(stream, &frame::wrap(&body, HANDSHAKE_FRAME_BYTES_MAX)?).await
 }
 
-async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, HelloError> {
-    let malformed = |detail: &str| HelloError::Frame(FrameError::Malformed { detail: detail.to_owned() });
+async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Received, FrameError> {
+    let malformed = |detail: &str| FrameError::Malformed { detail: detail.to_owned() };
     let mut body = Vec::new();
-    frame::read_body(stream, HANDSHAKE_FRAME_BYTES_MAX, &mut body).await.map_err(HelloError::Frame)?;
+    frame::read_body(stream, HANDSHAKE_FRAME_BYTES_MAX, &mut body).await?;
     let Some((version, rest)) = body.strip_prefix(&MAGIC).and_then(|r| r.split_first_chunk::<2>()) else {
         return Err(malformed("not a pgfo hello message"));
     };
     let theirs = u16::from_be_bytes(*version);
     if theirs != PROTOCOL_VERSION {
-        return Err(HelloError::Version { theirs });
+        return Ok(Err(Refusal::ProtocolVersion { ours: PROTOCOL_VERSION, theirs }));
     }
-    let hello: Hello = frame::decode(rest).map_err(HelloError::Frame)?;
-    if hello.is_bounded() { Ok(hello) } else { Err(malformed("a name in the hello is too long")) }
+    let hello: Hello = frame::decode(rest)?;
+    if hello.is_bounded() {
+        Ok(Ok(older::upgrade(hello)))
+    } else {
+        Err(malformed("a name in the hello is too long"))
+    }
 }
 
 async fn write_verdict<S: AsyncWrite + Unpin, T>(
@@ -348,10 +370,17 @@ async fn write_verdict<S: AsyncWrite + Unpin, T>(
         Ok(_) => Verdict::Accepted,
         Err(refusal) => Verdict::Refused(refusal.clone()),
     };
-    write(stream, &frame::encode(&verdict, HANDSHAKE_FRAME_BYTES_MAX)?).await
+    write_frame(stream, &verdict).await
 }
 
-async fn read_verdict<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Verdict, FrameError> {
+async fn write_frame<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    value: &impl Serialize,
+) -> Result<(), FrameError> {
+    write(stream, &frame::encode(value, HANDSHAKE_FRAME_BYTES_MAX)?).await
+}
+
+async fn read_frame<S: AsyncRead + Unpin, T: DeserializeOwned>(stream: &mut S) -> Result<T, FrameError> {
     let mut body = Vec::new();
     frame::read_body(stream, HANDSHAKE_FRAME_BYTES_MAX, &mut body).await?;
     frame::decode(&body)
@@ -366,7 +395,7 @@ async fn write<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> Result<()
 mod tests {
     use super::*;
 
-    fn local(me: u8) -> Local {
+    pub(super) fn local(me: u8) -> Local {
         let names = vec!["a".to_owned(), "b".to_owned(), "c".to_owned()];
         let hello = Hello {
             cluster: "main".to_owned(),
@@ -375,14 +404,19 @@ mod tests {
             incarnation: Incarnation(1),
             boot: BootId(2),
             process: ProcessNonce(3),
-            software: "test".to_owned(),
+            software: "pgfo 0.3.0".to_owned(),
+            extensions: HelloExtensions { capabilities: Capabilities::CURRENT, ..HelloExtensions::default() },
         };
         Local { hello, me: MemberId(me), names }
     }
 
     type Outcome = Result<(MemberId, Hello), HandshakeError>;
 
-    async fn accept(stream: &mut tokio::io::DuplexStream, local: &Local, identity: &Identity) -> Outcome {
+    pub(super) async fn accept(
+        stream: &mut tokio::io::DuplexStream,
+        local: &Local,
+        identity: &Identity,
+    ) -> Outcome {
         let greeted = greet(stream, local, identity).await?;
         conclude(stream, Ok(greeted)).await
     }
@@ -411,19 +445,15 @@ mod tests {
         let with = |me: u8, membership: u8, members: KnownMembers| {
             let mut local = local(me);
             local.hello.membership = [membership; 32];
-            local.hello.software = software("0.2.0", false, members);
+            local.hello.extensions.members = Some(members);
             local
         };
         let files = |now: u8| KnownMembers::new([now; 32], [5; 32], false);
-        assert_eq!(
-            crate::events::Release::of(&with(0, 1, files(1)).hello.software),
-            crate::events::Release::V0_2
-        );
         let (left, right) = shake(with(0, 1, files(7)), with(1, 2, files(7)), Identity::Claimed).await;
         assert!(left.is_ok() && right.is_ok(), "{left:?} {right:?}");
         let (left, _) = shake(with(0, 1, files(7)), with(1, 2, files(8)), Identity::Claimed).await;
         assert_eq!(left.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Membership));
-        // A member of the previous release sends no further digests.
+        // A member of release 0.1 sends no further digests.
         let (left, _) = shake(with(0, 1, files(7)), local(1), Identity::Claimed).await;
         assert!(left.is_ok(), "{left:?}");
 
@@ -435,6 +465,26 @@ mod tests {
         let (left, right) = shake(with(0, 1, files(7)), with(1, 2, changed(6)), Identity::Claimed).await;
         assert_eq!(left.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Membership));
         assert_eq!(right.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Membership));
+    }
+
+    #[tokio::test]
+    async fn both_receive_the_extensions_including_those_of_a_later_release() {
+        let mut later = local(0);
+        later.hello.extensions.unknown.put(99, &"a later field".to_owned());
+        later.hello.extensions.members = Some(KnownMembers::new([7; 32], [5; 32], true));
+        let sent = later.hello.clone();
+        let (left, right) = shake(later, local(1), Identity::Claimed).await;
+        assert_eq!(left.unwrap().1.capabilities(), Capabilities::CURRENT);
+        assert_eq!(right.unwrap().1, sent);
+    }
+
+    #[tokio::test]
+    async fn a_shadow_and_a_regular_daemon_refuse_each_other() {
+        let mut shadow = local(0);
+        shadow.hello.extensions.shadow = true;
+        let (left, right) = shake(shadow, local(1), Identity::Claimed).await;
+        assert_eq!(left.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Shadow));
+        assert_eq!(right.unwrap_err(), HandshakeError::RefusedByUs(Refusal::Shadow));
     }
 
     #[tokio::test]

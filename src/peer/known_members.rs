@@ -1,21 +1,21 @@
-//! The digests of the known members that a member sends when a connection begins. They are short enough for one line of text.
+//! The digests of the known members that a member sends when a connection begins.
 //!
 //! A member that counts different voters must never be mistaken for one that agrees. A member's location is not binding, and
 //! does not cause a refusal.
 
-use std::fmt;
+use crate::events::extension::Field;
 
 /// Digests of the members that a member knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KnownMembers {
     /// The digest of the members that it counts now. It includes their addresses for as long as those come from the
     /// configuration files.
     pub now: u64,
     /// The digest of the names, roles and votes that it started with.
-    first: u64,
+    pub(super) first: u64,
     /// Whether a command has changed the members since. If so, the rest of what the configuration files say about them no
     /// longer applies.
-    is_changed: bool,
+    pub(super) is_changed: bool,
 }
 
 impl KnownMembers {
@@ -25,13 +25,6 @@ impl KnownMembers {
         Self { now: short(now), first: short(first), is_changed }
     }
 
-    /// Reads what [`fmt::Display`] writes.
-    pub(super) fn read(text: &str) -> Option<Self> {
-        let (now, first) = text.split_once(['+', '-'])?;
-        let number = |hex| u64::from_str_radix(hex, 16).ok();
-        Some(Self { now: number(now)?, first: number(first)?, is_changed: text.contains('+') })
-    }
-
     /// Returns whether two members may communicate. A member that was away during the first membership change may connect and
     /// learn of it if it started with the same voters, whatever locations and addresses its file has.
     pub(super) fn agree_with(self, other: Self) -> bool {
@@ -39,9 +32,13 @@ impl KnownMembers {
     }
 }
 
-impl fmt::Display for KnownMembers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.is_changed { '+' } else { '-' };
-        write!(f, "{:012x}{sign}{:012x}", self.now, self.first)
+impl Field for KnownMembers {
+    fn put(&self, out: &mut Vec<u64>) {
+        out.extend([self.now, self.first]);
+        self.is_changed.put(out);
+    }
+
+    fn take(numbers: &mut impl Iterator<Item = u64>) -> Option<Self> {
+        Some(Self { now: numbers.next()?, first: numbers.next()?, is_changed: bool::take(numbers)? })
     }
 }

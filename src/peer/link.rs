@@ -4,7 +4,7 @@
 //! directions, so it is enough that one side can reach the other. Losing a message is normal: this module does not retransmit,
 //! does not preserve order across reconnections, and does not guarantee delivery.
 
-use crate::events::{MemberId, Release};
+use crate::events::{Capabilities, MemberId};
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
@@ -232,11 +232,11 @@ impl<M> PeerHandle<M> {
         peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref()).is_some_and(that)
     }
 
-    /// Returns the release of the process that is connected as `member`; without a connection, the current release.
-    pub fn release(&self, member: MemberId) -> Release {
+    /// Returns the capabilities of the process that is connected as `member`; without a connection, those of this release.
+    pub fn capabilities(&self, member: MemberId) -> Capabilities {
         let peers = self.owner.shared.peers();
         let hello = peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref());
-        hello.map_or(Release::Current, |hello| Release::of(&hello.software))
+        hello.map_or(Capabilities::CURRENT, Hello::capabilities)
     }
 
     /// Returns the status of the link to `member`, or `None` if there is no such member.

@@ -22,7 +22,7 @@ mod tls_fault;
 pub use config::{ConfigError, LinkConfig, LinkTiming, PeerMember, Security};
 pub use event::{DisconnectReason, PeerEvent, RefusedReason};
 pub use gate::Duplicate;
-pub use handshake::{Hello, ProcessNonce, Refusal, software};
+pub use handshake::{Hello, HelloExtensions, ProcessNonce, Refusal};
 pub use known_members::KnownMembers;
 pub use link::{PeerHandle, PeerLink, PeerStatus, SendOutcome, StartError};
 pub use tls::{TlsFileError, TlsMaterial, TlsPaths};

@@ -26,7 +26,7 @@ fn list_request(view: &MemberView, change: impl Fn(MemberId, &mut ListedMember))
             address: String::new(),
             // A removed member temporarily counts as a witness.
             conninfo: (!m.witness || view.has_left(number)).then(String::new),
-            location: String::new(),
+            location: view.settings.location(number).unwrap_or_default().to_owned(),
             votes: m.votes,
             priority: None,
             upstream: None,

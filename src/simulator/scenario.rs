@@ -4,7 +4,9 @@ use super::fault::TimedFault;
 use super::time::SimNanos;
 use crate::core::{Nanos, Plant};
 use crate::events::loss::Limit;
-use crate::events::{Fencing, MemberId, MemberSettings, RejoinSettings, Settings, StandbySettings};
+use crate::events::{
+    Fencing, MemberId, MemberSettings, RejoinSettings, Settings, SettingsExtensions, StandbySettings,
+};
 use serde::{Deserialize, Serialize};
 
 /// A member of a scenario.
@@ -23,11 +25,22 @@ pub struct ScenarioMember {
     /// The standby that the member initially streams from, for cascading replication. `None` means the primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<MemberId>,
+    /// The member's location. `None` means `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
 }
 
 impl Default for ScenarioMember {
     fn default() -> Self {
-        Self { witness: false, votes: true, automatic: true, priority: 100, lease_ms: None, upstream: None }
+        Self {
+            witness: false,
+            votes: true,
+            automatic: true,
+            priority: 100,
+            lease_ms: None,
+            upstream: None,
+            location: None,
+        }
     }
 }
 
@@ -97,6 +110,9 @@ pub struct Scenario {
     /// The initial primary.
     pub primary: MemberId,
     pub timings: Timings,
+    /// `failover.locations`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub locations: Vec<String>,
     /// The longest ordinary one-way network delay, in microseconds.
     pub delay_us_max: u64,
     /// The delay before systemd restarts a PostgreSQL instance that died. `None` means never.
@@ -157,6 +173,7 @@ impl Default for Scenario {
             members: vec![ScenarioMember::default(); 3],
             primary: MemberId(0),
             timings: Timings::default(),
+            locations: Vec::new(),
             delay_us_max: 1_000,
             postgres_restart_ms: Some(10_000),
             rebuild_ms: Some(15_000),
@@ -216,6 +233,11 @@ impl Scenario {
             fencing: self.fencing,
             promote_timeout: ms(t.promote_ms),
             follow_timeout: ms(t.follow_ms),
+            extensions: SettingsExtensions {
+                locations: self.member_locations(),
+                preferred_locations: self.locations.clone(),
+                ..SettingsExtensions::default()
+            },
         }
     }
 
@@ -231,6 +253,14 @@ impl Scenario {
         let upstreams = self.members.iter().map(|m| m.upstream.filter(|_| self.repoints));
         (rejoin.is_some() || self.repoints)
             .then(|| StandbySettings { rejoin, upstreams: upstreams.collect() })
+    }
+
+    /// Returns the location of each member, or an empty list if the scenario names none.
+    fn member_locations(&self) -> Vec<String> {
+        if self.members.iter().all(|m| m.location.is_none()) {
+            return Vec::new();
+        }
+        self.members.iter().map(|m| m.location.as_deref().unwrap_or("default").to_owned()).collect()
     }
 
     /// Returns the initial upstream of a member's PostgreSQL instance, or `None` for the primary.

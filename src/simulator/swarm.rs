@@ -124,6 +124,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         seed,
         primary,
         timings,
+        locations: Vec::new(),
         delay_us_max: s.pick(&[300, 1_000, 1_000, 5_000, 40_000]),
         postgres_restart_ms: Some(s.next().between(300, 20_000)),
         rebuild_ms: Some(s.next().between(3_000, 20_000)),

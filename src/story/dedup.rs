@@ -4,8 +4,8 @@
 use super::memory::StoryMemory;
 use crate::events::rejoin::{News, RejoinReport};
 use crate::events::{
-    Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection, Observation,
-    PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Unelectable,
+    Capabilities, Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection,
+    Observation, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Unelectable,
 };
 use std::mem::discriminant;
 
@@ -79,6 +79,9 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
         Observation::RejoinChecked(check) => if_repeated(memory.repeats("rejoin check", LOCAL, check)),
         Observation::RepointCompleted { upstream, outcome } => {
             if_repeated(memory.repeats("repoint outcome", LOCAL, (upstream, outcome)))
+        }
+        Observation::PeerCapabilities { capabilities, .. } => {
+            capabilities.includes(Capabilities::CURRENT).then_some(Noise::Step)
         }
         Observation::RejoinReported(report) => of_rejoin(LOCAL, report, memory),
         Observation::ServiceSeen { service, .. } => if_repeated(memory.repeats("service", LOCAL, service)),

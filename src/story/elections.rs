@@ -4,7 +4,6 @@ use super::wording::{electable, grouped, left, lineage, position, report, unelec
 use super::{Description, Level, Scene, description};
 use crate::events::{
     CandidacyKind, MemberId, NoElection, Placement, Position, Refusal, Term, Unelectable, Verdict,
-    preference_words,
 };
 use pgfo_replay::BootNanos;
 
@@ -112,7 +111,7 @@ fn placements_words(scene: &Scene<'_>, placements: &[Placement]) -> String {
                 Ok(()) => String::new(),
                 can => format!(", {}", electable(can)),
             };
-            format!("{} at {at}, priority {}{can}", scene.words.name(p.member), preference_words(p.priority))
+            format!("{} at {at}, priority {}{can}", scene.words.name(p.member), p.preference())
         })
         .collect();
     words.join("; ")

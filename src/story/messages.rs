@@ -3,8 +3,8 @@
 use super::wording::{electable, position};
 use super::{Description, Level, Scene, description, membership, pause, rejoin, switchover};
 use crate::events::{
-    CandidacyKind, Heartbeat, MemberId, Message, PostgresState, PreVoteResponse, Readiness, Roster,
-    Unelectable, preference_words,
+    CandidacyKind, Heartbeat, MemberId, Message, PostgresState, PreVoteResponse, Preference, Readiness,
+    Roster, Unelectable,
 };
 
 pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Message) -> Description {
@@ -61,7 +61,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Messa
                 Some(at) => format!(
                     "stopped its WAL receiver for the election in term {term} at {}, has priority {} and {}",
                     position(at),
-                    preference_words(*priority),
+                    Preference::new(*priority, 0),
                     electable(can)
                 ),
                 None => format!("receives no WAL during the election in term {term}; it has no WAL position"),

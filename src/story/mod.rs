@@ -176,6 +176,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::StartCompleted { .. }
         | Observation::PostmasterSeen { .. }
         | Observation::PostmasterGone { .. }
+        | Observation::PeerCapabilities { .. }
         | Observation::PeerConnected { .. }
         | Observation::PeerDisconnected { .. }
         | Observation::FenceCompleted(_)

@@ -6,9 +6,9 @@ use super::{
     Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, standby, switchover,
 };
 use crate::events::{
-    Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
-    OperatorRequest, PostgresIdentity, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome, Service,
-    StartOutcome, Term, preference_words,
+    Capabilities, Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound,
+    Observation, OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart,
+    PromotionOutcome, Service, StartOutcome, Term,
 };
 use pgfo_replay::Nanos;
 
@@ -157,6 +157,15 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::MessageReceived { from, message, .. } => {
             messages::describe_record(scene, *from, message)
+        }
+        Observation::PeerCapabilities { member, capabilities } => {
+            let (level, support) = match capabilities.includes(Capabilities::CURRENT) {
+                true => (Level::Debug, "supports every feature of this release"),
+                false => {
+                    (Level::Info, "runs an earlier release, and does not support every feature of this one")
+                }
+            };
+            description(level, "peer capabilities", format!("{} {support}", w.name(*member)))
         }
         Observation::PeerConnected { member, .. } => {
             description(Level::Info, "peer connected", format!("{me} is connected to {}", w.name(*member)))
@@ -307,10 +316,10 @@ fn started(scene: &Scene<'_>, start: &ProcessStart) -> Description {
         "pgfo {} started on {}, {kind} of cluster {} ({} members, mode {}, priority {}, fencing {}), with {log}{changes}",
         start.version,
         s.name(s.me),
-        s.cluster,
+        s.cluster_title(),
         s.members.len(),
         mode(s.automatic),
-        preference_words(s.priority),
+        Preference::new(s.priority, 0),
         fencing_word(s.fencing),
     );
     description(level, "process started", text)

@@ -1,13 +1,13 @@
 //! Describes the differences between two sets of settings, using the key names of the configuration file.
 
-use crate::events::{Fencing, Settings, preference_words};
+use crate::events::{Fencing, Preference, Settings, SettingsExtensions};
 use pgfo_replay::Nanos;
 
 /// Returns one phrase for each setting that differs, such as `escalation.attempts 3 -> 5`.
 pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> {
     // The settings are destructured so that the compiler reports a new setting that is missing here.
     let Settings {
-        cluster,
+        cluster: _,
         members,
         me,
         automatic,
@@ -26,13 +26,23 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
         fencing,
         promote_timeout,
         follow_timeout,
+        extensions: SettingsExtensions { shadow: _, locations, preferred_locations, unknown: _ },
     } = new;
     let mut changes = Changes(Vec::new());
-    changes.add("cluster.name", &old.cluster, cluster);
+    changes.add("cluster.name", &old.cluster_title(), &new.cluster_title());
     changes.add("members", &membership(&old.members), &membership(members));
     changes.add("node.name", &old.name(old.me).to_owned(), &new.name(*me).to_owned());
     changes.add("failover.mode", &mode(old.automatic), &mode(*automatic));
-    changes.add("failover.priority", &preference_words(old.priority), &preference_words(*priority));
+    changes.add("failover.priority", &Preference::new(old.priority, 0), &Preference::new(*priority, 0));
+    // Earlier releases recorded no locations, so an upgrade does not change them.
+    if !old.extensions.locations.is_empty() {
+        changes.add("member.location", &list(&old.extensions.locations), &list(locations));
+        changes.add(
+            "failover.locations",
+            &list(&old.extensions.preferred_locations),
+            &list(preferred_locations),
+        );
+    }
     changes.add("failover.lag_max", &bytes(old.lag_bytes_max), &bytes(*lag_bytes_max));
     for (name, before, after) in [
         ("heartbeat.interval", old.heartbeat_interval, *heartbeat_interval),
@@ -62,6 +72,10 @@ impl Changes {
             self.0.push(format!("{name} {old} -> {new}"));
         }
     }
+}
+
+fn list(names: &[String]) -> String {
+    format!("[{}]", names.join(", "))
 }
 
 fn membership(members: &[crate::events::MemberSettings]) -> String {

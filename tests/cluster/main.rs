@@ -37,6 +37,7 @@ mod reload;
 mod restart;
 #[cfg(feature = "fault-injection")]
 mod role_panics;
+mod rolling_upgrade;
 mod secrets;
 mod shadow;
 mod stale_standby;

@@ -10,6 +10,7 @@ mod explain_planned;
 mod explain_signs;
 mod explain_tries;
 mod explain_why_not;
+mod extensions;
 mod golden_logs;
 mod incident_export;
 mod incidents;

@@ -631,6 +631,7 @@ fn heartbeat_before_any_primary(from: MemberId) -> Heartbeat {
         paused: None,
         resumed: None,
         lease_left: None,
+        extensions: Default::default(),
     }
 }
 

@@ -51,6 +51,7 @@ pub(crate) fn heartbeat(from: MemberId, change: impl FnOnce(&mut Heartbeat)) -> 
         paused: None,
         resumed: None,
         lease_left: None,
+        extensions: Default::default(),
     };
     change(&mut heartbeat);
     Message::Heartbeat(Arc::new(heartbeat))

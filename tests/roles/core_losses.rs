@@ -10,8 +10,8 @@ use pgfo_core::events::loss::{
 };
 use pgfo_core::events::rejoin::RunId;
 use pgfo_core::events::{
-    Announcement, Answer, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation, OperatorRequest,
-    Release, SystemId, Term, Timeline, for_release,
+    Announcement, Answer, Capabilities, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation,
+    OperatorRequest, SystemId, Term, Timeline, for_peer,
 };
 use pgfo_replay::WallNanos;
 use std::sync::Arc;
@@ -192,7 +192,7 @@ fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
     let stored = r#"{"member":0,"fork":500,"term":2,"bytes":9,"count":{"AtLeast":3},"acknowledged":true}"#;
     let loss = loss(500, Count::AtLeast(3), true);
     assert_eq!(serde_json::from_str::<LostCommits>(stored).unwrap(), loss);
-    assert_eq!(for_release(list(&[loss]), Release::V0_2), None);
+    assert_eq!(for_peer(list(&[loss]), Capabilities::V0_2, 0), None);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use crate::core_operators_pause::paused;
 use crate::member_support::{A, Member, SECOND, leads};
 use pgfo_core::core::Nanos;
 use pgfo_core::events::{
-    Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseRequest, PlannedPause,
-    Release, RestartNotice, Service, StartCheck, Unelectable, for_release,
+    Capabilities, Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseRequest,
+    PlannedPause, RestartNotice, Service, StartCheck, Unelectable, for_peer,
 };
 use std::sync::Arc;
 
@@ -83,6 +83,6 @@ fn notices_keep_their_stored_form_and_are_not_sent_to_earlier_releases() {
     ];
     for (notice, bytes) in [requested, checked].into_iter().zip(stored) {
         assert_eq!(bincode::deserialize::<RestartNotice>(bytes).unwrap(), notice);
-        assert_eq!(for_release(Message::RestartNotice(Arc::new(notice)), Release::V0_2), None);
+        assert_eq!(for_peer(Message::RestartNotice(Arc::new(notice)), Capabilities::V0_2, 0), None);
     }
 }

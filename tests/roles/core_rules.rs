@@ -232,6 +232,7 @@ fn no_member_is_notified_of_an_announcement_before_it_is_flushed() {
         paused: None,
         resumed: None,
         lease_left: None,
+        extensions: Default::default(),
     }));
     a.hear(C, other.clone());
     for _ in 0..3 {

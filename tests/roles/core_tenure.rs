@@ -93,6 +93,7 @@ fn heartbeat_with(member: MemberId, about_b: FlushedMark, resumed: Option<PauseI
         paused: None,
         resumed,
         lease_left: None,
+        extensions: Default::default(),
     }))
 }
 

@@ -18,6 +18,7 @@ mod core_knowledge;
 mod core_late;
 mod core_lease;
 mod core_lines;
+mod core_locations;
 mod core_losses;
 mod core_member_lists;
 mod core_membership;

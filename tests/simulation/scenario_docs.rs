@@ -60,7 +60,7 @@ fn every_key_is_documented_with_its_default() {
     keys_are_documented::<Scenario>("key", &[("planted", "none")]);
     keys_are_documented::<ScenarioMember>(
         "key of a member",
-        &[("lease_ms", "that of `timings"), ("upstream", "the primary")],
+        &[("lease_ms", "that of `timings"), ("upstream", "the primary"), ("location", "none")],
     );
     keys_are_documented::<Timings>("key of `timings`", &[]);
 }

@@ -18,6 +18,17 @@ fn equal_positions_and_the_higher_priority_wins() {
 }
 
 #[test]
+fn the_location_outranks_a_higher_priority() {
+    let s = kept("340_the_primarys_location_outranks_a_higher_priority");
+    play_seeds(&s, 2, |o, w| assert_eq!(writers(w), [C], "{}", tail(o)));
+
+    // `failover.locations` replaces the preference for the primary's location.
+    let mut s = Scenario { locations: vec!["b".to_owned(), "a".to_owned()], ..s };
+    s.members[1].priority = 1;
+    play_seeds(&s, 2, |o, w| assert_eq!(writers(w), [B], "{}", tail(o)));
+}
+
+#[test]
 fn the_most_advanced_wins_over_a_higher_priority() {
     let faults = vec![
         (19_000, Fault::LagStandby { member: C, for_ms: 60_000 }),

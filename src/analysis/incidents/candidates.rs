@@ -58,7 +58,7 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
                 member: settings.name(p.member).to_owned(),
                 position: position.map(|at| format!("{} on {}", at.lsn, lineage(&at.lineage))),
                 frozen: frozen_at.is_some(),
-                priority: p.priority,
+                priority: p.preference().priority,
                 rank: rank(logs, incident, p.member).filter(|_| won || p.electable.is_ok()),
                 won,
                 why,
@@ -77,6 +77,7 @@ fn compare(
     settings: &Settings,
 ) -> String {
     let name = settings.name(best.member);
+    let (own_preference, best_preference) = (p.preference(), best.preference());
     match (position, best_at) {
         (None, _) => "it has no WAL position".to_owned(),
         (Some(own), Some(at)) => match own.cmp(&at) {
@@ -87,10 +88,16 @@ fn compare(
             Ordering::Greater => {
                 format!("it was ahead of {name}, but {name} was elected: see the votes")
             }
-            Ordering::Equal if p.priority < best.priority => {
+            Ordering::Equal if own_preference.location_rank < best_preference.location_rank => {
+                format!("equal position, less preferred location than {name}")
+            }
+            Ordering::Equal if own_preference.location_rank > best_preference.location_rank => {
+                format!("equal position and a more preferred location, but {name} was elected: see the votes")
+            }
+            Ordering::Equal if own_preference < best_preference => {
                 format!("equal position, lower priority than {name}")
             }
-            Ordering::Equal if p.priority > best.priority => {
+            Ordering::Equal if own_preference > best_preference => {
                 format!("equal position and higher priority, but {name} was elected: see the votes")
             }
             Ordering::Equal if p.member > best.member => {

@@ -186,7 +186,7 @@ impl Page {
     ) -> Self {
         Self {
             number,
-            cluster: settings.cluster.clone(),
+            cluster: settings.cluster_title(),
             kind,
             began_ns: began,
             began: time(WallNanos(began)),

@@ -5,12 +5,12 @@ use super::gathered::{Gathered, Kept};
 use super::incident::Incident;
 use crate::analysis::{span, time};
 use crate::detection::What;
-use crate::events::{SHADOW, Settings};
+use crate::events::Settings;
 use pgfo_replay::WallNanos;
 
 /// Returns the description, or `None` if these logs were not written in shadow mode.
 pub(super) fn supposed(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Option<String> {
-    let title = settings.cluster.strip_suffix(SHADOW)?;
+    let title = settings.is_shadow().then(|| settings.cluster_name())?;
     let description =
         format!("These logs of cluster {title} were written in shadow mode: pgfo changed nothing");
     // The actions of the cluster's actual manager may look like a separate incident.

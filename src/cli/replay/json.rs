@@ -33,7 +33,7 @@ struct LogReport<'a> {
     /// The path, with invalid UTF-8 replaced.
     path: Cow<'a, str>,
     member: Option<&'a str>,
-    cluster: Option<&'a str>,
+    cluster: Option<String>,
     records: u64,
     first: Option<u64>,
     last: Option<u64>,

@@ -75,7 +75,7 @@ fn header(log: &Log, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{BOLD}{}{BOLD:#}: {}", name(log), log.path.display())?;
     if let Some(settings) = &audit.settings {
         let members: Vec<&str> = settings.members.iter().map(|m| m.name.as_str()).collect();
-        let line = format!("  cluster   {}: {}", settings.cluster, members.join(", "));
+        let line = format!("  cluster   {}: {}", settings.cluster_title(), members.join(", "));
         writeln!(out, "{}", printable(&line))?;
     }
     match (audit.first, audit.last) {

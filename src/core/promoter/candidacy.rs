@@ -6,8 +6,8 @@ use super::lease::counts_until;
 use super::{Promoter, decided};
 use crate::core::{BootNanos, Plant, planted};
 use crate::events::{
-    CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Refusal, Roster, Term,
-    Unelectable, VoteAsk,
+    CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Preference, Refusal, Roster,
+    Term, Unelectable, VoteAsk,
 };
 use crate::prelude::*;
 use alloc::collections::BTreeMap;
@@ -106,25 +106,25 @@ impl Promoter {
         answers: &BTreeMap<MemberId, FreezeAnswer>,
     ) -> Option<(MemberId, Position, bool)> {
         let me = self.view.me();
-        let priority = self.settings().priority;
-        let mut best: Option<(MemberId, Position, u32, bool)> = None;
+        let preference = self.view.preference();
+        let mut best: Option<(MemberId, Position, Preference, bool)> = None;
         for (member, answer) in answers {
-            let FreezeAnswer::Frozen { position: Some(position), electable, priority: theirs } = answer
-            else {
+            let FreezeAnswer::Frozen { position: Some(position), electable, priority } = answer else {
                 continue;
             };
+            let theirs = self.view.peer_preference(*member, *priority);
             let can = electable.is_ok() && !self.view.is_being_removed(*member);
             // Being named by the operator does not override a newer timeline history. No voter would vote for the older
             // history, and a member that freezes for such a candidate does not run for election in the meantime.
             let insists = position.lineage == own.lineage && self.candidate.tries.named;
             // A member that is not electable matters only for its WAL. The caller checks whether it has more.
             let ahead =
-                !can || precedes(*member, Some(*position), *theirs, me, Some(own), priority) && !insists;
+                !can || precedes(*member, Some(*position), theirs, me, Some(own), preference) && !insists;
             let beats = best.is_none_or(|(m, p, pr, c)| {
-                (can && !c) || (can == c && precedes(*member, Some(*position), *theirs, m, Some(p), pr))
+                (can && !c) || (can == c && precedes(*member, Some(*position), theirs, m, Some(p), pr))
             });
             if ahead && beats {
-                best = Some((*member, *position, *theirs, can));
+                best = Some((*member, *position, theirs, can));
             }
         }
         best.map(|(m, p, _, c)| (m, p, c))
@@ -247,19 +247,19 @@ impl Promoter {
     }
 }
 
-/// E5: returns whether one member ranks before another, by position, then priority, then name. Members are numbered in the
+/// E5: returns whether one member ranks before another, by position, location, priority and name. Members are numbered in the
 /// order of their names.
 pub(in crate::core) fn precedes(
     one: MemberId,
     one_position: Option<Position>,
-    one_priority: u32,
+    one_preference: Preference,
     other: MemberId,
     other_position: Option<Position>,
-    other_priority: u32,
+    other_preference: Preference,
 ) -> bool {
     if planted(Plant::TimelineIgnored) {
         let (one_lsn, other_lsn) = (one_position.map(|p| p.lsn), other_position.map(|p| p.lsn));
-        return (one_lsn, one_priority, Reverse(one)) > (other_lsn, other_priority, Reverse(other));
+        return (one_lsn, one_preference, Reverse(one)) > (other_lsn, other_preference, Reverse(other));
     }
-    (one_position, one_priority, Reverse(one)) > (other_position, other_priority, Reverse(other))
+    (one_position, one_preference, Reverse(one)) > (other_position, other_preference, Reverse(other))
 }

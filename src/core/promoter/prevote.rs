@@ -6,8 +6,8 @@ use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
 use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::{
-    Decision, Event, MemberId, NoElection, Placement, Position, PreVoteResponse, Refusal, Term, Unelectable,
-    Verdict,
+    Decision, Event, MemberId, NoElection, Placement, PlacementExtensions, Position, PreVoteResponse,
+    Refusal, Term, Unelectable, Verdict,
 };
 use crate::prelude::*;
 
@@ -202,19 +202,27 @@ impl Promoter {
     }
 
     pub(super) fn placements(&self, answers: &Answers) -> Vec<Placement> {
-        self.settings()
-            .ids()
-            .filter(|m| !self.settings().is_witness(*m))
-            .filter_map(|member| {
-                if member == self.view.me() {
-                    let position = self.view.rough_position();
-                    let priority = self.settings().priority;
-                    return Some(Placement { member, position, priority, electable: self.eligibility() });
-                }
+        let place = |member| {
+            let (position, priority, preference, electable) = if member == self.view.me() {
+                (
+                    self.view.rough_position(),
+                    self.settings().priority,
+                    self.view.preference(),
+                    self.eligibility(),
+                )
+            } else {
                 let (_, t) = answers.get(&member)?;
-                Some(Placement { member, position: t.position, priority: t.priority, electable: t.electable })
-            })
-            .collect()
+                (t.position, t.priority, self.view.peer_preference(member, t.priority), t.electable)
+            };
+            // A plan of an earlier revision is derived as it was recorded, with the rank in the priority.
+            let (priority, location_rank) = match self.view.revision >= 7 {
+                true => (preference.priority, preference.location_rank),
+                false => (priority, 0),
+            };
+            let extensions = PlacementExtensions { location_rank, ..PlacementExtensions::default() };
+            Some(Placement { member, position, priority, electable, extensions })
+        };
+        self.settings().ids().filter(|m| !self.settings().is_witness(*m)).filter_map(place).collect()
     }
 
     /// E5: returns a standby that has more WAL, and is not electable only because it has just started. An election without it
@@ -242,14 +250,14 @@ impl Promoter {
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
     }
 
-    /// E5: ranks by lineage and position, then priority, then name. Only electable members count.
+    /// E5: ranks by lineage and position, then location, priority and name. Only electable members count.
     pub(super) fn rank(&self, placements: &[Placement]) -> u8 {
         let me = self.view.me();
         let Some(own) = placements.iter().find(|p| p.member == me) else { return 0 };
         let ahead = placements
             .iter()
             .filter(|p| p.electable.is_ok() && !self.view.is_being_removed(p.member))
-            .filter(|p| precedes(p.member, p.position, p.priority, me, own.position, own.priority))
+            .filter(|p| precedes(p.member, p.position, p.preference(), me, own.position, own.preference()))
             .count();
         u8::try_from(ahead).unwrap_or(u8::MAX)
     }

@@ -116,10 +116,16 @@ impl MemberView {
                     }
                 }
             }
+            Observation::PeerCapabilities { member, capabilities } => {
+                if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
+                    p.capabilities = Some(*capabilities);
+                }
+            }
             Observation::PeerDisconnected { member, .. } => {
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = false;
                     p.readiness = None;
+                    p.capabilities = None;
                 }
             }
             Observation::GuardReported(report) => {

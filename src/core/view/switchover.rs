@@ -3,8 +3,8 @@
 use super::MemberView;
 use crate::core::{BootNanos, Nanos};
 use crate::events::{
-    Announcement, Decision, MemberId, Message, NoSwitchover, Observation, Switchover, SwitchoverFailure,
-    Term, Unelectable, WentOn,
+    Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
+    SwitchoverFailure, Term, Unelectable, WentOn,
 };
 use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
@@ -140,7 +140,7 @@ impl MemberView {
     }
 
     /// Returns the member that would take over from the primary: the named member, or else the eligible member with the highest
-    /// priority.
+    /// preference.
     ///
     /// # Errors
     /// Returns the reason why a switchover is not possible now, as far as this member knows.
@@ -158,15 +158,15 @@ impl MemberView {
             .settings
             .ids()
             .filter(|m| self.can_take_over(*m, false).is_ok())
-            .max_by_key(|m| (self.priority_of(*m), Reverse(*m)));
+            .max_by_key(|m| (self.preference_of(*m), Reverse(*m)));
         best.ok_or(NoSwitchover::NoOtherStandby)
     }
 
-    fn priority_of(&self, member: MemberId) -> u32 {
+    fn preference_of(&self, member: MemberId) -> Preference {
         if member == self.me() {
-            return self.settings.priority;
+            return self.preference();
         }
-        self.heartbeat(member).map_or(0, |h| h.priority)
+        self.heartbeat(member).map(Heartbeat::preference).unwrap_or_default()
     }
 
     /// Checks whether `member` can take over. A member that the operator named may do so even if it is not elected
@@ -187,7 +187,8 @@ impl MemberView {
         match electable {
             Err(Unelectable::Manual | Unelectable::PriorityZero) if named => {}
             // G3: the primary sends all of its WAL before it stops, so `failover.lag_max` has nothing to protect.
-            Err(Unelectable::Lagging { .. }) if streams && (named || self.priority_of(member) > 0) => {}
+            Err(Unelectable::Lagging { .. })
+                if streams && (named || self.preference_of(member).priority > 0) => {}
             Err(why) => return Err(NoSwitchover::NotElectable { member, why }),
             Ok(()) => {}
         }

@@ -56,7 +56,7 @@ impl Voter {
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;
         let theirs = postgres.received.max(postgres.replayed).map(|lsn| Position { lsn, ..own });
-        let first = precedes(me, Some(own), view.settings.priority, candidate, theirs, heard.priority);
+        let first = precedes(me, Some(own), view.preference(), candidate, theirs, heard.preference());
         first.then_some(Refusal::CatchingUp)
     }
 

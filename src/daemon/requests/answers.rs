@@ -107,7 +107,7 @@ pub(crate) async fn answer(
                     let (config, peers) = (&around.config(), &around.peers);
                     let answer = match view(&sequencer).await {
                         Ok(view) if asked.others_gone || asked.replace_history => {
-                            force(&asked, &view, config, peers, &daemon).await
+                            force(&asked, &view, config, &daemon).await
                         }
                         Ok(view) => {
                             let daemon = Some(&daemon).filter(|_| !asked.dry_run);
@@ -168,11 +168,9 @@ pub(crate) async fn answer(
             Request::CheckStart { name } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
                 actix::spawn(async move {
-                    let Around { peers, start_checks, .. } = &*around;
+                    let start_checks = &around.start_checks;
                     let answer = match view(&sequencer).await {
-                        Ok(view) => {
-                            check_start(&name, &view, &around.config(), peers, start_checks, &daemon).await
-                        }
+                        Ok(view) => check_start(&name, &view, &around.config(), start_checks, &daemon).await,
                         Err(why) => Err(why),
                     };
                     end(reply, answer);
@@ -218,9 +216,7 @@ pub(crate) async fn answer(
             }
             Request::ChangeMember { member, edition } => {
                 let answer = match view(&sequencer).await {
-                    Ok(view) => {
-                        change(*member, edition, &view, &around.config(), &around.peers, &daemon).await
-                    }
+                    Ok(view) => change(*member, edition, &view, &around.config(), &daemon).await,
                     Err(why) => Err(why),
                 };
                 end(reply, answer);

@@ -8,11 +8,10 @@ use crate::config::Config;
 use crate::control::{Adoption, ControlError};
 use crate::core::MemberView;
 use crate::daemon::api::adoption::Plan;
-use crate::daemon::certificate::Peers;
 use crate::daemon::health::other_data::has_other_data;
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
-use crate::events::{MemberId, NoAdoption, Observation, OperatorRequest, Release};
+use crate::events::{Capability, MemberId, NoAdoption, Observation, OperatorRequest};
 use crate::postgres::{BeforeAdoption, before_adoption};
 use crate::story::{listed, no_adoption};
 use serde_json::{Value, json};
@@ -28,7 +27,6 @@ pub(crate) async fn force(
     asked: &Adoption,
     view: &MemberView,
     config: &Config,
-    peers: &Peers,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let name = &asked.name;
@@ -69,7 +67,7 @@ pub(crate) async fn force(
             ),
         ));
     }
-    let is_older = |m: &MemberId| view.reaches(*m) && peers.release(*m) != Release::Current;
+    let is_older = |m: &MemberId| view.lacks(*m, Capability::ForcedAdoption);
     if let Some(older) = view.settings.others().find(is_older).filter(|_| !removes) {
         let why = format!("{} runs a release that cannot replace the history", view.settings.name(older));
         return Err(ControlError::new("older-release", why, "upgrade pgfo there first"));

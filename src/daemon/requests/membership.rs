@@ -6,10 +6,9 @@ use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
 use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
 use crate::daemon::api::membership::{Listed, Members};
-use crate::daemon::certificate::Peers;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
-use crate::events::{ListedMember, MemberId, MemberList, Observation, OperatorRequest, Release};
+use crate::events::{Capability, ListedMember, MemberId, MemberList, Observation, OperatorRequest};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -95,7 +94,6 @@ pub(crate) async fn change(
     seen: u32,
     view: &MemberView,
     config: &Config,
-    peers: &Peers,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let edition = view.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
@@ -114,7 +112,7 @@ pub(crate) async fn change(
         None if wanted.removed => return Err(unknown(&wanted.name, config)),
         None => members.push(wanted.clone()),
     }
-    possible(&wanted, &members, view, peers)?;
+    possible(&wanted, &members, view)?;
     let list = view.list_request(members, config.membership_digest());
     let edition = list.edition;
     daemon.report(Observation::OperatorRequested(OperatorRequest::ChangeMembers(Arc::new(list)))).await;
@@ -173,12 +171,7 @@ fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String
 }
 
 /// Checks that the cluster can commit the change now and would still work afterwards.
-fn possible(
-    wanted: &ListedMember,
-    members: &[ListedMember],
-    view: &MemberView,
-    peers: &Peers,
-) -> Result<(), ControlError> {
+fn possible(wanted: &ListedMember, members: &[ListedMember], view: &MemberView) -> Result<(), ControlError> {
     let refused = |code: &str, why: String, remedy: &str| Err(ControlError::new(code, why, remedy));
     let Some(primary) = view.primary().filter(|p| is_primary(view, *p) && view.reaches(*p)) else {
         return refused(
@@ -195,7 +188,7 @@ fn possible(
     if view.pauses.paused.is_some() || view.pauses.planned_pause.is_some() {
         return refused("paused", "the cluster is paused".to_owned(), "end the pause with `pgfo resume`");
     }
-    let older = |m: &MemberId| peers.release(*m) == Release::V0_1;
+    let older = |m: &MemberId| view.lacks(*m, Capability::MembershipChanges);
     if let Some(old) = view.settings.others().find(older) {
         let why = format!(
             "{} runs a pgfo release that does not support membership changes",

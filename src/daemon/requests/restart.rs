@@ -5,11 +5,10 @@ use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::certificate::Peers;
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
-use crate::events::{Observation, OperatorRequest, Release, StartCheck};
+use crate::events::{Capability, Observation, OperatorRequest, StartCheck};
 use crate::postgres::current_run;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -82,7 +81,6 @@ pub(crate) async fn check_start(
     name: &str,
     view: &MemberView,
     config: &Config,
-    peers: &Peers,
     start_checks: &StartChecks,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
@@ -95,7 +93,7 @@ pub(crate) async fn check_start(
             "start that daemon, or restart PostgreSQL there manually",
         ));
     }
-    if member != view.me() && peers.release(member) < Release::Current {
+    if view.lacks(member, Capability::RestartChecks) {
         return Ok(json!({ "checked": false }));
     }
     match start_checks.request(member, daemon).await {

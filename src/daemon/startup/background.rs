@@ -15,7 +15,7 @@ use crate::daemon::tasks::guard::keep_guard;
 use crate::daemon::tasks::history::HistoryWatch;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
-use crate::daemon::tasks::{preference, standby_settings};
+use crate::daemon::tasks::standby_settings;
 use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
 use crate::retention::Keeper;
@@ -105,9 +105,6 @@ pub(super) fn maintain_postgres(
 ) {
     let (Some(controller), Some(postgres)) = (&parts.operator, &config.postgres) else { return };
     let Parts { logger, sequencer, configured, .. } = parts;
-    let preferring =
-        preference::watch(configured.subscribe(), sequencer.clone(), parts.observer(Actor::Daemon));
-    spawn_vital("preferred location", logger, preferring);
     if config.shadow {
         return;
     }

@@ -2,8 +2,10 @@
 
 use crate::config::Config;
 use crate::daemon::{member_list, settings};
-use crate::events::{Incarnation, ProcessIdentity};
-use crate::peer::{Hello, LinkConfig, LinkTiming, PeerMember, ProcessNonce, Security, TlsPaths, software};
+use crate::events::{Capabilities, Incarnation, ProcessIdentity};
+use crate::peer::{
+    Hello, HelloExtensions, LinkConfig, LinkTiming, PeerMember, ProcessNonce, Security, TlsPaths,
+};
 use std::net::SocketAddr;
 
 /// The file in the log directory that records the addresses from which the other members last connected.
@@ -30,11 +32,13 @@ pub(crate) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
             incarnation: Incarnation(process.incarnation.0),
             boot: process.boot_id,
             process: ProcessNonce(process.nonce),
-            software: software(
-                env!("CARGO_PKG_VERSION"),
-                config.shadow,
-                member_list::known(&config.membership),
-            ),
+            software: concat!("pgfo ", env!("CARGO_PKG_VERSION")).to_owned(),
+            extensions: HelloExtensions {
+                capabilities: Capabilities::CURRENT,
+                shadow: config.shadow,
+                members: Some(member_list::known(&config.membership)),
+                ..HelloExtensions::default()
+            },
         },
         me: config.me(),
         members: members

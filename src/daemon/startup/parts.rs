@@ -160,6 +160,7 @@ impl Parts {
                 daemon: orders_in,
                 rejoins: rejoin_orders_in,
                 rejoin_jobs: rejoin_jobs_in,
+                location_rank: Arc::default(),
                 logger: logger.clone(),
             }
         });

@@ -16,7 +16,7 @@ use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
 use crate::daemon::health::sites::{sites, words};
 use crate::daemon::requests::{pause, switchover};
-use crate::events::{Fencing, MemberId, PostgresState, Verdict, priority_of};
+use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
 use crate::pooler::Trouble;
 use crate::story::refusal;
 
@@ -45,7 +45,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let sites = sites(config, &members, view.quorum().needed());
     StatusReport {
-        cluster: view.settings.cluster.to_string(),
+        cluster: view.settings.cluster_title(),
         member: name(view.me()),
         term: view.announced_term().0,
         term_seen: view.term_heard().0,
@@ -181,7 +181,7 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
     let ahead_bytes = beside.ahead.get(&member).copied();
     let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0) || has_diverged(view, member);
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
-    let priority = if me { Some(view.settings.priority) } else { heartbeat.map(|h| h.priority) };
+    let preference = if me { Some(view.preference()) } else { heartbeat.map(Heartbeat::preference) };
     let lease_left = if me {
         let valid_lease = view.leadership.lease.filter(|_| view.lease_is_valid());
         valid_lease.map(|l| Nanos(l.until.nanos_since(view.now)))
@@ -201,7 +201,7 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
             .filter(|_| !apart && ahead_bytes.is_none())
             .map(|(p, l)| p.bytes_since(l)),
         ahead_bytes,
-        priority: priority.filter(|_| !view.settings.is_witness(member)).map(priority_of),
+        priority: preference.filter(|_| !view.settings.is_witness(member)).map(|p| p.priority),
         verdict: verdict_of(view, member).map(SeesPrimary::from),
         term: if me { Some(view.term_seen().0) } else { heartbeat.map(|h| h.term_seen.0) },
         lease_left_ms: lease_left.map(Nanos::as_millis),

@@ -77,6 +77,7 @@ impl Published {
                 paused: None,
                 resumed: None,
                 lease_left: (member == N1).then(|| Nanos::from_millis(lease_ms)),
+                extensions: Default::default(),
             }));
         }
         Self { config, view }

@@ -58,10 +58,13 @@ impl MemberList {
         self.members.iter().map(ListedMember::settings).collect()
     }
 
-    /// Replaces the members in `settings` with these members. The daemon applies the other fields of each entry to its
-    /// configuration.
+    /// Replaces the members in `settings` with these members, and their locations if `settings` has any. The daemon applies the
+    /// other fields of each entry to its configuration.
     pub fn put_into(&self, settings: &mut Settings) {
         settings.members = self.settings();
+        if !settings.extensions.locations.is_empty() {
+            settings.extensions.locations = self.members.iter().map(|m| m.location.clone()).collect();
+        }
     }
 
     /// Returns the members whose votes count.

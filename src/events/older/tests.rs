@@ -60,6 +60,7 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
             paused: None,
             resumed: None,
             lease_left: None,
+            extensions: Default::default(),
         })),
         Message::PreVoteAnswered(Box::new(PreVoteResponse {
             nonce,
@@ -85,19 +86,21 @@ fn carriers(electable: Result<(), Unelectable>, why: Refusal) -> Vec<Message> {
 fn a_member_of_the_release_before_is_sent_nothing_that_it_can_not_read() {
     for new in UNELECTABLE {
         assert!(tag(&new) > tag(&LAST_UNELECTABLE), "{new:?} already exists in release 0.1.0");
-        assert!(tag(&of_unelectable(new, Release::V0_1)) <= tag(&LAST_UNELECTABLE), "{new:?}");
+        assert!(tag(&of_unelectable(new, Capabilities::V0_1)) <= tag(&LAST_UNELECTABLE), "{new:?}");
     }
     for new in REFUSALS {
         assert!(tag(&new) > tag(&LAST_REFUSAL), "{new:?} already exists in release 0.1.0");
-        assert!(tag(&of_refusal(new, Release::V0_1)) <= tag(&LAST_REFUSAL), "{new:?}");
+        assert!(tag(&of_refusal(new, Capabilities::V0_1)) <= tag(&LAST_REFUSAL), "{new:?}");
     }
     for electable in UNELECTABLE {
         for why in REFUSALS {
-            let sent = carriers(Err(electable), why).into_iter().map(|m| for_release(m, Release::V0_1));
-            let wanted =
-                carriers(Err(of_unelectable(electable, Release::V0_1)), of_refusal(why, Release::V0_1))
-                    .into_iter()
-                    .map(Some);
+            let sent = carriers(Err(electable), why).into_iter().map(|m| for_peer(m, Capabilities::V0_1, 0));
+            let wanted = carriers(
+                Err(of_unelectable(electable, Capabilities::V0_1)),
+                of_refusal(why, Capabilities::V0_1),
+            )
+            .into_iter()
+            .map(Some);
             for (sent, wanted) in sent.zip(wanted) {
                 assert_eq!(bincode::serialize(&sent).unwrap(), bincode::serialize(&wanted).unwrap());
             }
@@ -107,13 +110,13 @@ fn a_member_of_the_release_before_is_sent_nothing_that_it_can_not_read() {
 
 #[test]
 fn readiness_findings_are_not_sent_to_the_release_before() {
-    assert_eq!(for_release(Message::ReadinessChecked(Arc::default()), Release::V0_1), None);
+    assert_eq!(for_peer(Message::ReadinessChecked(Arc::default()), Capabilities::V0_1, 0), None);
 }
 
 #[test]
 fn what_the_release_before_knows_is_sent_as_it_is() {
     for said in carriers(Err(LAST_UNELECTABLE), LAST_REFUSAL).into_iter().chain([Message::HistoryRequested]) {
-        assert_eq!(for_release(said.clone(), Release::V0_1), Some(said));
+        assert_eq!(for_peer(said.clone(), Capabilities::V0_1, 0), Some(said));
     }
 }
 
@@ -121,16 +124,36 @@ fn what_the_release_before_knows_is_sent_as_it_is() {
 fn release_0_2_receives_its_own_variants_unchanged() {
     let messages = carriers(Err(Unelectable::Unguarded), Refusal::PostgresNotShown { member: MemberId(1) });
     for message in messages.into_iter().chain([Message::ReadinessChecked(Arc::default())]) {
-        assert_eq!(for_release(message.clone(), Release::V0_2), Some(message));
+        assert_eq!(for_peer(message.clone(), Capabilities::V0_2, 0), Some(message));
     }
 }
 
 #[test]
-fn the_release_is_read_from_the_handshake() {
-    assert_eq!(Release::of("pgfo 0.1.0"), Release::V0_1);
-    assert_eq!(Release::of("pgfo 0.2.0"), Release::V0_2);
-    assert_eq!(Release::of(concat!("pgfo ", env!("CARGO_PKG_VERSION"))), Release::Current);
-    assert_eq!(Release::of("pgfo 0.10.0"), Release::Current);
+fn a_member_without_extensions_receives_the_location_rank_in_the_priority() {
+    let priority = |message: &Message| match message {
+        Message::Heartbeat(h) => (h.priority, h.extensions.location_rank),
+        Message::PreVoteAnswered(response) => (response.priority, 0),
+        Message::FreezeReported { priority, .. } => (*priority, 0),
+        other => panic!("{other:?} has no priority"),
+    };
+    for mut message in carriers(Ok(()), LAST_REFUSAL).into_iter().take(3) {
+        if let Message::Heartbeat(heartbeat) = &mut message {
+            Arc::make_mut(heartbeat).extensions.location_rank = 2;
+        }
+        for older in [Capabilities::V0_1, Capabilities::V0_2] {
+            assert_eq!(priority(&for_peer(message.clone(), older, 2).unwrap()), (4_194_305, 0));
+        }
+        let extended = Capabilities::V0_2.with(Capability::Extensions);
+        assert_eq!(for_peer(message.clone(), extended, 2), Some(message));
+    }
+}
+
+#[test]
+fn a_message_needs_only_its_own_capability() {
+    let message = Message::RosterNumberTaken(1);
+    assert_eq!(for_peer(message.clone(), Capabilities::V0_2, 0), None);
+    let able = Capabilities::V0_1.with(Capability::RosterNumbers);
+    assert_eq!(for_peer(message.clone(), able, 0), Some(message));
 }
 
 #[test]
@@ -140,8 +163,8 @@ fn earlier_releases_receive_older_reasons_for_waiting_for_the_old_primary() {
         carriers(Err(Unelectable::Restarting { wal_end: lsn }), Refusal::MoreWalElsewhere { member, lsn });
     for (sent, wanted) in sent.into_iter().zip(carriers(Err(Unelectable::PostgresDown), Refusal::CatchingUp))
     {
-        for release in [Release::V0_1, Release::V0_2] {
-            assert_eq!(for_release(sent.clone(), release), Some(wanted.clone()));
+        for release in [Capabilities::V0_1, Capabilities::V0_2] {
+            assert_eq!(for_peer(sent.clone(), release, 0), Some(wanted.clone()));
         }
     }
 }

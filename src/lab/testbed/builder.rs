@@ -47,6 +47,7 @@ pub struct Builder {
     daemon_environment: Vec<(String, String)>,
     daemon_arguments: Vec<String>,
     own_system_id: bool,
+    own_programs: bool,
     networks: bool,
     slots: Option<u16>,
 }
@@ -97,6 +98,8 @@ setters! {
     daemon_argument(argument: &str) |b| b.daemon_arguments.push(argument.to_owned());
     /// Runs a separate `initdb` for this cluster, so that it has its own system identifier.
     own_system_id() |b| b.own_system_id = true;
+    /// Gives every member its own copy of the executable, so that [`Node::install_pgfo`] can replace it.
+    own_programs() |b| b.own_programs = true;
     /// Gives every member its own network namespace, so that links can be cut, and enables mutual TLS between the daemons.
     /// Requires root.
     networks() |b| b.networks = true;
@@ -163,7 +166,11 @@ impl Builder {
                         Access { address: place.address.clone(), socket, port, password: password.clone() };
                     Postgres { data: dir.join("data"), log: dir.join("postgres.log"), access }
                 });
-                Ok(Node::new(name, dir, place, postgres, sandbox.port()?, Arc::clone(sandbox), pgfo.cloned()))
+                let pgfo = match pgfo {
+                    Some(shared) if self.own_programs => Some(shared.copy_for(sandbox, &name)?),
+                    shared => shared.cloned(),
+                };
+                Ok(Node::new(name, dir, place, postgres, sandbox.port()?, Arc::clone(sandbox), pgfo))
             })
             .collect()
     }

@@ -53,6 +53,25 @@ impl Pgfo {
         sandbox.user().own(&copy)?;
         Ok(Self { program: copy, environment, arguments })
     }
+
+    /// Copies the program for one member.
+    pub(crate) fn copy_for(&self, sandbox: &Sandbox, member: &str) -> Result<Self> {
+        let program = own_program(sandbox, member);
+        install(sandbox, &self.program, &program)?;
+        Ok(Self { program, ..self.clone() })
+    }
+}
+
+fn own_program(sandbox: &Sandbox, member: &str) -> PathBuf {
+    sandbox.root().join(format!("pgfo-{member}"))
+}
+
+/// Replaces `target` by renaming a copy, so that running processes keep their executable.
+fn install(sandbox: &Sandbox, program: &Path, target: &Path) -> Result<()> {
+    let copy = target.with_extension("new");
+    std::fs::copy(program, &copy).map_err(DemoError::io("copy the program to", &copy))?;
+    sandbox.user().own(&copy)?;
+    std::fs::rename(&copy, target).map_err(DemoError::io("replace", target))
 }
 
 fn is_open_to_all(path: &Path) -> bool {
@@ -87,6 +106,22 @@ impl Node {
         let child = child.map_err(DemoError::io("start the daemon of", self.dir()))?;
         *slot = Some(RunningDaemon { child });
         Ok(())
+    }
+
+    /// Replaces this member's executable, as a package upgrade does. The cluster must be built with `own_programs`.
+    pub fn install_pgfo(&self, program: &Path) -> Result<()> {
+        let own = own_program(&self.sandbox, self.name());
+        if self.pgfo.as_ref().is_none_or(|pgfo| pgfo.program != own) {
+            return Err(DemoError::State(format!("{} has no executable of its own", self.name())));
+        }
+        install(&self.sandbox, program, &own)
+    }
+
+    /// Sends SIGHUP to the guard, which then executes the installed program.
+    pub fn reload_guard(&self) -> Result<()> {
+        let pids = self.guard_pids().into_iter();
+        let mut pids = pids.filter_map(|pid| rustix::process::Pid::from_raw(i32::try_from(pid).ok()?));
+        pids.try_for_each(|pid| processes::send(pid, Signal::HUP))
     }
 
     /// Sends SIGTERM to the daemon and waits for it to exit.

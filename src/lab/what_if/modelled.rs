@@ -77,15 +77,16 @@ impl Model {
         }
         let struck = Struck::of(logs, incident, settings, pause)?;
         let members = settings
-            .members
-            .iter()
-            .map(|m| {
+            .ids()
+            .zip(&settings.members)
+            .map(|(id, m)| {
                 let own = log_of(logs, &m.name, incident.began).and_then(Gathered::settings);
                 ScenarioMember {
                     witness: m.witness,
                     votes: m.votes,
                     automatic: own.is_none_or(|s| s.automatic),
                     priority: own.map_or(100, |s| s.priority),
+                    location: settings.location(id).map(str::to_owned),
                     ..ScenarioMember::default()
                 }
             })
@@ -106,6 +107,7 @@ impl Model {
             members,
             primary: incident.about.0,
             timings,
+            locations: settings.extensions.preferred_locations.clone(),
             delay_us_max: delay.map_or(1_000, |d| (d.0 / 1_000).clamp(50, 1_000_000)),
             postgres_restart_ms: None,
             rebuild_ms: None,

@@ -67,7 +67,10 @@ fn as_file(settings: &Settings, timeouts: Timeouts) -> String {
         "cluster.name = {:?}\nnode.name = {me:?}\nnode.run_directory = \"/run/pgfo\"\nlog.directory = \"/var/lib/pgfo\"\n\
          postgres.conninfo = \"host=/tmp\"\npostgres.data_directory = \"/data\"\npostgres.bin_directory = \"/bin\"\n\
          heartbeat.timeout = \"{}ns\"\nescalation.timeout = \"{}ns\"\nescalation.attempts = {}\nfencing.mode = {fencing:?}\n",
-        settings.cluster, timeouts[0].0, timeouts[1].0, settings.escalation_attempts,
+        settings.cluster_name(),
+        timeouts[0].0,
+        timeouts[1].0,
+        settings.escalation_attempts,
     );
     let mut settings = settings.clone();
     for (key, form) in KEYS {

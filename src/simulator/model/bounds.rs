@@ -221,6 +221,7 @@ impl Bounds {
             fencing: Fencing::Guard,
             promote_timeout: instant,
             follow_timeout: none,
+            extensions: Default::default(),
         }
     }
 }

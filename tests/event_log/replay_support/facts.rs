@@ -27,6 +27,7 @@ pub fn settings(me: MemberId) -> Settings {
         fencing: Fencing::Guard,
         promote_timeout: Nanos::from_millis(60_000),
         follow_timeout: Nanos::from_millis(60_000),
+        extensions: Default::default(),
     }
 }
 

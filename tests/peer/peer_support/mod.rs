@@ -43,6 +43,7 @@ pub fn hello(member: MemberId, nonce: u64) -> Hello {
         boot: BootId(5),
         process: ProcessNonce(nonce),
         software: "test 1".to_owned(),
+        extensions: Default::default(),
     }
 }
 

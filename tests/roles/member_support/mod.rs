@@ -241,6 +241,7 @@ impl Member {
                 paused: self.paused,
                 resumed: None,
                 lease_left: None,
+                extensions: Default::default(),
             })),
         )
     }
