@@ -1,13 +1,17 @@
 //! `pgfo acknowledge`: records that the operator knows about the lost commits that `pgfo status` reports (R5).
 
-use super::{Target, ask, load, pipe};
-use crate::control::Request;
+use super::request::submit;
+use super::{Target, load, pipe};
+use crate::control::Command;
 use crate::daemon::api::status::LossSeen;
 use crate::events::printable;
-use crate::exit::{Exit, Refusal};
-use anyhow::Context as _;
+use crate::exit::Exit;
 use serde_json::json;
 use std::io::Write as _;
+use std::time::Duration;
+
+/// Timeout for recording the acknowledgement, which involves no other member.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo acknowledge`.
 #[derive(clap::Args, Debug)]
@@ -26,12 +30,17 @@ pub struct AcknowledgeArgs {
 /// Runs the command.
 pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    let answer = match ask(&config, &Request::AcknowledgeLosses { dry_run: args.dry_run }) {
-        Ok(answer) => answer,
-        Err(why) => return Ok(Refusal::from(&why).report()),
+    let command = Command::AcknowledgeLosses { dry_run: args.dry_run };
+    let acknowledged = submit::<Vec<LossSeen>>(&config, command, TIMEOUT).and_then(|(losses, submission)| {
+        if !args.dry_run && !losses.is_empty() {
+            submission.outcome::<()>()?;
+        }
+        Ok(losses)
+    });
+    let losses = match acknowledged {
+        Ok(losses) => losses,
+        Err(refusal) => return Ok(refusal.report()),
     };
-    let losses: Vec<LossSeen> = serde_json::from_value(answer)
-        .context("the daemon runs a different pgfo version than this command")?;
     let mut out = pipe::stdout();
     if args.json {
         writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "lost_commits": losses }))?;

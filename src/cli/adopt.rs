@@ -1,24 +1,21 @@
 //! `pgfo adopt NAME`: makes a member the primary of the first, or next, term (E10), and waits until it is. Its options force the
 //! adoption after the loss of a majority (O1) or with restored or upgraded data (O2).
 
+use super::request::submit;
 use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
-use crate::control::{Adoption, ClientError, Request};
+use crate::control::{Adoption, ClientError, Command, Request};
 use crate::core::Nanos;
-use crate::daemon::api::adoption::Plan;
+use crate::daemon::api::adoption::{Answer, Plan, TRANSIENT};
+use crate::daemon::api::requests::Primary;
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// How often to check whether the member is the primary.
+/// How often to repeat a dry run while its refusal is transient.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the request is repeated. A request has no effect until the daemon knows the state of its PostgreSQL.
-const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// Refusals that clear without intervention, so the command waits and retries.
-const TRANSIENT: [&str; 3] = ["postgres-unknown", "too-early", "postgres-not-ready"];
 /// Refusals that may be based on the last heartbeats of hosts that have just failed. `STALE_FOR` is how long those heartbeats
 /// remain valid at default settings.
 const MAY_BE_STALE: [&str; 2] = ["primary-lives", "quorum-reachable"];
@@ -66,13 +63,10 @@ impl AdoptArgs {
         self.others_are_gone || self.replace_history
     }
 
-    fn request(&self, dry_run: bool) -> Request {
+    fn adoption(&self, dry_run: bool) -> Adoption {
         let (name, confirmed) = (self.name.clone(), self.paused_primary_is_gone);
-        if !dry_run && !self.is_forced() {
-            return Request::Adopt { name, confirmed };
-        }
         let (others_gone, replace_history) = (self.others_are_gone, self.replace_history);
-        Request::Adoption(Adoption { name, confirmed, others_gone, replace_history, dry_run })
+        Adoption { name, confirmed, others_gone, replace_history, dry_run }
     }
 
     fn deadline(&self) -> Instant {
@@ -90,11 +84,11 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
         Ok(answer) => answer,
         Err(refusal) => return Ok(refusal.report()),
     };
-    if answer["primary"] == true {
-        return done(args, &answer, None);
+    let Answer { term, plan, .. } = serde_json::from_value(answer)
+        .context("the daemon runs a different pgfo version than this command")?;
+    if let Some(term) = term {
+        return done(args, term, None);
     }
-    // The daemon sends no plan for an adoption that was confirmed earlier and is in progress.
-    let plan = plan_in(&answer)?;
     if args.dry_run {
         if args.json {
             writeln!(pipe::stdout(), "{}", json!({ "member": args.name, "dry_run": true, "plan": plan }))?;
@@ -124,7 +118,7 @@ fn preview(args: &AdoptArgs, config: &Config) -> Result<Value, Refusal> {
     let may_be_stale =
         |code: &str| args.is_forced() && MAY_BE_STALE.contains(&code) && Instant::now() < confirmed_at;
     loop {
-        match ask(config, &args.request(true)) {
+        match ask(config, &Request::Adoption(args.adoption(true))) {
             Err(ClientError::Refused(why)) if TRANSIENT.contains(&&*why.code) && Instant::now() < until => {
                 if reported.as_ref() != Some(&why) {
                     anstream::eprintln!("waiting: {why}");
@@ -136,11 +130,6 @@ fn preview(args: &AdoptArgs, config: &Config) -> Result<Value, Refusal> {
             answer => return answer.map_err(|why| Refusal::from(&why)),
         }
     }
-}
-
-fn plan_in(answer: &Value) -> anyhow::Result<Option<Plan>> {
-    Option::<Plan>::deserialize(&answer["plan"])
-        .context("the daemon runs a different pgfo version than this command")
 }
 
 fn warn(plan: &Plan) {
@@ -167,80 +156,53 @@ fn confirm(args: &AdoptArgs) -> Result<(), Refusal> {
     }
 }
 
-/// Repeats the request until the member is the primary. `plan` is the plan that the operator has already seen.
+/// Submits the adoption, and waits until the member is the primary. `plan` is the plan that the operator has already seen.
 fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::Result<Exit> {
-    let (name, until) = (&args.name, args.deadline());
-    let mut asked = false;
-    loop {
-        // The survivor's daemon restarts to apply its new member list.
-        let may_restart = |asked: bool| asked && args.others_are_gone;
-        let refused = match ask(config, &args.request(false)) {
-            Ok(answer) if answer["primary"] == true => return done(args, &answer, plan.as_ref()),
-            Ok(answer) => {
-                if plan.is_none() {
-                    plan = plan_in(&answer)?;
-                    plan.iter().for_each(warn);
-                }
-                None
-            }
-            Err(ClientError::Refused(why)) if TRANSIENT.contains(&&*why.code) => Some(why.to_string()),
-            Err(why @ ClientError::Refused(_)) => return Ok(failed(&why, asked)),
-            Err(why @ ClientError::Unknown { .. }) if args.others_are_gone => Some(why.to_string()),
-            Err(why) if may_restart(asked) => Some(why.to_string()),
-            Err(why) => return Ok(failed(&why, asked)),
-        };
-        if !std::mem::replace(&mut asked, true) {
-            anstream::eprintln!(
-                "asked {name} to run for election in the next term; waiting for it to become the primary"
-            );
+    let (name, timeout) = (&args.name, Duration::from_nanos(args.timeout.0));
+    let (answer, submission) = match submit::<Answer>(config, Command::Adopt(args.adoption(false)), timeout) {
+        Ok(submitted) => submitted,
+        Err(refusal) => return Ok(refusal.report()),
+    };
+    if let Some(term) = answer.term {
+        return done(args, term, plan.as_ref());
+    }
+    let mut show = |reported: Plan| {
+        if plan.is_none() {
+            warn(&reported);
+            plan = Some(reported);
         }
-        let again = until.min(Instant::now() + ASK_INTERVAL);
-        let status = loop {
-            std::thread::sleep(POLL_INTERVAL.min(again.saturating_duration_since(Instant::now())));
-            let status = match ask(config, &Request::Status) {
-                Ok(status) => status,
-                Err(_) if may_restart(asked) => Value::Null,
-                Err(why) => return Ok(failed(&why, asked)),
-            };
-            // The answer to the next request names the primary.
-            if !status["primary"].is_null() || Instant::now() >= again {
-                break status;
-            }
-        };
-        if Instant::now() >= until {
+    };
+    if let Some(reported) = answer.plan {
+        show(reported);
+    }
+    anstream::eprintln!(
+        "asked {name} to run for election in the next term; waiting for it to become the primary"
+    );
+    match submission.outcome_with(show) {
+        Ok(Primary { term, .. }) => done(args, term, plan.as_ref()),
+        Err(Refusal { exit: Exit::Unknown, why }) => {
             anstream::eprintln!(
                 "pgfo: {name} is not the primary after {}, but may still be promoted:",
                 args.timeout
             );
-            let complaints = status["complaints"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            for why in refused.into_iter().chain(complaints.map(str::to_owned)) {
+            anstream::eprintln!("  ! {why}");
+            // If the daemon is unreachable, the line above states that.
+            let status = ask(config, &Request::Status).unwrap_or_default();
+            for why in status["complaints"].as_array().into_iter().flatten().filter_map(Value::as_str) {
                 anstream::eprintln!("  ! {why}");
             }
-            return Ok(Exit::Unknown);
+            Ok(Exit::Unknown)
         }
+        Err(refusal) => Ok(refusal.report()),
     }
 }
 
-fn done(args: &AdoptArgs, answer: &Value, plan: Option<&Plan>) -> anyhow::Result<Exit> {
-    let (name, term) = (&args.name, &answer["term"]);
+fn done(args: &AdoptArgs, term: u64, plan: Option<&Plan>) -> anyhow::Result<Exit> {
+    let name = &args.name;
     if args.json {
         writeln!(pipe::stdout(), "{}", json!({ "primary": name, "term": term, "plan": plan }))?;
     } else {
         writeln!(pipe::stdout(), "{name} is the primary of term {term}")?;
     }
     Ok(Exit::Ok)
-}
-
-/// Reports the error. `asked` means that an earlier request reached the daemon and may still take effect.
-fn failed(why: &ClientError, asked: bool) -> Exit {
-    anstream::eprintln!("pgfo: {why}");
-    match Exit::from(why) {
-        Exit::Unreachable if asked => {
-            anstream::eprintln!(
-                "pgfo: the member may still become the primary: run `pgfo status` on another member"
-            );
-            Exit::Unknown
-        }
-        exit => exit,
-    }
 }

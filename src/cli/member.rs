@@ -1,20 +1,19 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
+use super::request::submit;
 use super::{ask, load, pipe};
 use crate::config::{Config, PRIORITY_MAX, read_duration};
-use crate::control::{ClientError, Request};
+use crate::control::{ClientError, Command, Request};
 use crate::core::Nanos;
 use crate::daemon::api::membership::{Listed, Members};
+use crate::daemon::api::requests::WithdrawalReceipt;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::text::closest;
+use serde::de::IgnoredAny;
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often to check whether the change is complete.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to repeat the request. The primary may have been busy with another change, or may have been replaced.
-const ASK_INTERVAL: Duration = Duration::from_millis(1_000);
 /// The default port on which members listen.
 pub(crate) const PORT: u16 = 7654;
 
@@ -101,7 +100,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let members = members(config).map_err(|why| Refusal::from(&why))?;
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
-        MemberCommand::Withdraw => return withdraw(config, &members, Duration::from_nanos(args.timeout.0)),
+        MemberCommand::Withdraw => return withdraw(config, members, Duration::from_nanos(args.timeout.0)),
         MemberCommand::Add(add) => added(add, &members)?,
         MemberCommand::Remove { name } => {
             ListedMember { removed: true, votes: false, ..known(name, &members)?.member.clone() }
@@ -133,80 +132,21 @@ pub(crate) fn change(
     if seen.members.iter().any(|m| m.member == wanted) {
         return Ok(seen.clone());
     }
-    let request = Request::ChangeMember { member: Box::new(wanted.clone()), edition: seen.edition };
-    let until = Instant::now() + timeout;
-    let mut asked_at: Option<Instant> = None;
-    let (mut last, mut pending) = (None, None);
-    while Instant::now() < until {
-        if asked_at.is_none_or(|at| at.elapsed() >= ASK_INTERVAL) {
-            match ask(config, &request) {
-                Ok(_) => {}
-                // This command's own earlier request changed the list.
-                Err(ClientError::Refused(why)) if why.code == "changed-meanwhile" && asked_at.is_some() => {}
-                // A daemon is briefly unavailable while it restarts to connect to new members.
-                Err(why) if asked_at.is_none() => return Err((&why).into()),
-                Err(why) => last = Some(why.to_string()),
-            }
-            asked_at = Some(Instant::now());
-        }
-        match members(config) {
-            Ok(now) if now.edition > seen.edition && now.settled => {
-                return match now.members.iter().any(|m| m.member == wanted) {
-                    true => Ok(now),
-                    false => Err(Refusal::refused(format!(
-                        "another change to the member list was committed first, and {} is unchanged: repeat the \
-                         command if you still want the change",
-                        wanted.name
-                    ))),
-                };
-            }
-            Ok(now) => pending = now.pending_with_remedy(),
-            Err(why) => last = Some(why.to_string()),
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    let why = last.map_or_else(String::new, |why| format!(": {why}"));
-    let state = pending.unwrap_or_else(|| {
-        "see `pgfo member list`; `pgfo member withdraw` cancels a pending change".to_owned()
-    });
-    Err(Refusal {
-        exit: Exit::Unknown,
-        why: format!("the change is not committed yet, but may still be: {state}{why}"),
-    })
+    let command = Command::ChangeMember { member: Box::new(wanted), edition: seen.edition };
+    let (IgnoredAny, submission) = submit(config, command, timeout)?;
+    submission.outcome()
 }
 
 /// Withdraws the pending change, and waits until the primary has replaced its proposal.
-fn withdraw(config: &Config, seen: &Members, timeout: Duration) -> Result<Members, Refusal> {
-    let answer = ask(config, &Request::WithdrawChange).map_err(|why| Refusal::from(&why))?;
-    let Some(withdrawn) = answer["withdrawn"].as_str() else {
+fn withdraw(config: &Config, seen: Members, timeout: Duration) -> Result<Members, Refusal> {
+    let (WithdrawalReceipt { withdrawn }, submission) = submit(config, Command::WithdrawChange, timeout)?;
+    let Some(withdrawn) = withdrawn else {
         anstream::eprintln!("no membership change is pending");
-        return members(config).map_err(|why| Refusal::from(&why));
+        return Ok(seen);
     };
-    let (until, mut asked_at) = (Instant::now() + timeout, Instant::now());
-    let mut last = "the primary has not answered".to_owned();
-    while Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-        match members(config) {
-            Ok(now) if now.pending.is_none() => {
-                if !now.members.iter().map(|m| &m.member).eq(seen.members.iter().map(|m| &m.member)) {
-                    return Err(Refusal::refused(format!(
-                        "{withdrawn} was committed first; reverse it with `pgfo member set`, `add` or `remove`"
-                    )));
-                }
-                anstream::eprintln!("{withdrawn} is withdrawn");
-                return Ok(now);
-            }
-            Ok(_) if asked_at.elapsed() >= ASK_INTERVAL => {
-                asked_at = Instant::now();
-                if let Err(why) = ask(config, &Request::WithdrawChange) {
-                    last = why.to_string();
-                }
-            }
-            Ok(_) => {}
-            Err(why) => last = why.to_string(),
-        }
-    }
-    Err(Refusal { exit: Exit::Unknown, why: format!("{withdrawn} is still pending: {last}") })
+    let now = submission.outcome()?;
+    anstream::eprintln!("{withdrawn} is withdrawn");
+    Ok(now)
 }
 
 fn known<'a>(name: &str, members: &'a Members) -> Result<&'a Listed, Refusal> {

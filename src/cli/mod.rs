@@ -23,6 +23,7 @@ pub mod pipe;
 pub mod postgres;
 pub mod rejoin;
 pub mod replay;
+mod request;
 pub mod restart;
 pub mod status;
 pub mod switchover;

@@ -1,17 +1,17 @@
 //! `pgfo pause` and `pgfo resume`: suspend fencing and automatic failover during planned maintenance.
 
-use super::{Target, ask, load, pipe};
+use super::request::submit;
+use super::{Target, load, pipe};
 use crate::config::read_duration;
-use crate::control::Request;
+use crate::control::Command;
 use crate::core::Nanos;
+use crate::daemon::api::requests::{PauseReceipt, Primary, ResumeReceipt};
 use crate::daemon::api::status::PauseSeen;
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often to check whether the operation is complete.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The reason has to fit into one line of `pgfo status`.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -93,73 +93,53 @@ fn operator() -> String {
 /// Requests a pause and waits until it is active.
 pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    let request =
-        Request::Pause { lasts_ms: args.lasts.as_millis(), by: operator(), reason: args.reason.clone() };
-    let last = match ask(&config, &request) {
-        Ok(answer) => answer["last"].as_i64(),
-        Err(why) => return Ok(Refusal::from(&why).report()),
+    let command =
+        Command::Pause { lasts_ms: args.lasts.as_millis(), by: operator(), reason: args.reason.clone() };
+    let submission = match submit::<PauseReceipt>(&config, command, Duration::from_nanos(args.timeout.0)) {
+        Ok((_, submission)) => submission,
+        Err(refusal) => return Ok(refusal.report()),
     };
-    let mut planned = false;
-    let until = Instant::now() + Duration::from_nanos(args.timeout.0);
-    while Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-        let Ok(status) = ask(&config, &Request::Status) else { continue };
-        let seen: Option<PauseSeen> = serde_json::from_value(status["pause"].clone())?;
-        match seen.filter(|seen| Some(seen.id) != last) {
-            Some(seen) if seen.begun => {
-                if args.json {
-                    writeln!(pipe::stdout(), "{}", json!({ "pause": seen }))?;
-                } else {
-                    let until = &seen.until;
-                    writeln!(
-                        pipe::stdout(),
-                        "paused until {until}: automatic failover is off, and PostgreSQL may be restarted"
-                    )?;
-                }
-                return Ok(Exit::Ok);
-            }
-            Some(_) => planned = true,
-            None if planned => {
-                anstream::eprintln!("pgfo: not paused: too few members agreed in time; see `pgfo status`");
-                return Ok(Exit::Refused);
-            }
-            None => {}
+    let seen: PauseSeen = match submission.outcome() {
+        Ok(seen) => seen,
+        Err(Refusal { exit: Exit::Refused, why }) => {
+            return Ok(Refusal::refused(format!("not paused: {why}; see `pgfo status`")).report());
         }
+        Err(unknown) => return Ok(unknown.report()),
+    };
+    if args.json {
+        writeln!(pipe::stdout(), "{}", json!({ "pause": seen }))?;
+    } else {
+        let until = &seen.until;
+        writeln!(
+            pipe::stdout(),
+            "paused until {until}: automatic failover is off, and PostgreSQL may be restarted"
+        )?;
     }
-    anstream::eprintln!(
-        "pgfo: the cluster is not paused yet, but the pause may still take effect; see `pgfo status`"
-    );
-    Ok(Exit::Unknown)
+    Ok(Exit::Ok)
 }
 
 /// Ends a pause and waits until there is a primary. If the paused primary is down, a standby takes over.
 pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    match ask(&config, &Request::Resume { confirmed: args.paused_primary_is_gone }) {
-        Ok(answer) if answer["paused"] == false => {
+    let command = Command::Resume { confirmed: args.paused_primary_is_gone };
+    let outcome = match submit(&config, command, Duration::from_nanos(args.timeout.0)) {
+        Ok((ResumeReceipt { paused: false }, _)) => {
             anstream::eprintln!("the cluster is not paused");
             return Ok(Exit::Ok);
         }
-        Ok(_) => {}
-        Err(why) => return Ok(Refusal::from(&why).report()),
+        Ok((_, submission)) => submission.outcome(),
+        Err(refusal) => Err(refusal),
+    };
+    let Primary { primary, term } = match outcome {
+        Ok(primary) => primary,
+        Err(refusal) => return Ok(refusal.report()),
+    };
+    if args.json {
+        writeln!(pipe::stdout(), "{}", json!({ "primary": primary, "term": term }))?;
+    } else {
+        writeln!(pipe::stdout(), "the pause is over: {primary} is the primary of term {term}")?;
     }
-    let until = Instant::now() + Duration::from_nanos(args.timeout.0);
-    while Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-        let Ok(status) = ask(&config, &Request::Status) else { continue };
-        let paused = !status["paused"].is_null() || !status["pause"].is_null();
-        if let Some(primary) = status["primary"].as_str().filter(|_| !paused) {
-            let term = &status["term"];
-            if args.json {
-                writeln!(pipe::stdout(), "{}", json!({ "primary": primary, "term": term }))?;
-            } else {
-                writeln!(pipe::stdout(), "the pause is over: {primary} is the primary of term {term}")?;
-            }
-            return Ok(Exit::Ok);
-        }
-    }
-    anstream::eprintln!("pgfo: there is no primary yet; `pgfo status` shows why");
-    Ok(Exit::Unknown)
+    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

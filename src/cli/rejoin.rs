@@ -6,10 +6,12 @@ pub(super) mod output;
 mod reporter;
 mod turn;
 
+use super::request::submit;
 use super::{Target, connect, load, owner};
 use crate::config::{Config, Postgres, read_duration};
-use crate::control::{Request, StreamPart};
+use crate::control::{Command, Request};
 use crate::core::Nanos;
+use crate::daemon::api::rejoin::SILENCE_MAX;
 use crate::daemon::api::status::StatusReport;
 use crate::daemon::local_postgres::{control, job};
 use crate::daemon::start_guard;
@@ -23,6 +25,7 @@ use anyhow::Context as _;
 use output::ProgressPrinter;
 use reporter::Reporter;
 use serde::Deserialize as _;
+use serde::de::IgnoredAny;
 use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -138,23 +141,18 @@ fn control_socket(config: &Config) -> std::path::PathBuf {
 /// Asks the local daemon to forward the request to another member, and prints the reports of that member's rejoin.
 fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
     let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
-    let request = Request::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
-    let (mut printer, mut exit) = (ProgressPrinter::new(args.json, name), Exit::Unknown);
-    let reported = connect(config).and_then(|mut client| {
-        client.stream(&request, |part| {
-            let StreamPart::Item(item) = part else { return Ok(()) };
-            let news = News::deserialize(&item)?;
+    let command = Command::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
+    let (mut printer, mut exit) = (ProgressPrinter::new(args.json, name), None);
+    let ended = submit(config, command, SILENCE_MAX).and_then(|((), submission)| {
+        submission.outcome_with(|news: News| {
             if let News::Result(outcome) = &news {
-                exit = Exit::of_code(outcome.exit);
+                exit = Some(Exit::of_code(outcome.exit));
             }
             printer.report(&news);
-            Ok(())
         })
     });
-    match reported {
-        Ok(_) => exit,
-        Err(why) => printer.end(Outcome::default(), Err(Refusal::from(&why))),
-    }
+    // The last report of a rejoin has its own exit code, and is already printed.
+    exit.unwrap_or_else(|| printer.end(Outcome::default(), ended.map(|IgnoredAny| ())))
 }
 
 fn rejoin(

@@ -2,22 +2,20 @@
 //! primary is restarted by a switchover, or in place during a pause.
 
 use super::pause::{PauseArgs, ResumeArgs, pause, resume};
+use super::request::submit;
 use super::switchover::{self, SwitchoverArgs};
 use super::{Target, ask, load, pipe};
 use crate::config::{Config, read_duration};
-use crate::control::{ClientError, Request};
+use crate::control::{Command, Request};
 use crate::core::Nanos;
+use crate::daemon::api::restart::{Checked, Run};
 use crate::daemon::api::status::{Role, StatusReport};
 use crate::events::PlannedPause;
 use crate::exit::{Exit, Refusal};
-use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the restart request is repeated. A request that arrives takes effect sooner than this.
-const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
@@ -50,17 +48,6 @@ pub struct RestartArgs {
     json: bool,
     #[command(flatten)]
     target: Target,
-}
-
-/// One run of a member's PostgreSQL, as the daemon reports it.
-#[derive(Deserialize)]
-struct Run {
-    started: i64,
-    in_recovery: bool,
-    streams: bool,
-    pending: String,
-    /// The age of the member's last heartbeat, if that heartbeat reported streaming.
-    heard_ms_ago: Option<u64>,
 }
 
 /// How the command ends early.
@@ -97,7 +84,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     if standbys.is_empty() && primary.is_none() {
         // The daemon reports whether the member does not exist or has no PostgreSQL.
-        query_run(config, named, true)?;
+        query_run(config, named)?;
     }
     if !args.no_check {
         // M8: all members are checked before the first one is stopped.
@@ -108,7 +95,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     let mut out = pipe::stdout();
     if args.dry_run {
         for name in standbys.iter().copied().chain(primary) {
-            let run = query_run(config, name, true)?;
+            let run = query_run(config, name)?;
             if args.json {
                 writeln!(
                     out,
@@ -128,8 +115,7 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         return Ok(());
     }
     for name in standbys {
-        let before = query_run(config, name, false)?;
-        back(args, config, name, &before, true)?;
+        in_place(args, config, name)?;
     }
     let Some(name) = primary else { return Ok(()) };
     let now: StatusReport = serde_json::from_value(send_request(config, &Request::Status)?)?;
@@ -140,10 +126,17 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
         return Err(End::As(Exit::Refused));
     }
     if switches_over {
-        let before = query_run(config, name, true)?;
+        let before = query_run(config, name)?;
         let given = switchover::run(&SwitchoverArgs::of(args.target.clone(), args.json))?;
         match given {
-            Exit::Ok => back(args, config, name, &before, false)?,
+            Exit::Ok => {
+                back(
+                    args,
+                    config,
+                    name,
+                    Command::AwaitRestart { name: name.clone(), started: before.started },
+                )?;
+            }
             other => return Err(End::As(other)),
         }
         return Ok(());
@@ -171,73 +164,37 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
 
 /// Asks a member to check whether its PostgreSQL would start.
 fn check(config: &Config, name: &str) -> Result<(), End> {
-    if send_request(config, &Request::CheckStart { name: name.to_owned() })?["checked"] == false {
+    let answer = send_request(config, &Request::CheckStart { name: name.to_owned() })?;
+    if !serde_json::from_value::<Checked>(answer)?.checked {
         anstream::eprintln!("pgfo: {name} runs an earlier release, which cannot check its configuration");
     }
     Ok(())
 }
 
 fn in_place(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> {
-    let before = query_run(config, name, false)?;
-    back(args, config, name, &before, true)
+    back(args, config, name, Command::Restart { name: name.to_owned(), dry_run: false })
 }
 
-/// Waits until a new run of the instance streams or accepts writes. With `ordered`, the restart request is repeated while the
-/// old run still answers, because its daemon may have been busy or the request may have been lost.
-fn back(args: &RestartArgs, config: &Config, name: &str, before: &Run, ordered: bool) -> Result<(), End> {
+/// Submits the command, and waits until a new run of the instance streams or accepts writes.
+fn back(args: &RestartArgs, config: &Config, name: &str, command: Command) -> Result<(), End> {
     let begun = Instant::now();
-    let (mut announced_at, mut answers, mut back_at) = (begun, false, None);
-    loop {
-        std::thread::sleep(POLL_INTERVAL);
-        let again = ordered && answers && announced_at.elapsed() >= RESEND_INTERVAL;
-        if again {
-            announced_at = Instant::now();
-        }
-        // The instance does not answer while it is down.
-        let request = Request::Restart { name: name.to_owned(), dry_run: !again };
-        let answer = ask(config, &request);
-        if let Err(ClientError::Refused(why)) = &answer
-            && why.code == "start-failed"
-        {
-            anstream::eprintln!("pgfo: {why}");
-            return Err(End::As(Exit::Unknown));
-        }
-        if let Ok(now) = answer {
-            let now: Run = serde_json::from_value(now)?;
-            if ordered && !before.in_recovery && now.in_recovery {
-                anstream::eprintln!(
-                    "pgfo: {name} came back as a standby, because the pause had ended; see `pgfo status`"
-                );
-                return Err(End::As(Exit::Unknown));
-            }
-            answers = now.started == before.started;
-            let is_back = now.started != before.started && (now.streams || !now.in_recovery);
-            back_at = is_back.then(|| back_at.unwrap_or_else(Instant::now));
-            // Members rely on heartbeats. They have to know that the instance is back before the operator's next command.
-            let is_heard =
-                |at: Instant| now.heard_ms_ago.is_some_and(|ms| u128::from(ms) <= at.elapsed().as_millis());
-            if back_at.is_some_and(|at| !now.in_recovery || is_heard(at)) {
-                if args.json {
-                    let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    writeln!(pipe::stdout(), "{}", json!({ "restarted": name, "took_ms": took_ms }))?;
-                    return Ok(());
-                }
-                let what = if now.in_recovery { "streams" } else { "accepts writes" };
-                let took = begun.elapsed().as_secs_f32();
-                writeln!(pipe::stdout(), "{name} was restarted, and {what} again, after {took:.1} s")?;
-                return Ok(());
-            }
-        }
-        if begun.elapsed() >= Duration::from_nanos(args.timeout.0) {
-            anstream::eprintln!("pgfo: {name} is not back after {}; `pgfo status` shows why", args.timeout);
-            return Err(End::As(Exit::Unknown));
-        }
+    let run: Run = submit::<IgnoredAny>(config, command, Duration::from_nanos(args.timeout.0))
+        .and_then(|(_, submission)| submission.outcome())
+        .map_err(|refusal| End::As(refusal.report()))?;
+    if args.json {
+        let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        writeln!(pipe::stdout(), "{}", json!({ "restarted": name, "took_ms": took_ms }))?;
+        return Ok(());
     }
+    let what = if run.in_recovery { "streams" } else { "accepts writes" };
+    let took = begun.elapsed().as_secs_f32();
+    writeln!(pipe::stdout(), "{name} was restarted, and {what} again, after {took:.1} s")?;
+    Ok(())
 }
 
-/// Returns the current run of a member's PostgreSQL, and requests its restart unless `dry_run` is set.
-fn query_run(config: &Config, name: &str, dry_run: bool) -> Result<Run, End> {
-    let reported = send_request(config, &Request::Restart { name: name.to_owned(), dry_run })?;
+/// Returns the current run of a member's PostgreSQL.
+fn query_run(config: &Config, name: &str) -> Result<Run, End> {
+    let reported = send_request(config, &Request::Restart { name: name.to_owned(), dry_run: true })?;
     Ok(serde_json::from_value(reported)?)
 }
 

@@ -1,18 +1,18 @@
 //! `pgfo switchover`: switches the primary role to a standby and waits for the promotion.
 
-use super::{Target, ask, load, pipe};
+use super::request::{Submission, submit};
+use super::{Target, load, pipe};
 use crate::analysis::Moment;
 use crate::config::{Config, read_duration};
-use crate::control::Request;
+use crate::control::Command;
 use crate::core::Nanos;
+use crate::daemon::api::requests::Primary;
 use crate::daemon::api::switchover::{Answer, Check};
 use crate::exit::{Exit, Refusal};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How often to check whether the switchover is complete.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `pgfo switchover`.
@@ -99,49 +99,24 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
             std::thread::sleep(left.min(Duration::from_secs(1)));
         }
     }
-    let answer = match asked(args, &config, args.dry_run)? {
-        Ok(answer) => answer,
+    let (answer, submission) = match asked(args, &config, args.dry_run)? {
+        Ok(asked) => asked,
         Err(exit) => return Ok(exit),
     };
     let Some(to) = answer.to.as_ref().filter(|_| answer.begins) else { return Ok(Exit::Ok) };
     let begun = Instant::now();
-    let until = begun + Duration::from_nanos(args.drain.0.saturating_add(args.timeout.0));
-    loop {
-        std::thread::sleep(POLL_INTERVAL);
-        // The former primary's daemon keeps answering during the switchover.
-        if let Ok(status) = ask(&config, &Request::Status)
-            && let Some(exit) = ended(args, &answer, &status, to, begun)?
-        {
-            return Ok(exit);
+    let Primary { primary, term } = match submission.outcome() {
+        Ok(primary) => primary,
+        Err(Refusal { exit: Exit::Refused, why }) => {
+            if args.json {
+                writeln!(pipe::stdout(), "{}", json!({ "primary": answer.primary, "given_up": why }))?;
+            }
+            anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
+            return Ok(Exit::Refused);
         }
-        if Instant::now() >= until {
-            anstream::eprintln!(
-                "pgfo: {to} is not the primary yet, but may still be promoted; see `pgfo status`"
-            );
-            return Ok(Exit::Unknown);
-        }
-    }
-}
-
-/// Returns the exit code once the switchover has ended.
-fn ended(
-    args: &SwitchoverArgs,
-    answer: &Answer,
-    status: &Value,
-    to: &str,
-    begun: Instant,
-) -> anyhow::Result<Option<Exit>> {
+        Err(unknown) => return Ok(unknown.report()),
+    };
     let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let term = status["term"].as_u64().unwrap_or(0);
-    let of_this = status["switchover"]["id"].as_u64() != answer.last;
-    if let Some(why) = status["switchover"]["given_up"].as_str().filter(|_| of_this) {
-        if args.json {
-            writeln!(pipe::stdout(), "{}", json!({ "primary": answer.primary, "given_up": why }))?;
-        }
-        anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
-        return Ok(Some(Exit::Refused));
-    }
-    let Some(primary) = status["primary"].as_str().filter(|_| term > answer.term) else { return Ok(None) };
     if args.json {
         let done = json!({ "primary": primary, "term": term, "took_ms": took_ms });
         writeln!(pipe::stdout(), "{done}")?;
@@ -151,19 +126,24 @@ fn ended(
             writeln!(pipe::stdout(), "{} will come back as a standby within seconds", answer.primary)?;
         }
     }
-    if primary == to {
-        return Ok(Some(Exit::Ok));
+    if primary == *to {
+        return Ok(Exit::Ok);
     }
     anstream::eprintln!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
-    Ok(Some(Exit::Degraded))
+    Ok(Exit::Degraded)
 }
 
 /// Sends the request and prints its checks. The inner error is the exit code of a refusal.
-fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Result<Result<Answer, Exit>> {
-    let request = Request::Switchover { to: args.to.clone(), drain_ms: args.drain.as_millis(), dry_run };
-    let answer = match ask(config, &request) {
-        Ok(answer) => serde_json::from_value::<Answer>(answer)?,
-        Err(why) => return Ok(Err(Refusal::from(&why).report())),
+fn asked<'a>(
+    args: &SwitchoverArgs,
+    config: &'a Config,
+    dry_run: bool,
+) -> anyhow::Result<Result<(Answer, Submission<'a>), Exit>> {
+    let command = Command::Switchover { to: args.to.clone(), drain_ms: args.drain.as_millis(), dry_run };
+    let timeout = Duration::from_nanos(args.drain.0.saturating_add(args.timeout.0));
+    let (answer, submission) = match submit::<Answer>(config, command, timeout) {
+        Ok(submitted) => submitted,
+        Err(refusal) => return Ok(Err(refusal.report())),
     };
     if args.json {
         writeln!(pipe::stdout(), "{}", serde_json::to_string(&answer)?)?;
@@ -171,7 +151,7 @@ fn asked(args: &SwitchoverArgs, config: &Config, dry_run: bool) -> anyhow::Resul
         show(&answer)?;
     }
     let refused = answer.checks.iter().any(|check| check.forbids);
-    Ok(if refused { Err(Exit::Refused) } else { Ok(answer) })
+    Ok(if refused { Err(Exit::Refused) } else { Ok((answer, submission)) })
 }
 
 fn show(answer: &Answer) -> anyhow::Result<()> {

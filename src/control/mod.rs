@@ -2,13 +2,15 @@
 //! requests and replies, and decides nothing.
 
 mod client;
+mod command;
 mod protocol;
 mod replier;
 mod server;
 mod socket;
 
 pub use client::{Client, ClientError, StreamPart};
-pub use protocol::{Adoption, ControlError, REQUEST_BYTES_MAX, Request};
+pub use command::{Adoption, Command};
+pub use protocol::{ControlError, REQUEST_BYTES_MAX, Request};
 pub use replier::{ClientGone, Replier};
 pub use server::{CLIENTS_MAX, ControlServer, ControlTiming, Incoming};
 pub use socket::SocketError;

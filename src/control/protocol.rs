@@ -5,8 +5,9 @@
 //! several results. `{"chunk":n}` is followed by `n` raw bytes. The last line is either `{"done":…}` or
 //! `{"error":{"code":…,"message":…,"remedy":…}}`.
 
+use crate::control::command::{Adoption, Command};
 use crate::events::loss::{Divergence, Limit};
-use crate::events::{ListedMember, rejoin};
+use crate::events::{ListedMember, RequestId, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -80,19 +81,37 @@ pub enum Request {
     },
     /// Version of the daemon's software.
     Version,
+    /// Submits a command. The reply has the request's ID. The outcome is unknown if there is none after `timeout_ms`.
+    Submit { command: Command, timeout_ms: u64 },
+    /// Awaits the outcome of a submitted command. Each item of the reply reports its progress, or is `null`.
+    Outcome { id: RequestId },
 }
 
-/// The options of `pgfo adopt`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Adoption {
-    pub name: String,
-    /// The operator confirms that no process of the paused primary remains (M3).
-    #[serde(rename = "vouched")]
-    pub confirmed: bool,
-    pub others_gone: bool,
-    pub replace_history: bool,
-    pub dry_run: bool,
+impl Request {
+    /// Returns the command of a request that precedes [`Self::Submit`]. The reply to such a request has no ID.
+    pub fn older_command(&self) -> Option<Command> {
+        Some(match self.clone() {
+            Self::Adopt { name, confirmed } => Command::Adopt(Adoption {
+                name,
+                confirmed,
+                others_gone: false,
+                replace_history: false,
+                dry_run: false,
+            }),
+            Self::Adoption(asked) => Command::Adopt(asked),
+            Self::Switchover { to, drain_ms, dry_run } => Command::Switchover { to, drain_ms, dry_run },
+            Self::Pause { lasts_ms, by, reason } => Command::Pause { lasts_ms, by, reason },
+            Self::Resume { confirmed } => Command::Resume { confirmed },
+            Self::Restart { name, dry_run } => Command::Restart { name, dry_run },
+            Self::Rejoin { name, dry_run, rebuild, timeout_ms } => {
+                Command::Rejoin { name, dry_run, rebuild, timeout_ms }
+            }
+            Self::AcknowledgeLosses { dry_run } => Command::AcknowledgeLosses { dry_run },
+            Self::ChangeMember { member, edition } => Command::ChangeMember { member, edition },
+            Self::WithdrawChange => Command::WithdrawChange,
+            _ => return None,
+        })
+    }
 }
 
 /// A request failed. The code is stable, so scripts can rely on it.
@@ -164,6 +183,11 @@ mod tests {
             (Request::Resume { confirmed: false }, r#"{"request":"resume"}"#),
             (Request::MayStart, r#"{"request":"may-start"}"#),
             (Request::Export { from: Seq(1), to: None }, r#"{"request":"export","from":1,"to":null}"#),
+            (
+                Request::Submit { command: Command::Resume { confirmed: false }, timeout_ms: 5 },
+                r#"{"request":"submit","command":{"resume":{"confirmed":false}},"timeout_ms":5}"#,
+            ),
+            (Request::Outcome { id: RequestId(7) }, r#"{"request":"outcome","id":7}"#),
             (Request::Version, r#"{"request":"version"}"#),
         ];
         for (request, form) in forms {

@@ -158,6 +158,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::CatchUpCompleted { .. }
         | Observation::GuardReported(_)
         | Observation::OperatorRequested(_)
+        | Observation::RequestSubmitted { .. }
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::SettingsChanged { .. }
@@ -286,6 +287,8 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::RejoinCheckOrdered
         | Decision::LossCountOrdered { .. }
         | Decision::RepointOrdered { .. }
+        | Decision::RequestForwarded(_)
+        | Decision::RequestAnswered { .. }
         | Decision::LossesShared { to: Some(_), .. }
         | Decision::RejoinReportSent(_) => Urgency::InOrder,
     }
@@ -375,15 +378,9 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::PauseRequested(pause) => everybody(Message::PauseRequested(*pause), out),
         Decision::PauseConfirmed { .. } | Decision::PauseBegun(_) => out.push(Effect::StandDownGuard),
         Decision::StandDownRepeated(_) => out.push(Effect::StandDownGuard),
-        Decision::RestartForwarded { to, postmaster_started } => {
-            unless_me(*to, Message::RestartRequestRelayed { postmaster_started: *postmaster_started }, out);
-        }
         Decision::RestartNoticeSent(notice) => everybody(Message::RestartNotice(Arc::clone(notice)), out),
         Decision::RestartOrdered { postmaster_started } => {
             out.push(Effect::Restart { postmaster_started: *postmaster_started });
-        }
-        Decision::RejoinForwarded { to, request } => {
-            unless_me(*to, Message::RejoinRequestRelayed(*request), out)
         }
         Decision::RejoinOrdered(request) => out.push(Effect::Rejoin(*request)),
         Decision::RejoinCheckOrdered => out.push(Effect::RunRejoinJob(RejoinJob::Check)),
@@ -402,22 +399,12 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             unless_me(*to, Message::Losses(Arc::clone(losses)), out)
         }
         Decision::RejoinReportSent(report) => everybody(Message::RejoinReported(Arc::clone(report)), out),
-        Decision::PauseForwarded { primary, request, resumed } => {
-            unless_me(
-                *primary,
-                Message::PauseRequestRelayed { request: Arc::clone(request), resumed: *resumed },
-                out,
-            );
-        }
         Decision::PausePlanned(planned) if planned.pause.primary == me => {
             everybody(Message::PausePlanned(Arc::clone(planned)), out);
         }
         Decision::PauseNoticeSent { to, planned } => {
             unless_me(*to, Message::PausePlanned(Arc::clone(planned)), out);
             unless_me(*to, Message::PauseRequested(planned.pause), out);
-        }
-        Decision::ResumeForwarded { primary, pause } => {
-            unless_me(*primary, Message::ResumeRequestRelayed(*pause), out);
         }
         Decision::PauseDeclaredOver(pause) => everybody(Message::PauseDeclaredOver(*pause), out),
         Decision::StartOrdered { unit, .. } => out.push(Effect::Start { unit: unit.clone() }),
@@ -431,9 +418,6 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         }
         Decision::RosterShared { to, roster } => {
             unless_me(*to, Message::RosterCommitted(roster.clone()), out)
-        }
-        Decision::MembersForwarded { primary, list } => {
-            unless_me(*primary, Message::MembersRequestRelayed(Arc::clone(list)), out);
         }
         Decision::MembersProposed(listed) => everybody(Message::MembersProposed(Arc::clone(listed)), out),
         Decision::MembersAccepted { to, listed, voted } => {
@@ -490,7 +474,6 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             unless_me(*to, Message::PreVoteAnswered(response.clone()), out)
         }
         Decision::ResumeRepeated { to, pause } => unless_me(*to, Message::Resumed(*pause), out),
-        Decision::AdoptionForwarded { to } => unless_me(*to, Message::AdoptionRequested, out),
         Decision::ReadinessSent { to: None, readiness } => {
             everybody(Message::ReadinessChecked(readiness.clone()), out)
         }
@@ -498,9 +481,6 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             unless_me(*to, Message::ReadinessChecked(readiness.clone()), out)
         }
         Decision::HistoryRequested => everybody(Message::HistoryRequested, out),
-        Decision::SwitchoverForwarded { primary, term, to, drain } => {
-            unless_me(*primary, Message::SwitchoverRequested { term: *term, to: *to, drain: *drain }, out);
-        }
         Decision::SwitchoverRefused { why, to: Some(to) } => {
             unless_me(*to, Message::SwitchoverRefused(*why), out);
         }
@@ -518,7 +498,21 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::SwitchoverGivenUp { term, why } => {
             everybody(Message::SwitchoverGivenUp { term: *term, why: why.clone() }, out);
         }
-        Decision::ConfirmationForwarded { to } => unless_me(*to, Message::AdoptionConfirmed, out),
+        Decision::RequestForwarded(request) => {
+            unless_me(request.target, Message::Request(Arc::clone(request)), out);
+        }
+        Decision::RequestAnswered { id, origin, answer } => {
+            unless_me(*origin, Message::RequestAnswered { id: *id, answer: *answer }, out);
+        }
+        // Only older logs contain these decisions.
+        Decision::AdoptionForwarded { .. }
+        | Decision::ConfirmationForwarded { .. }
+        | Decision::SwitchoverForwarded { .. }
+        | Decision::PauseForwarded { .. }
+        | Decision::ResumeForwarded { .. }
+        | Decision::RestartForwarded { .. }
+        | Decision::MembersForwarded { .. }
+        | Decision::RejoinForwarded { .. } => {}
         // These decisions change only the state of the roles.
         Decision::SuspicionRaised { .. }
         | Decision::VerdictChanged { .. }

@@ -21,6 +21,7 @@ mod pauses;
 mod preference;
 mod primary_status;
 mod projection;
+mod requests;
 mod serving;
 mod standing;
 mod stored;

@@ -283,7 +283,12 @@ impl Machine for Voter {
             }
             Event::Decided(Decision::VoteRequested(ask)) => self.vote(me, ask, out),
             Event::Decided(Decision::PauseRequested(pause)) => self.agree_to_pause(me, *pause, out),
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })) => {
+            Event::Observed(
+                Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })
+                | Observation::RequestSubmitted {
+                    command: OperatorRequest::Resume { confirmed: true }, ..
+                },
+            ) => {
                 self.declare_pause_over(out);
             }
             Event::Decided(Decision::PauseDeclaredOver(pause)) => self.hear_pause_declared_over(*pause, out),

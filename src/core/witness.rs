@@ -5,7 +5,8 @@ use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
 use crate::events::loss::{Count, LostCommits};
 use crate::events::{
     Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions, MemberId, Message,
-    NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, Refusal, Settings, Verdict,
+    NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, RequestEnvelope, RequestId,
+    RequestRefusal, Settings, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -106,6 +107,28 @@ impl Witness {
         }
     }
 
+    /// Forwards a request to its target, or refuses it if the target is unreachable.
+    fn forward(&self, request: RequestEnvelope, out: &mut Vec<Event>) {
+        let (me, id, member) = (self.view.me(), request.id, request.target);
+        if !self.view.reaches(member) {
+            // `pgfo status` reports a refused switchover.
+            if matches!(request.command, OperatorRequest::SwitchOver { .. }) {
+                let why = NoSwitchover::NotPrimary;
+                out.push(Event::Decided(Decision::SwitchoverRefused { why, to: None }));
+            }
+            if id != RequestId::NONE {
+                let answer = Err(RequestRefusal::Unreachable { member });
+                out.push(Event::Decided(Decision::RequestAnswered { id, origin: me, answer }));
+            }
+            return;
+        }
+        // The operator got an answer based on this member's own state, so the primary must know that state too.
+        if matches!(request.command, OperatorRequest::SwitchOver { to, .. } if to == Some(me)) {
+            out.push(self.heartbeat());
+        }
+        out.push(Event::Decided(Decision::RequestForwarded(Arc::new(request))));
+    }
+
     fn learn(&self, winner: &Announcement, out: &mut Vec<Event>) {
         let member = usize::from(winner.primary.0) < self.view.settings.members.len();
         if member && !self.view.winners.history.iter().any(|a| a.term == winner.term) {
@@ -204,47 +227,10 @@ impl Machine for Witness {
                 self.send_readiness(None, out);
                 self.share_losses(None, out);
             }
-            Event::Observed(
-                Observation::DivergenceMeasured { .. }
-                | Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(_)),
-            ) => self.share_losses(None, out),
+            Event::Observed(Observation::DivergenceMeasured { .. }) => self.share_losses(None, out),
             // Other members wait for this information to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
                 out.push(self.heartbeat());
-            }
-            Event::Observed(Observation::OperatorRequested(
-                asked @ (OperatorRequest::Adopt { member } | OperatorRequest::AdoptConfirmed { member }),
-            )) if *member != self.view.me() => {
-                let connected = self.view.peer(*member).is_some_and(|p| p.connected);
-                out.push(Event::Decided(match asked {
-                    _ if !connected => Decision::AdoptionRefused { why: Refusal::NotRegistered },
-                    OperatorRequest::AdoptConfirmed { .. } => Decision::ConfirmationForwarded { to: *member },
-                    _ => Decision::AdoptionForwarded { to: *member },
-                }));
-            }
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::SwitchOver { to, drain }))
-                if self.view.primary() != Some(self.view.me()) =>
-            {
-                let heard = |m: &MemberId| self.view.peer(*m).is_some_and(|p| p.connected);
-                let primary = self.view.primary().filter(heard);
-                // The operator got an answer based on this member's own state, so the primary must know that state too.
-                if primary.is_some() && *to == Some(self.view.me()) {
-                    out.push(self.heartbeat());
-                }
-                out.push(Event::Decided(match primary {
-                    Some(primary) => {
-                        let term = self.view.announced_term();
-                        Decision::SwitchoverForwarded { primary, term, to: *to, drain: *drain }
-                    }
-                    None => Decision::SwitchoverRefused { why: NoSwitchover::NotPrimary, to: None },
-                }));
-            }
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::Restart {
-                member,
-                postmaster_started,
-            })) if *member != self.view.me() => {
-                let (to, postmaster_started) = (*member, *postmaster_started);
-                out.push(Event::Decided(Decision::RestartForwarded { to, postmaster_started }));
             }
             Event::Observed(Observation::RestartNoticed(notice)) => {
                 out.push(Event::Decided(Decision::RestartNoticeSent(Arc::clone(notice))));
@@ -253,31 +239,18 @@ impl Machine for Witness {
             Event::Observed(Observation::ServiceSeen { .. }) if self.view.has_just_stopped_serving() => {
                 out.push(self.heartbeat());
             }
-            Event::Observed(Observation::OperatorRequested(OperatorRequest::Rejoin { member, request })) => {
-                out.push(Event::Decided(Decision::RejoinForwarded { to: *member, request: *request }));
-            }
             Event::Observed(Observation::RejoinReported(report)) => {
                 out.push(Event::Decided(Decision::RejoinReportSent(Arc::clone(report))));
             }
-            Event::Observed(Observation::OperatorRequested(
-                asked @ (OperatorRequest::Pause(_)
-                | OperatorRequest::Resume { confirmed: false }
-                | OperatorRequest::ChangeMembers(_)),
-            )) => {
-                let view = &self.view;
-                let other = view.primary().filter(|m| *m != view.me() && view.reaches(*m));
-                let passed_on = |primary| match asked {
-                    OperatorRequest::Pause(request) => {
-                        let (request, resumed) = (Arc::clone(request), view.pauses.resumed);
-                        Some(Decision::PauseForwarded { primary, request, resumed })
-                    }
-                    OperatorRequest::ChangeMembers(list) => {
-                        Some(Decision::MembersForwarded { primary, list: Arc::clone(list) })
-                    }
-                    _ => Some(Decision::ResumeForwarded { primary, pause: view.pause_known()? }),
-                };
-                out.extend(other.and_then(passed_on).map(Event::Decided));
-            }
+            Event::Observed(
+                submitted @ (Observation::OperatorRequested(_) | Observation::RequestSubmitted { .. }),
+            ) => match self.view.request_in(submitted) {
+                Some(request) if request.target != self.view.me() => self.forward(request, out),
+                Some(RequestEnvelope { command: OperatorRequest::AcknowledgeLosses(_), .. }) => {
+                    self.share_losses(None, out);
+                }
+                _ => {}
+            },
             Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
                 Message::Heartbeat(h) => self.hear_heartbeat(*from, h, out),
                 Message::PrimaryAnnounced(winner) => self.learn(winner, out),

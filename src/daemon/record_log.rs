@@ -3,17 +3,24 @@
 
 use crate::actors::RecordLogger;
 use crate::daemon::health::rejoin::Rejoins;
+use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::story::{Level, StoryMemory, describe_record};
 use slog::Logger;
 
 /// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the
-/// records to commands that wait for a rejoin or a configuration check.
-pub(crate) fn new_record_logger(logger: Logger, rejoins: Rejoins, start_checks: StartChecks) -> RecordLogger {
+/// records to commands that wait for an outcome or a configuration check.
+pub(crate) fn new_record_logger(
+    logger: Logger,
+    rejoins: Rejoins,
+    start_checks: StartChecks,
+    requests: RequestFeed,
+) -> RecordLogger {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
         rejoins.see(record, settings.me);
         start_checks.see(record, settings.me);
+        requests.see(record, settings.me);
         let Some(line) = describe_record(record, settings, &mut memory) else { return };
         let term = line.term.map(|t| t.0);
         let values = slog::o!(

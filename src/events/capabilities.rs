@@ -23,6 +23,8 @@ pub enum Capability {
     ForcedAdoption = 6,
     /// The reasons for a refusal that concern a restarting primary (E14), a removal (M9) or a primary that is not serving (I4).
     DetailedReasons = 7,
+    /// The envelope for the operator's requests, and the answer under a request's ID.
+    Requests = 8,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -41,7 +43,8 @@ impl Capabilities {
         .with(Capability::LostCommits)
         .with(Capability::RosterNumbers)
         .with(Capability::ForcedAdoption)
-        .with(Capability::DetailedReasons);
+        .with(Capability::DetailedReasons)
+        .with(Capability::Requests);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

@@ -10,6 +10,7 @@ use super::loss::{DiscardVerdict, LostCommits};
 use super::message::{CandidacyKind, Heartbeat, PreVoteResponse, VoteAsk};
 use super::readiness::Readiness;
 use super::rejoin;
+use super::request::{RequestAnswer, RequestEnvelope, RequestId};
 use crate::events::{BootId, Lsn, MemberId, Preference, Term};
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -320,7 +321,7 @@ pub enum Decision {
         #[serde(rename = "testimony")]
         response: Box<PreVoteResponse>,
     },
-    /// Forward the operator's adoption request.
+    /// Only in older logs. Forward the operator's adoption request.
     AdoptionForwarded {
         to: MemberId,
     },
@@ -361,6 +362,7 @@ pub enum Decision {
     },
     /// Ask every voter to renew the lease of an announced primary (L5).
     RenewalRequested(LeaseAsk),
+    /// Only in older logs.
     /// Forward the operator's adoption request, with the confirmation that no process of the paused primary is left (M3).
     #[serde(rename = "VouchForwarded")]
     ConfirmationForwarded {
@@ -391,7 +393,7 @@ pub enum Decision {
         /// The service unit that the instance ran in.
         unit: Option<String>,
     },
-    /// Forward the operator's switchover request to the primary.
+    /// Only in older logs. Forward the operator's switchover request to the primary.
     SwitchoverForwarded {
         primary: MemberId,
         term: Term,
@@ -422,7 +424,7 @@ pub enum Decision {
         to: MemberId,
         switchover: Switchover,
     },
-    /// Forward the operator's pause request to the primary (M5).
+    /// Only in older logs. Forward the operator's pause request to the primary (M5).
     PauseForwarded {
         primary: MemberId,
         #[serde(rename = "wish")]
@@ -448,7 +450,7 @@ pub enum Decision {
     },
     /// The pause expired, or the operator ended it. The primary takes its lease again, which ends the pause for all members.
     PauseOver(PauseId),
-    /// Forward the operator's resume request to the primary.
+    /// Only in older logs. Forward the operator's resume request to the primary.
     ResumeForwarded {
         primary: MemberId,
         pause: PauseId,
@@ -456,7 +458,7 @@ pub enum Decision {
     /// The operator confirmed that no process of the paused primary is left (M3), so the pause ends without that primary.
     #[serde(rename = "PauseVouchedOver")]
     PauseDeclaredOver(PauseId),
-    /// Forward the operator's restart request to the member whose PostgreSQL is to be restarted.
+    /// Only in older logs. Forward the operator's restart request to the member whose PostgreSQL is to be restarted.
     RestartForwarded {
         to: MemberId,
         postmaster_started: i64,
@@ -466,7 +468,7 @@ pub enum Decision {
         /// The start time of the postmaster to restart, in microseconds since 1970.
         postmaster_started: i64,
     },
-    /// Forward the operator's membership change to the primary (M6).
+    /// Only in older logs. Forward the operator's membership change to the primary (M6).
     MembersForwarded {
         primary: MemberId,
         list: Arc<MemberList>,
@@ -488,7 +490,7 @@ pub enum Decision {
         to: MemberId,
         listed: Arc<ListedRoster>,
     },
-    /// Forward the operator's rejoin request to the member that is to rejoin.
+    /// Only in older logs. Forward the operator's rejoin request to the member that is to rejoin.
     RejoinForwarded {
         to: MemberId,
         #[serde(rename = "wish")]
@@ -546,6 +548,14 @@ pub enum Decision {
     RepointOrdered {
         term: Term,
         upstream: MemberId,
+    },
+    /// Forward the operator's request to its target.
+    RequestForwarded(Arc<RequestEnvelope>),
+    /// This member accepted or refused a request. The origin is notified.
+    RequestAnswered {
+        id: RequestId,
+        origin: MemberId,
+        answer: RequestAnswer,
     },
 }
 

@@ -8,6 +8,7 @@ use super::facts::{
 use super::loss::LostCommits;
 use super::readiness::Readiness;
 use super::rejoin;
+use super::request::{RequestAnswer, RequestEnvelope, RequestId};
 use crate::events::{BootId, Incarnation, Lsn, MemberId, Preference, SystemId, Term, Timeline};
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -327,4 +328,11 @@ pub enum Message {
     Losses(Arc<Vec<LostCommits>>),
     /// The sender has accepted a roster with this number, so a proposal needs a higher one (M1).
     RosterNumberTaken(u32),
+    /// An operator's request that the recipient is to perform. Only earlier releases use one message per command instead.
+    Request(Arc<RequestEnvelope>),
+    /// The sender accepted or refused the request that the recipient forwarded.
+    RequestAnswered {
+        id: RequestId,
+        answer: RequestAnswer,
+    },
 }

@@ -13,6 +13,7 @@ mod older_encodings;
 mod preference;
 mod readiness;
 pub mod rejoin;
+mod request;
 mod settings;
 
 pub use capabilities::{Capabilities, Capability};
@@ -22,10 +23,11 @@ pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term,
 pub use message::{
     CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, VoteAsk,
 };
-pub use observation::{Deadline, GuardReport, LogFound, Observation, OperatorRequest, ProcessStart};
+pub use observation::{Deadline, GuardReport, LogFound, Observation, ProcessStart};
 pub use older::for_peer;
 pub use preference::Preference;
 pub use readiness::{Readiness, ReadinessFinding, printable};
+pub use request::{Addressee, OperatorRequest, RequestAnswer, RequestEnvelope, RequestId, RequestRefusal};
 pub use settings::{Fencing, MemberSettings, Settings, SettingsExtensions};
 
 use serde::{Deserialize, Serialize};

@@ -3,13 +3,14 @@
 
 use super::facts::{
     CommandRun, FenceDate, FenceOutcome, FollowOutcome, FreezeOutcome, HistoryCheck, MemberList,
-    PauseRequest, PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome,
-    RejoinCheck, RejoinEnd, RepointOutcome, Service, StandbySettings, StartOutcome, SwitchoverFailure,
+    PoolerReport, PostgresIdentity, ProbeKind, ProbeReport, ProcessIdentity, PromotionOutcome, RejoinCheck,
+    RejoinEnd, RepointOutcome, Service, StandbySettings, StartOutcome, SwitchoverFailure,
 };
-use super::loss::{Divergence, Limit, LostCommits};
+use super::loss::{Divergence, Limit};
 use super::message::Message;
 use super::readiness::Readiness;
 use super::rejoin;
+use super::request::{OperatorRequest, RequestId};
 use super::settings::Settings;
 use crate::events::{Capabilities, Lsn, MemberId, Term};
 use crate::prelude::*;
@@ -71,61 +72,6 @@ pub enum Deadline {
     PauseEnds,
     /// Retry the election.
     ElectionDue,
-}
-
-/// An operator's request to this daemon.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum OperatorRequest {
-    /// Make this member the primary of the first or next term (E10).
-    Adopt { member: MemberId },
-    /// Stop this daemon cleanly (L6).
-    Stop,
-    /// Like [`Self::Adopt`], but also during a pause. The operator has made sure that no process of the paused primary is left,
-    /// and that it will not restart unsealed (M3).
-    #[serde(rename = "AdoptVouched")]
-    AdoptConfirmed { member: MemberId },
-    /// Switch the primary role to a standby (G1).
-    SwitchOver {
-        /// The target; `None` lets the primary choose a standby.
-        to: Option<MemberId>,
-        /// How long open transactions may take to finish.
-        drain: Nanos,
-    },
-    /// Pause the cluster (M5).
-    Pause(Arc<PauseRequest>),
-    /// End the pause.
-    Resume {
-        /// The operator has made sure that no process of the paused primary is left, and that it will not restart unsealed
-        /// (M3).
-        #[serde(rename = "vouched")]
-        confirmed: bool,
-    },
-    /// Restart a member's PostgreSQL.
-    Restart {
-        member: MemberId,
-        /// The start time of the postmaster to restart, in microseconds since 1970. A different time shows that PostgreSQL was
-        /// already restarted.
-        postmaster_started: i64,
-    },
-    /// Change the members to this list (M6).
-    ChangeMembers(Arc<MemberList>),
-    /// Make another member rejoin (R1).
-    Rejoin {
-        member: MemberId,
-        #[serde(rename = "wish")]
-        request: rejoin::RejoinRequest,
-    },
-    /// Stop showing these losses in the status (R5).
-    AcknowledgeLosses(Arc<Vec<LostCommits>>),
-    /// Remove all other members without a quorum, and make this one the primary (O1).
-    OthersAreGone {
-        /// The members in force, with the addresses that only the configuration may know.
-        list: Arc<MemberList>,
-        /// The operator also accepts data of another system identifier or history.
-        replace_history: bool,
-    },
-    /// Make this member the primary, and its data the cluster's (O2).
-    ReplaceHistory,
 }
 
 /// A report from the guard (L6).
@@ -350,5 +296,10 @@ pub enum Observation {
     PeerCapabilities {
         member: MemberId,
         capabilities: Capabilities,
+    },
+    /// The operator submitted a command to this daemon, and awaits its outcome under this ID.
+    RequestSubmitted {
+        id: RequestId,
+        command: OperatorRequest,
     },
 }

@@ -8,6 +8,7 @@ use super::facts::{Ability, Refusal, Unelectable, Verdict};
 use super::message::{CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PreVoteResponse, VoteAsk};
 use super::older_encodings::pack_priority;
 use super::preference::Preference;
+use super::request::{OperatorRequest, RequestEnvelope};
 use crate::prelude::*;
 use alloc::sync::Arc;
 
@@ -60,6 +61,13 @@ pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Optio
         added @ Message::Losses(_) => requiring(Capability::LostCommits, added)?,
         // A primary of an earlier release raises the number of its proposal one at a time.
         added @ Message::RosterNumberTaken(_) => requiring(Capability::RosterNumbers, added)?,
+        Message::Request(request) if !to.has(Capability::Requests) => {
+            for_peer(of_request(&request)?, to, location_rank)?
+        }
+        // An earlier release sends no request ID, and therefore awaits no answer.
+        added @ (Message::Request(_) | Message::RequestAnswered { .. }) => {
+            requiring(Capability::Requests, added)?
+        }
         known @ (Message::LeaseRequested(_)
         | Message::LeaseGranted(_)
         | Message::LeaseReleased { .. }
@@ -81,6 +89,30 @@ pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Optio
         | Message::RosterAgreed { .. }
         | Message::AdoptionConfirmed
         | Message::HistoryRequested) => known,
+    })
+}
+
+/// Returns the message that earlier releases have for this command, if any.
+fn of_request(request: &RequestEnvelope) -> Option<Message> {
+    Some(match &request.command {
+        OperatorRequest::Adopt { .. } => Message::AdoptionRequested,
+        OperatorRequest::AdoptConfirmed { .. } => Message::AdoptionConfirmed,
+        OperatorRequest::SwitchOver { to, drain } => {
+            Message::SwitchoverRequested { term: request.term, to: *to, drain: *drain }
+        }
+        OperatorRequest::Pause(pause) => {
+            Message::PauseRequestRelayed { request: Arc::clone(pause), resumed: request.resumed }
+        }
+        OperatorRequest::Resume { .. } => Message::ResumeRequestRelayed(request.pause?),
+        OperatorRequest::Restart { postmaster_started, .. } => {
+            Message::RestartRequestRelayed { postmaster_started: *postmaster_started }
+        }
+        OperatorRequest::ChangeMembers(list) => Message::MembersRequestRelayed(Arc::clone(list)),
+        OperatorRequest::Rejoin { request, .. } => Message::RejoinRequestRelayed(*request),
+        OperatorRequest::Stop
+        | OperatorRequest::AcknowledgeLosses(_)
+        | OperatorRequest::OthersAreGone { .. }
+        | OperatorRequest::ReplaceHistory => return None,
     })
 }
 

@@ -16,7 +16,7 @@ use super::world::World;
 use crate::core::{Nanos, Quorum};
 use crate::events::{
     Actor, BootId, Fencing, Incarnation, LogFound, MemberId, Observation, OperatorRequest, PauseRequest,
-    Readiness, ReadinessFinding,
+    Readiness, ReadinessFinding, RequestId,
 };
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -321,8 +321,10 @@ impl World {
         self.for_daemon(id, Nanos(0), Happening::Observed(Actor::Daemon, Box::new(observation)));
     }
 
-    fn asked(&mut self, id: MemberId, request: OperatorRequest) {
-        self.deliver_when_running(id, Observation::OperatorRequested(request));
+    /// Submits an operator's command to the daemon of `at`. The time serves as the request's ID.
+    pub(super) fn asked(&mut self, at: MemberId, command: OperatorRequest) {
+        let id = RequestId(self.now().0 + 1);
+        self.deliver_when_running(at, Observation::RequestSubmitted { id, command });
     }
 
     pub(super) fn at_postgres(&mut self, id: MemberId, change: impl FnOnce(&mut Postgres)) {

@@ -20,10 +20,7 @@ impl World {
         let Some(winner) = announced.filter(|winner| ![at, winner.primary].contains(&member)) else { return };
         let request =
             RejoinRequest { run, term: winner.term, dry_run: false, rebuild: true, timeout: Nanos(0) };
-        self.deliver_when_running(
-            at,
-            Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }),
-        );
+        self.asked(at, OperatorRequest::Rejoin { member, request });
     }
 
     /// Returns whether the standby streams from a primary with a matching history.

@@ -392,6 +392,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         }
         Decision::ForcedAdoptionRefused { why } => super::adoption::refused(scene, *why),
         Decision::RejoinForwarded { to, .. } => rejoin::forwarded(scene, *to),
+        Decision::RequestForwarded(request) => super::requests::forwarded(scene, request),
+        Decision::RequestAnswered { id, answer, .. } => {
+            super::requests::answered(scene, w.settings.me, *id, answer)
+        }
         Decision::RejoinOrdered(request) => rejoin::ordered(scene, request),
         Decision::RejoinCheckOrdered => standby::check_ordered(scene),
         Decision::AutomaticRejoinOrdered { .. } => rejoin::begun(scene),

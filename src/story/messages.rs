@@ -152,6 +152,8 @@ pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Messa
             format!("{peer} forwarded the operator's request to restart PostgreSQL on {me}"),
         ),
         Message::RejoinRequestRelayed(request) => rejoin::describe_request(scene, peer, request),
+        Message::Request(request) => super::requests::received(scene, from, request),
+        Message::RequestAnswered { id, answer } => super::requests::answered(scene, from, *id, answer),
         Message::RejoinReported(report) => rejoin::reported(peer, &report.news),
         Message::RosterNumberTaken(number) => {
             let text =

@@ -13,6 +13,7 @@ mod observations;
 mod pause;
 mod poolers;
 mod rejoin;
+mod requests;
 mod restart;
 mod settings;
 mod standby;
@@ -24,6 +25,7 @@ pub use losses::{lost_commits, lost_transactions, protection};
 pub use memory::{Folded, StoryMemory};
 pub use pause::{moment, planned};
 pub use rejoin::{rejoin_plan, rejoin_progress, rejoin_step};
+pub use requests::request_refusal;
 pub use settings::describe_settings_changes;
 pub use switchover::{no_switchover, went_on};
 pub use wording::{
@@ -181,6 +183,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::PeerDisconnected { .. }
         | Observation::FenceCompleted(_)
         | Observation::OperatorRequested(_)
+        | Observation::RequestSubmitted { .. }
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::UpstreamRecorded { .. }
@@ -233,6 +236,8 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::RestartRequestRelayed { .. }
         | Message::RestartNotice(_)
         | Message::RejoinRequestRelayed(_)
+        | Message::Request(_)
+        | Message::RequestAnswered { .. }
         | Message::Losses(_)
         | Message::RejoinReported(_)
         | Message::ReadinessChecked(_) => None,
@@ -302,6 +307,8 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::RestartOrdered { .. }
         | Decision::RestartNoticeSent(_)
         | Decision::RejoinForwarded { .. }
+        | Decision::RequestForwarded(_)
+        | Decision::RequestAnswered { .. }
         | Decision::RejoinOrdered(_)
         | Decision::RejoinCheckOrdered
         | Decision::DiscardJudged { .. }

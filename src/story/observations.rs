@@ -191,6 +191,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             followed(me, &format!("fetch the missing WAL for term {term}"), outcome, "")
         }
         Observation::GuardReported(said) => guard(scene, said),
+        Observation::RequestSubmitted { id, command } => {
+            let asked = describe_record(scene, &Observation::OperatorRequested(command.clone()));
+            Description { text: format!("{} (request {})", asked.text, id.0), ..asked }
+        }
         Observation::OperatorRequested(OperatorRequest::Adopt { member }) => {
             let text = format!("the operator asked {me} to make {} the primary", w.name(*member));
             description(Level::Info, "operator request", text)

@@ -57,6 +57,8 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
             | Request::Divergence { .. }
             | Request::AcknowledgeLosses { .. }
             | Request::Members
+            | Request::Submit { .. }
+            | Request::Outcome { .. }
             | Request::ChangeMember { .. } => {
                 // Never answers.
                 tokio::spawn(async move {
@@ -108,29 +110,77 @@ async fn requests_are_answered_by_value_by_stream_and_by_error() {
     assert!(!path.exists(), "the file goes with the server");
 }
 
-/// The word was given, and may yet be followed: "nothing was changed" would be wrong.
-#[tokio::test]
-async fn an_adoption_whose_daemon_is_lost_meanwhile_has_an_unknown_end() {
-    let (dir, path) = place();
-    let config = dir.path().join("pgfo.toml");
-    let here = dir.path().display();
+/// Runs a command against the control socket in `dir`.
+fn command(dir: &std::path::Path, arguments: &[&str]) -> tokio::task::JoinHandle<std::process::Output> {
+    let config = dir.join("pgfo.toml");
+    let here = dir.display();
     let text = format!(
         "[cluster]\nname = \"test\"\n[node]\nname = \"w\"\nrun_directory = \"{here}\"\n[log]\ndirectory = \"{here}/log\"\n\
          [[member]]\nname = \"n1\"\naddress = \"127.0.0.1:1\"\nconninfo = \"host=127.0.0.1 user=postgres\"\n\
          [[member]]\nname = \"w\"\naddress = \"127.0.0.1:2\"\nrole = \"witness\"\n"
     );
     std::fs::write(&config, text).unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pgfo"));
+    command.args(arguments).arg("--config").arg(config);
+    spawn_blocking(move || command.output().unwrap())
+}
+
+/// The request was submitted and may still take effect, so "nothing was changed" would be wrong.
+#[tokio::test]
+async fn an_adoption_whose_daemon_is_lost_meanwhile_has_an_unknown_end() {
+    let (dir, path) = place();
     let (_server, mut incoming) = ControlServer::start(&path).unwrap();
-    let mut adopt = std::process::Command::new(env!("CARGO_BIN_EXE_pgfo"));
-    adopt.args(["adopt", "n1", "--config"]).arg(config);
-    let adopting = spawn_blocking(move || adopt.output().unwrap());
+    let adopting = command(dir.path(), &["adopt", "n1", "--timeout", "300ms"]);
     let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
-    assert!(matches!(request, Request::Adopt { .. }), "{request:?}");
-    // Whoever asks next finds nobody.
+    assert!(matches!(request, Request::Submit { .. }), "{request:?}");
+    // The next connection finds no daemon.
     std::fs::remove_file(&path).unwrap();
-    reply.done(json!({ "primary": false })).unwrap();
+    reply.done(json!({ "id": 7, "receipt": { "primary": false } })).unwrap();
     let ended = adopting.await.unwrap();
     assert_eq!(ended.status.code(), Some(6), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_command_asks_again_for_its_outcome_and_exits_accordingly() {
+    for (outcome, code, says) in [
+        (json!({ "done": { "primary": "n1", "term": 4 } }), 0, "n1 is the primary of term 4"),
+        (json!({ "refused": "a reason" }), 5, "a reason"),
+        (json!({ "unknown": "a doubt" }), 6, "a doubt"),
+    ] {
+        let (dir, path) = place();
+        let (_server, mut incoming) = ControlServer::start(&path).unwrap();
+        let resuming = command(dir.path(), &["resume"]);
+        let submitted = json!({ "id": 7, "receipt": { "paused": true } });
+        incoming.recv().await.unwrap().reply.done(submitted).unwrap();
+        // The daemon drops the first request for the outcome, as it does when it restarts.
+        drop(incoming.recv().await.unwrap());
+        let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
+        assert_eq!(request, Request::Outcome { id: pgfo::events::RequestId(7) });
+        reply.done(outcome).unwrap();
+        let ended = resuming.await.unwrap();
+        let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        assert!(ended.status.code() == Some(code) && text.contains(says), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_works_with_the_daemon_of_an_earlier_release() {
+    let (dir, path) = place();
+    let (_server, mut incoming) = ControlServer::start(&path).unwrap();
+    let resuming = command(dir.path(), &["resume"]);
+    let unknown = ControlError::new("bad-request", "unknown variant `submit`", "upgrade");
+    incoming.recv().await.unwrap().reply.error(unknown).unwrap();
+    for (expected, answer) in [
+        (Request::Resume { confirmed: false }, json!({ "paused": true })),
+        (Request::Status, json!({ "primary": "n1", "term": 3, "paused": "n1" })),
+        (Request::Status, json!({ "primary": "n1", "term": 4, "paused": null })),
+    ] {
+        let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
+        assert_eq!(request, expected);
+        reply.done(answer).unwrap();
+    }
+    let ended = resuming.await.unwrap();
+    assert!(String::from_utf8_lossy(&ended.stdout).contains("n1 is the primary of term 4"), "{ended:?}");
 }
 
 #[tokio::test]

@@ -286,16 +286,18 @@ fn a_request_is_passed_on_to_a_primary_that_is_connected() {
             b.see(Observation::PeerDisconnected { member: A, refused: false });
         }
         let said = b.see(operator(OperatorRequest::Pause(pause_request(60))));
-        said.iter().any(|d| matches!(d, Decision::PauseForwarded { primary: A, .. }))
+        member_support::forwarded(&said).is_some_and(|request| request.target == A)
     };
     assert!(passed_on(true) && !passed_on(false));
 }
 
 #[test]
 fn a_restart_is_asked_for_beside_the_postgresql_that_is_meant() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    let said = b.see(operator(OperatorRequest::Restart { member: C, postmaster_started: 5 }));
+    let request = member_support::forwarded(&said).unwrap().clone();
     let mut out = Vec::new();
-    let passed_on = Decision::RestartForwarded { to: C, postmaster_started: 5 };
-    effects(&decided(1, passed_on), &Scenario::default().settings(B), 1, &mut out);
-    let message = Message::RestartRequestRelayed { postmaster_started: 5 };
-    assert_eq!(out, [Effect::Send { to: MemberId(2), message }]);
+    effects(&decided(1, said[0].clone()), &Scenario::default().settings(B), 1, &mut out);
+    assert_eq!(out, [Effect::Send { to: MemberId(2), message: Message::Request(request.into()) }]);
 }

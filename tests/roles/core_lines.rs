@@ -113,9 +113,10 @@ fn the_operator_who_names_a_member_elsewhere_is_passed_on_with_what_he_confirms(
     let mut b = Member::new(B, false);
     b.led_by_a();
     let plain = b.see(Observation::OperatorRequested(OperatorRequest::Adopt { member: C }));
-    assert!(plain.contains(&Decision::AdoptionForwarded { to: C }), "{plain:?}");
+    let sent = |said: &[Decision]| member_support::forwarded(said).map(|r| (r.target, r.command.clone()));
+    assert_eq!(sent(&plain), Some((C, OperatorRequest::Adopt { member: C })));
     let confirmed = b.see(Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member: C }));
-    assert!(confirmed.contains(&Decision::ConfirmationForwarded { to: C }), "{confirmed:?}");
+    assert_eq!(sent(&confirmed), Some((C, OperatorRequest::AdoptConfirmed { member: C })));
 }
 
 #[test]

@@ -203,7 +203,7 @@ fn only_the_primary_acts_on_a_request() {
     let list = Arc::new(requested_list(&b, swapped));
     let asked = pgfo_core::events::OperatorRequest::ChangeMembers(Arc::clone(&list));
     let said = b.see(Observation::OperatorRequested(asked));
-    assert_eq!(said, [Decision::MembersForwarded { primary: A, list: Arc::clone(&list) }]);
+    assert!(matches!(&said[..], [Decision::RequestForwarded(request)] if request.target == A), "{said:?}");
     let mut a = leads();
     let list = Arc::new(requested_list(&a, |members| members[usize::from(C.0)].priority = Some(7)));
     assert!(!a.hear(B, Message::MembersRequestRelayed(list)).is_empty());

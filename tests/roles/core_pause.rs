@@ -148,18 +148,20 @@ fn a_member_that_is_no_primary_passes_the_request_on() {
     b.led_by_a();
     b.hear_heartbeat(A, Some(announcement(1, A, lineage(1, 1))), 1);
     let asked = |b: &mut Member, request| b.see(Observation::OperatorRequested(request));
-    let to = |said: Vec<Decision>| -> Option<MemberId> {
-        said.iter().find_map(|d| match d {
-            Decision::PauseForwarded { primary, .. } | Decision::ResumeForwarded { primary, .. } => {
-                Some(*primary)
-            }
-            _ => None,
-        })
+    let to = |said: Vec<Decision>| -> Option<(MemberId, Option<PauseId>)> {
+        member_support::forwarded(&said).map(|request| (request.target, request.pause))
     };
-    assert_eq!(to(asked(&mut b, OperatorRequest::Pause(pause_request(1)))), Some(A));
-    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { confirmed: false })), None, "there is none");
+    assert_eq!(to(asked(&mut b, OperatorRequest::Pause(pause_request(1)))), Some((A, None)));
+    assert_eq!(
+        to(asked(&mut b, OperatorRequest::Resume { confirmed: false })),
+        Some((A, None)),
+        "there is no pause"
+    );
     b.hear(A, Message::PausePlanned(kernel_update(7)));
-    assert_eq!(to(asked(&mut b, OperatorRequest::Resume { confirmed: false })), Some(A));
+    assert_eq!(
+        to(asked(&mut b, OperatorRequest::Resume { confirmed: false })),
+        Some((A, Some(kernel_update(7).pause)))
+    );
 }
 
 /// Those who have not looked since would else replace it at once.

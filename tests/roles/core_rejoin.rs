@@ -30,12 +30,13 @@ fn done_by(me: MemberId, decision: &Decision) -> Vec<Effect> {
 fn the_request_is_passed_on_to_the_member_that_is_named() {
     let asked =
         Observation::OperatorRequested(OperatorRequest::Rejoin { member: C, request: rejoin_request(1) });
-    let passed_on = Decision::RejoinForwarded { to: C, request: rejoin_request(1) };
+    let said = standby().see(asked);
+    let [passed_on @ Decision::RequestForwarded(request)] = &said[..] else { panic!("{said:?}") };
+    assert_eq!(request.command, OperatorRequest::Rejoin { member: C, request: rejoin_request(1) });
     assert_eq!(
-        done_by(B, &passed_on),
-        [Effect::Send { to: C, message: Message::RejoinRequestRelayed(rejoin_request(1)) }]
+        done_by(B, passed_on),
+        [Effect::Send { to: C, message: Message::Request(Arc::clone(request)) }]
     );
-    assert_eq!(standby().see(asked), [passed_on]);
 }
 
 #[test]

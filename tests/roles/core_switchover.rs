@@ -283,16 +283,13 @@ fn only_a_primary_with_a_lease_switches_over() {
     assert_eq!(ordered(&ask(&mut a, Some(B))), None, "its lease has run out");
     let mut b = Member::new(B, false);
     b.led_by_a();
-    assert_eq!(
-        ask(&mut b, None),
-        [Decision::SwitchoverForwarded { primary: A, term: Term(1), to: None, drain: DRAIN }]
-    );
+    let said = ask(&mut b, None);
+    let [Decision::RequestForwarded(request)] = &said[..] else { panic!("{said:?}") };
+    assert_eq!((request.target, request.term), (A, Term(1)));
+    assert_eq!(request.command, OperatorRequest::SwitchOver { to: None, drain: DRAIN });
     // What its operator was told of this member, the primary may not have heard yet.
     let said = ask(&mut b, Some(B));
-    assert!(matches!(
-        said[..],
-        [Decision::HeartbeatSent(_), Decision::SwitchoverForwarded { to: Some(B), .. }]
-    ));
+    assert!(matches!(said[..], [Decision::HeartbeatSent(_), Decision::RequestForwarded(_)]));
     b.see(Observation::PeerDisconnected { member: A, refused: false });
     assert_eq!(refused(&ask(&mut b, None)), Some(NoSwitchover::NotPrimary), "nobody can be asked");
     // Whoever passed it on is told.

@@ -28,6 +28,7 @@ mod core_pause_ends;
 mod core_reasons;
 mod core_rejoin;
 mod core_repoint;
+mod core_requests;
 mod core_restart;
 mod core_rules;
 mod core_stale_standby;

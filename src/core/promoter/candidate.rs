@@ -133,6 +133,13 @@ impl Candidate {
         if let Some((from, message)) = heard(observation) {
             self.hear_answer(view, from, message);
         }
+        match view.request_in(observation).map(|request| request.command) {
+            Some(OperatorRequest::Adopt { member }) if member == view.me() => self.name_it(view, false),
+            Some(OperatorRequest::AdoptConfirmed { member }) if member == view.me() => {
+                self.name_it(view, true)
+            }
+            _ => {}
+        }
         match observation {
             Observation::FreezeCompleted { term: frozen_term, .. } => {
                 let patience = view.after(self.patience(view));
@@ -150,14 +157,6 @@ impl Candidate {
                 {
                     *armed = true;
                 }
-            }
-            Observation::OperatorRequested(OperatorRequest::Adopt { member }) if *member == view.me() => {
-                self.name_it(view, false);
-            }
-            Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member })
-                if *member == view.me() =>
-            {
-                self.name_it(view, true);
             }
             Observation::DeadlinePassed(Deadline::ElectionDue) => {
                 if matches!(self.phase, Phase::CatchingUp { ends_at } if view.now >= ends_at) {
@@ -229,8 +228,6 @@ impl Candidate {
                 self.tries.preferred = true;
                 self.retry_at = now;
             }
-            (Message::AdoptionRequested, _) => self.name_it(view, false),
-            (Message::AdoptionConfirmed, _) => self.name_it(view, true),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use super::{Promoter, decided, guard_said};
 use crate::core::{BootNanos, Plant, Vote, planted};
 use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, MemberId, Message, NoElection, Observation,
-    OperatorRequest, Refusal, Term, Verdict,
+    Refusal, Term, Verdict,
 };
 use crate::prelude::*;
 
@@ -36,16 +36,6 @@ impl Promoter {
             }
             Observation::PromotionCompleted { term, outcome, .. } => self.announce(*term, outcome, out),
             Observation::GuardReported(GuardReport::Refused { term }) => self.guard_refused(*term, out),
-            Observation::OperatorRequested(OperatorRequest::Adopt { member })
-                if *member == self.view.me() =>
-            {
-                self.adopt_by_name(CandidacyKind::OperatorAdoption, out);
-            }
-            Observation::OperatorRequested(OperatorRequest::AdoptConfirmed { member })
-                if *member == self.view.me() =>
-            {
-                self.adopt_by_name(CandidacyKind::OperatorConfirmed, out);
-            }
             Observation::SettingsChanged { .. } => {
                 self.abandon_if_forbidden(out);
             }
@@ -64,8 +54,6 @@ impl Promoter {
                 Message::VoteRefused(..) => self.lose(out),
                 Message::CandidacyYielded { .. } | Message::ConfirmedDown { .. } => self.open(out),
                 Message::LeaseReleased { .. } | Message::CandidacyEnded { .. } => self.replan(out),
-                Message::AdoptionRequested => self.adopt_by_name(CandidacyKind::OperatorAdoption, out),
-                Message::AdoptionConfirmed => self.adopt_by_name(CandidacyKind::OperatorConfirmed, out),
                 _ => {}
             },
             _ => {}

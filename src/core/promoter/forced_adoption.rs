@@ -6,7 +6,7 @@ use super::roster::commit;
 use super::{Promoter, decided, heard};
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
-    Observation, OperatorRequest, Roster, Term,
+    Observation, RequestAnswer, RequestRefusal, Roster, Term,
 };
 use crate::prelude::*;
 
@@ -18,13 +18,6 @@ impl Promoter {
     /// Also runs on a removed member, which is otherwise inactive.
     pub(super) fn decide_forced_adoption(&self, event: &Event, out: &mut Vec<Event>) {
         match event {
-            Event::Observed(Observation::OperatorRequested(request)) => match request {
-                OperatorRequest::OthersAreGone { list, replace_history } => {
-                    self.continue_alone(list, *replace_history, out);
-                }
-                OperatorRequest::ReplaceHistory => self.replace_history(out),
-                _ => {}
-            },
             Event::Observed(Observation::ProbeCompleted { target, .. }) if *target == self.view.me() => {
                 self.fence_other_data(out);
                 self.run_as_survivor(out);
@@ -43,13 +36,19 @@ impl Promoter {
     }
 
     /// O1: removes all other members without their agreement. `list` names the members in force.
-    fn continue_alone(&self, list: &MemberList, replace_history: bool, out: &mut Vec<Event>) {
+    pub(super) fn continue_alone(
+        &self,
+        list: &MemberList,
+        replace_history: bool,
+        out: &mut Vec<Event>,
+    ) -> RequestAnswer {
         let view = &self.view;
         if view.adoption.sole_survivor {
-            return;
+            return Ok(());
         }
         if let Err(why) = view.may_continue_alone(replace_history) {
-            return out.push(decided(Decision::ForcedAdoptionRefused { why }));
+            out.push(decided(Decision::ForcedAdoptionRefused { why }));
+            return Err(RequestRefusal::ForcedAdoption(why));
         }
         let me = view.me();
         let step = u64::from(SURVIVOR_STEP);
@@ -71,13 +70,15 @@ impl Promoter {
         let missing_bytes = view.behind_bytes();
         out.push(decided(Decision::OthersDeclaredGone { removed, above, missing_bytes }));
         commit(roster, Some(list), out);
+        Ok(())
     }
 
     /// O2: runs for election with whatever data this member has.
-    fn replace_history(&self, out: &mut Vec<Event>) {
+    pub(super) fn replace_history(&self, out: &mut Vec<Event>) -> RequestAnswer {
         let view = &self.view;
         if let Err(why) = view.may_replace_history() {
-            return out.push(decided(Decision::ForcedAdoptionRefused { why }));
+            out.push(decided(Decision::ForcedAdoptionRefused { why }));
+            return Err(RequestRefusal::ForcedAdoption(why));
         }
         if view.logs_need_registering() {
             // Every member is reachable and none runs a primary. Each new log waits until the promises that it may have lost
@@ -89,6 +90,7 @@ impl Promoter {
         }
         // New logs refuse this first request, but it keeps their members from running for election themselves.
         self.run_for_new_history(out);
+        Ok(())
     }
 
     /// Returns the highest roster number that this member knows of, and at least that of the first roster.

@@ -20,6 +20,7 @@ mod promotion;
 mod rejoin;
 mod rejoin_turns;
 mod repoint;
+mod requests;
 mod restart;
 mod reunion;
 mod roster;
@@ -250,6 +251,7 @@ impl Machine for Promoter {
             {
                 out.push(Event::Decided(Decision::StopAllowed));
             }
+            self.decide_request(record, out);
             return self.decide_forced_adoption(&record.event, out);
         }
         match &record.event {
@@ -261,7 +263,6 @@ impl Machine for Promoter {
                 self.decide_start(o, out);
                 self.decide_switchover(o, out);
                 self.decide_planned_pause(o, record.wall, out);
-                self.decide_restart(o, out);
                 self.decide_rejoin(o, out);
                 self.automatic_rejoin.decide(&self.view, o, out);
                 self.repoint.decide(&self.view, o, out);
@@ -274,6 +275,7 @@ impl Machine for Promoter {
                 self.answer_planned_pause(d, record.wall, out);
             }
         }
+        self.decide_request(record, out);
         self.decide_forced_adoption(&record.event, out);
     }
 

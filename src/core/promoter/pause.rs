@@ -5,8 +5,8 @@ use super::shutdown::begin_again;
 use super::{Promoter, decided};
 use crate::core::{Plant, planted};
 use crate::events::{
-    Decision, Event, MemberId, Message, Observation, OperatorRequest, PauseId, PauseRequest, PlannedPause,
-    Verdict,
+    Decision, Event, MemberId, Message, Observation, PauseId, PauseRequest, PlannedPause, RequestAnswer,
+    RequestRefusal, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -30,26 +30,10 @@ impl Promoter {
             return;
         }
         match observation {
-            Observation::OperatorRequested(OperatorRequest::Pause(request)) => {
-                self.plan_pause(request, now, out)
-            }
-            // Ignore a delayed request that arrives after the end of the pause that it was for.
-            Observation::MessageReceived {
-                message: Message::PauseRequestRelayed { request, resumed },
-                ..
-            } if *resumed >= view.pauses.resumed => {
-                self.plan_pause(request, now, out);
-            }
-            Observation::OperatorRequested(OperatorRequest::Resume { .. }) => {
-                if let Some(pause) = view.pause_known() {
-                    self.resume(pause, now, out);
-                }
-            }
             // A primary that receives the claim that it is gone is evidently still running.
-            Observation::MessageReceived {
-                message: Message::ResumeRequestRelayed(pause) | Message::PauseDeclaredOver(pause),
-                ..
-            } => self.resume(*pause, now, out),
+            Observation::MessageReceived { message: Message::PauseDeclaredOver(pause), .. } => {
+                self.resume(*pause, now, out)
+            }
             Observation::HeartbeatDue { .. } => self.keep_planned_pause(now, out),
             // M8: the data cannot be sealed, so the tenure is never released. The guard keeps PostgreSQL down, as outside a pause.
             Observation::FenceCompleted(outcome) if outcome.nothing_left && !outcome.sealed => {
@@ -90,19 +74,40 @@ impl Promoter {
         }
     }
 
-    fn plan_pause(&self, request: &PauseRequest, now: WallNanos, out: &mut Vec<Event>) {
+    /// `resumed` is the last pause that the origin of the request knew to have ended.
+    pub(super) fn plan_pause(
+        &self,
+        request: &PauseRequest,
+        resumed: Option<PauseId>,
+        now: WallNanos,
+        out: &mut Vec<Event>,
+    ) -> RequestAnswer {
+        self.may_pause()?;
+        // A delayed request may arrive after the end of the pause that it was for.
+        if resumed < self.view.pauses.resumed {
+            return Err(RequestRefusal::Outdated);
+        }
         let lasts = i64::try_from(request.lasts.0).unwrap_or(i64::MAX);
         self.begin_pause(now, WallNanos(now.0.saturating_add(lasts)), &request.by, &request.why, out);
+        Ok(())
+    }
+
+    fn may_pause(&self) -> RequestAnswer {
+        let view = &self.view;
+        if view.primary() != Some(view.me()) || view.leadership.tenure != Some(view.announced_term()) {
+            return Err(RequestRefusal::NotPrimary);
+        }
+        if view.local.runs == Some(false) && !view.pause_protects() {
+            return Err(RequestRefusal::PostgresDown);
+        }
+        if self.is_switching_over() || self.orders.fencing || self.departure.pausing.is_some() {
+            return Err(RequestRefusal::Busy);
+        }
+        Ok(())
     }
 
     fn begin_pause(&self, since: WallNanos, until: WallNanos, by: &str, why: &str, out: &mut Vec<Event>) {
         let view = &self.view;
-        let runs = view.local.runs != Some(false) || view.pause_protects();
-        let ends = self.orders.fencing || self.departure.pausing.is_some();
-        let leads = view.leadership.tenure == Some(view.announced_term()) && !self.is_switching_over();
-        if !leads || !runs || ends {
-            return;
-        }
         // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
         // the new one.
         let held = view.pauses.paused.filter(|_| view.pause_protects());
@@ -118,13 +123,30 @@ impl Promoter {
         }
     }
 
+    pub(super) fn resume_on_request(
+        &self,
+        pause: PauseId,
+        now: WallNanos,
+        out: &mut Vec<Event>,
+    ) -> RequestAnswer {
+        if self.view.hands_off() && self.has_changed_data() {
+            return Err(RequestRefusal::DataChanged);
+        }
+        self.resume(pause, now, out);
+        Ok(())
+    }
+
+    fn has_changed_data(&self) -> bool {
+        self.view.adoption.changed.is_some() && self.view.answer().is_some()
+    }
+
     /// The operator resumes, so the pause expires now.
     fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
         let view = &self.view;
         let planned = view.pauses.planned_pause.as_ref().filter(|p| view.hands_off() && p.pause == pause);
         match planned {
             // O3: the end of the pause would fence the changed data.
-            Some(_) if view.adoption.changed.is_some() && view.answer().is_some() => {}
+            Some(_) if self.has_changed_data() => {}
             Some(_) if self.is_settled() => out.push(decided(Decision::PauseOver(pause))),
             Some(planned) if view.planned_pause_over_for(now).is_none() => {
                 out.push(decided(Decision::PausePlanned(Arc::new(PlannedPause {
@@ -177,7 +199,9 @@ impl Promoter {
             }
         } else if planned.pause.term < view.announced_term() && view.planned_pause_over_for(now).is_none() {
             // E9: the primary was re-elected in the meantime, which ends the pause agreed in the previous term.
-            self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
+            if self.may_pause().is_ok() {
+                self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
+            }
         } else {
             // The process that requested the pause exited before a quorum agreed.
             out.push(decided(Decision::PauseEnded(planned.pause)));

@@ -5,8 +5,8 @@ use super::roster::commit;
 use super::{Promoter, decided};
 use crate::core::{MemberView, Plant, planted};
 use crate::events::{
-    Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, PromotionOutcome, Refusal, Roster,
-    Term, Timeline,
+    Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, PromotionOutcome, Refusal,
+    RequestAnswer, RequestRefusal, Roster, Term, Timeline,
 };
 use crate::prelude::*;
 
@@ -64,13 +64,14 @@ impl Promoter {
     }
 
     /// E10: the operator named this member.
-    pub(super) fn adopt_by_name(&self, kind: CandidacyKind, out: &mut Vec<Event>) {
+    pub(super) fn adopt_by_name(&self, kind: CandidacyKind, out: &mut Vec<Event>) -> RequestAnswer {
         if let Some(why) = naming_forbidden(&self.view, kind == CandidacyKind::OperatorConfirmed) {
-            return out.push(decided(Decision::AdoptionRefused { why }));
+            out.push(decided(Decision::AdoptionRefused { why }));
+            return Err(RequestRefusal::Adoption(why));
         }
         if self.candidate.phase != Phase::Idle || self.view.leadership.tenure.is_some() || self.orders.fencing
         {
-            return;
+            return Err(RequestRefusal::Busy);
         }
         // The operator's choice decides when the rules can elect no member, for example because the only member with the
         // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
@@ -82,6 +83,7 @@ impl Promoter {
         } else {
             self.open(out);
         }
+        Ok(())
     }
 
     /// E9: a lease holder that learns of a higher voted term runs for election in a still higher term, and keeps its lease.

@@ -1,23 +1,28 @@
 //! Decisions about rejoins: whether to run one that an operator requested at another member (R1), and whether an automatic one may
 //! discard diverged WAL (R4).
 
-use super::{Promoter, decided, heard};
+use super::{Promoter, decided};
 use crate::core::{Plant, planted};
-use crate::events::{Decision, Event, Message, Observation};
+use crate::events::rejoin::RejoinRequest;
+use crate::events::{Decision, Event, Observation, RequestAnswer, RequestRefusal};
 use crate::prelude::*;
 
 impl Promoter {
-    /// R1: the operator's request was for a member that should follow the primary of the request's term. That member may have
-    /// won an election since.
     pub(super) fn decide_rejoin(&self, observation: &Observation, out: &mut Vec<Event>) {
         if let Observation::DivergenceMeasured { run, found, limit: Some(limit) } = observation {
             let verdict = self.view.discard_verdict(found, *limit);
-            return out.push(decided(Decision::DiscardJudged { run: *run, verdict }));
+            out.push(decided(Decision::DiscardJudged { run: *run, verdict }));
         }
-        let Some((_, Message::RejoinRequestRelayed(request))) = heard(observation) else { return };
+    }
+
+    /// R1: the operator's request was for a member that should follow the primary of the request's term. That member may have
+    /// won an election since.
+    pub(super) fn rejoin_on_request(&self, request: &RejoinRequest, out: &mut Vec<Event>) -> RequestAnswer {
         let follows = self.view.leadership.tenure.is_none() && request.term == self.view.announced_term();
-        if follows || planted(Plant::RejoinsWhoLeads) {
-            out.push(decided(Decision::RejoinOrdered(*request)));
+        if !follows && !planted(Plant::RejoinsWhoLeads) {
+            return Err(RequestRefusal::Outdated);
         }
+        out.push(decided(Decision::RejoinOrdered(*request)));
+        Ok(())
     }
 }

@@ -8,8 +8,8 @@
 use super::{Promoter, decided, heard};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, Quorum, planted};
 use crate::events::{
-    Decision, Event, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation, OperatorRequest,
-    Roster, Term,
+    Decision, Event, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation, RequestAnswer,
+    RequestRefusal, Roster, Term,
 };
 use crate::prelude::*;
 use alloc::collections::BTreeMap;
@@ -132,14 +132,10 @@ impl Promoter {
     pub(super) fn decide_roster(&self, observation: &Observation, out: &mut Vec<Event>) {
         match observation {
             Observation::HeartbeatDue { .. } => self.propose_roster(out),
-            Observation::MessageReceived { message, .. } => match message {
-                Message::RosterAgreed { .. } | Message::MembersAgreed { .. } => self.commit_roster(out),
-                Message::MembersRequestRelayed(list) => self.change_members(list, out),
-                _ => {}
-            },
-            Observation::OperatorRequested(OperatorRequest::ChangeMembers(list)) => {
-                self.change_members(list, out);
-            }
+            Observation::MessageReceived {
+                message: Message::RosterAgreed { .. } | Message::MembersAgreed { .. },
+                ..
+            } => self.commit_roster(out),
             _ => {}
         }
     }
@@ -187,10 +183,14 @@ impl Promoter {
         roster
     }
 
-    /// M6: proposes the operator's change, unless another change is in progress or the lease is about to end. The operator's
-    /// command repeats the request.
-    fn change_members(&self, list: &MemberList, out: &mut Vec<Event>) {
+    /// M6: proposes the operator's change, unless another change is in progress or the lease is about to end. The origin
+    /// repeats the request.
+    pub(super) fn change_members(&self, list: &MemberList, out: &mut Vec<Event>) -> RequestAnswer {
         let view = &self.view;
+        let may = self.leads_on() && view.registered() && !view.health.log_stalled;
+        if !may || view.membership.roster.number == 0 {
+            return Err(RequestRefusal::NotPrimary);
+        }
         if list.edition == MemberList::WITHDRAWAL {
             return self.withdraw_change(list, out);
         }
@@ -202,12 +202,14 @@ impl Promoter {
         let changes = self.registrar.proposal.is_some() || !view.listed_before().is_empty();
         let ends = self.departure.leaving || self.departure.pausing.is_some() || self.is_switching_over();
         let paused = view.pauses.paused.is_some() || view.pauses.planned_pause.is_some();
-        let may = self.leads_on()
-            && view.registered()
-            && !view.health.log_stalled
-            && view.membership.roster.number > 0;
-        if !next || changes || ends || paused || !may || !list.may_follow(self.settings(), view.me()) {
-            return;
+        if !next {
+            return Err(RequestRefusal::Outdated);
+        }
+        if changes || ends || paused {
+            return Err(RequestRefusal::Busy);
+        }
+        if !list.may_follow(self.settings(), view.me()) {
+            return Err(RequestRefusal::InvalidMembers);
         }
         let next_voters = list.voters();
         // Otherwise the lease could no longer be renewed.
@@ -215,7 +217,7 @@ impl Promoter {
         // M1: the change would need the vote of a log that is not registered yet, and such a log cannot vote.
         let joined = next_voters.iter().all(|m| view.has_joined(*m));
         if !joined || heard < (Quorum { voters: next_voters.len() }).blocking() {
-            return;
+            return Err(RequestRefusal::TooFewVoters);
         }
         let voters: Vec<MemberId> = view.settings.ids().filter(|m| view.settings.votes(*m)).collect();
         let voters_before = if next_voters == voters { Vec::new() } else { voters };
@@ -228,31 +230,28 @@ impl Promoter {
             *slot = None;
         }
         propose(roster, Some(list), out);
+        Ok(())
     }
 
     /// M9: only its proposer commits a proposal, so the pending proposal is void as soon as this one replaces it. Proposing the
     /// members in force also replaces the acceptances of the voters, including those that an earlier primary left behind.
-    fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) {
+    fn withdraw_change(&self, asked: &MemberList, out: &mut Vec<Event>) -> RequestAnswer {
         let view = &self.view;
         let in_force = view.membership.listed.as_ref().map_or(asked, |listed| &listed.list);
         let pending = self.registrar.proposal.as_ref();
         let is_repeated =
             pending.and_then(|p| p.list.as_ref()).is_some_and(|p| p.members == in_force.members);
-        let may = self.leads_on()
-            && view.registered()
-            && !view.health.log_stalled
-            && view.membership.roster.number > 0;
         // The first step of a change of voters is in force already.
-        if !may
-            || is_repeated
-            || !view.listed_before().is_empty()
-            || in_force.settings() != view.settings.members
-        {
-            return;
+        if !view.listed_before().is_empty() || in_force.settings() != view.settings.members {
+            return Err(RequestRefusal::Outdated);
+        }
+        if is_repeated {
+            return Ok(());
         }
         let mut roster = self.next_roster(in_force.members.len());
         roster.number = roster.number.max(pending.map_or(0, |p| p.roster.number.saturating_add(1)));
         propose(roster, Some(MemberList { edition: view.next_edition(), ..in_force.clone() }), out);
+        Ok(())
     }
 
     /// M6: returns whether the previous voters may be dropped. The current lease may depend on their promises alone, and the

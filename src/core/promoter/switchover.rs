@@ -5,8 +5,8 @@ use super::{Promoter, decided};
 use crate::core::view::Stop;
 use crate::core::{Nanos, Plant, planted};
 use crate::events::{
-    Decision, Event, FenceReason, MemberId, Message, NoSwitchover, Observation, OperatorRequest, ProbeReport,
-    Switchover, SwitchoverFailure, WentOn,
+    Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, ProbeReport, RequestAnswer,
+    RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
 };
 use crate::prelude::*;
 
@@ -18,23 +18,6 @@ const STOP_MAX: Nanos = Nanos::from_millis(180_000);
 impl Promoter {
     pub(super) fn decide_switchover(&self, observation: &Observation, out: &mut Vec<Event>) {
         match observation {
-            Observation::OperatorRequested(OperatorRequest::SwitchOver { to, drain })
-                if self.view.primary() == Some(self.view.me()) =>
-            {
-                self.switch_over(*to, *drain, None, out);
-            }
-            Observation::MessageReceived {
-                from,
-                message: Message::SwitchoverRequested { term, to, drain },
-                ..
-            } => {
-                if *term == self.view.announced_term() {
-                    self.switch_over(*to, *drain, Some(*from), out);
-                } else {
-                    let why = NoSwitchover::NotPrimary;
-                    out.push(decided(Decision::SwitchoverRefused { why, to: Some(*from) }));
-                }
-            }
             Observation::SwitchoverFailed(failure) if self.is_under_way() => {
                 let term = self.view.announced_term();
                 match failure {
@@ -75,14 +58,29 @@ impl Promoter {
         }));
     }
 
-    fn switch_over(&self, to: Option<MemberId>, drain: Nanos, by: Option<MemberId>, out: &mut Vec<Event>) {
-        match self.can_switch_over().and_then(|()| self.view.successor_for(to)) {
+    /// G1: a request applies only to the primary of the term that its origin knew.
+    pub(super) fn switch_over(
+        &self,
+        request: &RequestEnvelope,
+        to: Option<MemberId>,
+        drain: Nanos,
+        out: &mut Vec<Event>,
+    ) -> RequestAnswer {
+        let term = self.view.announced_term();
+        let allowed =
+            if request.term == term { self.can_switch_over() } else { Err(NoSwitchover::NotPrimary) };
+        match allowed.and_then(|()| self.view.successor_for(to)) {
             Ok(to) => {
                 let length_max = Nanos(SWITCHOVER_MAX.0.saturating_add(drain.0));
-                let switchover = Switchover { term: self.view.announced_term(), to, length_max };
+                let switchover = Switchover { term, to, length_max };
                 out.push(decided(Decision::SwitchoverOrdered { switchover, drain }));
+                Ok(())
             }
-            Err(why) => out.push(decided(Decision::SwitchoverRefused { why, to: by })),
+            Err(why) => {
+                let to = Some(request.origin).filter(|origin| *origin != self.view.me());
+                out.push(decided(Decision::SwitchoverRefused { why, to }));
+                Err(RequestRefusal::Switchover(why))
+            }
         }
     }
 

@@ -83,6 +83,7 @@ impl MemberView {
             }),
             Event::Observed(
                 Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses))
+                | Observation::RequestSubmitted { command: OperatorRequest::AcknowledgeLosses(losses), .. }
                 | Observation::MessageReceived { message: Message::Losses(losses), .. },
             ) => losses.iter().for_each(|loss| self.merge_loss(*loss)),
             _ => {}

@@ -20,3 +20,21 @@ pub struct Plan {
     /// The consequences, as text for the operator.
     pub warnings: Vec<String>,
 }
+
+/// The answer to an adoption request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Answer {
+    /// The member that is to become the primary.
+    #[serde(default)]
+    pub asked: String,
+    /// Whether that member is already the primary.
+    pub primary: bool,
+    /// Its term, if it is the primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
+    /// `None` while the member's position is unknown, and for a forced adoption that is already in progress.
+    pub plan: Option<Plan>,
+}
+
+/// The codes of the refusals that clear without intervention.
+pub const TRANSIENT: [&str; 3] = ["postgres-unknown", "too-early", "postgres-not-ready"];

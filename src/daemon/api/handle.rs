@@ -1,7 +1,12 @@
 //! The daemon's typed API. The control socket is one adapter for it. An adapter only translates requests and responses.
 
+use super::awaited::Awaited;
+use super::requests::{Receipt, Submitted};
 use super::status::StatusReport;
 use crate::actors::{DurableRecords, RecordStream};
+use crate::control::{Command, ControlError};
+use crate::core::Nanos;
+use crate::events::RequestId;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -10,6 +15,7 @@ use std::rc::Rc;
 pub(crate) struct Daemon {
     pub(in crate::daemon) status: Rc<dyn StatusSource>,
     pub(in crate::daemon) records: DurableRecords,
+    pub(in crate::daemon) requests: Rc<dyn RequestSink>,
 }
 
 /// Provides the status. The code that evaluates the cluster's health imports this module's response types, so the handle
@@ -17,6 +23,16 @@ pub(crate) struct Daemon {
 pub(crate) trait StatusSource {
     fn read(&self) -> StatusReport;
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+}
+
+/// The future reply to a command.
+pub(crate) type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + 'a>>;
+
+/// Takes commands. It is a trait for the same reason as [`StatusSource`].
+pub(crate) trait RequestSink {
+    fn submit(&self, command: Command, timeout: Nanos) -> Reply<'_, Submitted>;
+    fn submit_once(&self, command: Command) -> Reply<'_, Receipt>;
+    fn outcome(&self, id: RequestId) -> Awaited;
 }
 
 impl Daemon {
@@ -35,5 +51,23 @@ impl Daemon {
     /// Subscribes to the records that are appended from now on. Each is delivered once it is on disk.
     pub(crate) fn records(&self) -> RecordStream {
         self.records.subscribe()
+    }
+
+    /// Checks a command, passes it to the core, and returns its ID. Its outcome is unknown if there is none after `timeout`.
+    ///
+    /// # Errors
+    /// Returns the refusal if the command fails the checks. Nothing was changed then.
+    pub(crate) async fn submit(&self, command: Command, timeout: Nanos) -> Result<Submitted, ControlError> {
+        self.requests.submit(command, timeout).await
+    }
+
+    /// Like [`Self::submit`], for a client of an earlier release, which neither awaits an outcome nor expects a repetition.
+    pub(crate) async fn submit_once(&self, command: Command) -> Result<Receipt, ControlError> {
+        self.requests.submit_once(command).await
+    }
+
+    /// Subscribes to the progress and the outcome of a request.
+    pub(crate) fn outcome(&self, id: RequestId) -> Awaited {
+        self.requests.outcome(id)
     }
 }

@@ -1,8 +1,11 @@
 //! The daemon's API: the handle that adapters call, and its responses. `--json` prints the responses, so their keys are stable.
 
 pub mod adoption;
+pub(crate) mod awaited;
 pub(super) mod handle;
 pub mod membership;
-pub(super) mod rejoin;
+pub mod rejoin;
+pub mod requests;
+pub mod restart;
 pub mod status;
 pub mod switchover;

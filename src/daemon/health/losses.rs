@@ -1,5 +1,5 @@
-//! The daemon's side of lost commits: it returns the core's verdict to a rejoin (R4), shows losses in the status, and records
-//! their acknowledgement (R5).
+//! The daemon's side of lost commits: it returns the core's verdict to a rejoin (R4), and shows losses in the status
+//! (R5).
 
 use crate::actors::{Delivery, Observer, RecordStream};
 use crate::control::ControlError;
@@ -7,7 +7,7 @@ use crate::core::MemberView;
 use crate::daemon::api::status::{HealthFault, LossSeen};
 use crate::events::loss::{Count, Divergence, Limit, LostCommits};
 use crate::events::rejoin::RunId;
-use crate::events::{Decision, Event, Observation, OperatorRequest};
+use crate::events::{Decision, Event, Observation};
 use crate::runbook::Heading;
 use crate::story::lost_commits;
 use serde_json::{Value, json};
@@ -43,17 +43,6 @@ pub(crate) async fn judge(
     tokio::time::timeout(VERDICT_MAX, awaited).await.ok().flatten().ok_or_else(|| {
         ControlError::new("unknown-outcome", "the daemon recorded no verdict in time", "see the daemon's log")
     })
-}
-
-/// Acknowledges the losses that this member shows, and returns them.
-pub(crate) async fn acknowledge(dry_run: bool, view: &MemberView, daemon: &Observer) -> Value {
-    let losses: Vec<LostCommits> =
-        view.open_losses().map(|loss| LostCommits { acknowledged: true, ..*loss }).collect();
-    if !dry_run && !losses.is_empty() {
-        let request = OperatorRequest::AcknowledgeLosses(Arc::new(losses));
-        daemon.report(Observation::OperatorRequested(request)).await;
-    }
-    json!(seen(view))
 }
 
 /// Returns the losses that are not acknowledged.

@@ -1,23 +1,16 @@
-//! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`, whose request
-//! this module forwards. It starts no rejoin itself. `pgfo rejoin` uses this state to wait for its turn (R2).
+//! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`. It starts
+//! no rejoin itself. `pgfo rejoin` uses this state to wait for its turn (R2).
 
-use super::instances::is_primary;
-use crate::actors::Observer;
-use crate::config::Config;
-use crate::control::{ControlError, Replier};
-use crate::core::{MemberView, Nanos};
 use crate::daemon::api::rejoin::SILENCE_MAX;
-use crate::daemon::member_list::unknown;
-use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RejoinRequest, RunId, Step};
-use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, OperatorRequest, Record};
-use serde_json::{Value, json};
+use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
+use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, Record};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::broadcast::{self, error::RecvError};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::broadcast;
+use tokio::time::Instant;
 
 /// How many reports are queued for a slow client. A complete run sends about twenty reports, plus its progress.
 const WAITING_MAX: usize = 64;
@@ -161,78 +154,6 @@ impl Rejoins {
     pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<RejoinReport>> {
         self.reports.subscribe()
     }
-}
-
-/// The operator's request.
-pub(crate) struct Asked {
-    pub(crate) name: String,
-    pub(crate) dry_run: bool,
-    pub(crate) rebuild: bool,
-    pub(crate) timeout: Nanos,
-}
-
-/// Forwards the operator's request to another member, and relays that member's reports to the operator.
-pub(crate) async fn rejoin_there(
-    asked: Asked,
-    view: &MemberView,
-    config: &Config,
-    rejoins: &Rejoins,
-    daemon: &Observer,
-    reply: &Replier,
-) -> Result<Value, ControlError> {
-    let Asked { name, dry_run, rebuild, timeout } = asked;
-    let member = may_rejoin(&name, view, config)?;
-    let request =
-        RejoinRequest { run: RunId(rand::random()), term: view.announced_term(), dry_run, rebuild, timeout };
-    let mut reports = rejoins.listen();
-    daemon.report(Observation::OperatorRequested(OperatorRequest::Rejoin { member, request })).await;
-    let mut heard_at = None;
-    let asked_at = Instant::now();
-    loop {
-        let report = match timeout_at(heard_at.unwrap_or(asked_at) + SILENCE_MAX, reports.recv()).await {
-            Ok(Ok(report)) if report.run == request.run => report,
-            Ok(Ok(_) | Err(RecvError::Lagged(_))) => continue,
-            Ok(Err(RecvError::Closed)) | Err(_) => {
-                let what = match heard_at {
-                    Some(_) => {
-                        format!("the rejoin of {name} has stopped reporting, but may still be running")
-                    }
-                    None => {
-                        format!(
-                            "{name} did not confirm that the rejoin started; it may have become the primary, or may run \
-                             an older pgfo release"
-                        )
-                    }
-                };
-                return Err(ControlError::new("unknown-outcome", what, "check `pgfo status`"));
-            }
-        };
-        heard_at = Some(Instant::now());
-        let is_last = matches!(report.news, News::Result(_));
-        // The rejoin continues even if the client was interrupted.
-        if reply.item(json!(report.news)).await.is_err() || is_last {
-            return Ok(Value::Null);
-        }
-    }
-}
-
-fn may_rejoin(name: &str, view: &MemberView, config: &Config) -> Result<MemberId, ControlError> {
-    let member = config.membership.id_of(name).ok_or_else(|| unknown(name, config))?;
-    let (why, remedy) = match view.primary().filter(|primary| is_primary(view, *primary)) {
-        _ if view.has_left(member) => {
-            (format!("{name} was removed from the cluster"), "add it again with `pgfo member add`")
-        }
-        _ if view.settings.is_witness(member) => {
-            (format!("{name} is a witness: it has no PostgreSQL"), "specify another member")
-        }
-        None => ("there is no primary to follow".to_owned(), "`pgfo status` shows why"),
-        Some(primary) if primary == member => (format!("{name} is the primary"), "specify another member"),
-        Some(_) if !view.reaches(member) => {
-            (format!("the daemon of {name} is unreachable"), "start that daemon")
-        }
-        Some(_) => return Ok(member),
-    };
-    Err(ControlError::new("no-rejoin", why, remedy))
 }
 
 #[cfg(test)]

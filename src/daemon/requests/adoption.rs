@@ -1,30 +1,29 @@
 //! The daemon's side of `pgfo adopt`: checks whether the request can be accepted now, and otherwise returns a remedy. It
-//! forwards the request to the core and decides no election.
+//! decides no election.
 
-use crate::actors::{Observer, postgres_of};
+use super::goal::{self, Goal, Prepared};
+use crate::actors::postgres_of;
 use crate::config::{Config, members_file};
-use crate::control::ControlError;
+use crate::control::{Adoption, ControlError};
 use crate::core::MemberView;
-use crate::daemon::api::adoption::Plan;
+use crate::daemon::api::adoption::{Answer, Plan};
+use crate::daemon::api::requests::{Primary, Receipt};
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
 use crate::daemon::member_list::{known, unknown};
-use crate::events::{MemberId, Observation, OperatorRequest, Refusal, Unelectable, Verdict};
+use crate::events::{MemberId, OperatorRequest, Refusal, Unelectable, Verdict};
 use crate::runbook::Heading;
 use crate::story::grouped;
-use serde_json::json;
 
-/// Asks the named member to run for election in the next term. Answers `{"primary":true}` if it is already the primary. In a
-/// dry run, `daemon` is `None`.
-pub(crate) async fn adopt(
-    name: &str,
-    confirmed: bool,
+/// Prepares the request that the named member runs for election in the next term.
+pub(super) fn adopt(
+    asked: &Adoption,
     view: &MemberView,
     config: &Config,
     peers: &Peers,
-    daemon: Option<&Observer>,
-) -> Result<serde_json::Value, ControlError> {
+) -> Result<Prepared, ControlError> {
+    let (name, confirmed) = (asked.name.as_str(), asked.confirmed);
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
     if has_other_data(view, member) {
         return Err(other_data_refusal(view, member));
@@ -32,7 +31,7 @@ pub(crate) async fn adopt(
     if let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) {
         let term = view.announced_term();
         if primary == member {
-            return Ok(json!({ "asked": name, "primary": true, "term": term.0 }));
+            return Ok(already_primary(asked, view));
         }
         if view.primary_status.verdict == Verdict::Reachable {
             let lives = view.settings.name(primary);
@@ -81,19 +80,36 @@ pub(crate) async fn adopt(
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
-    let asked = if confirmed {
+    let request = if confirmed {
         OperatorRequest::AdoptConfirmed { member }
     } else {
         OperatorRequest::Adopt { member }
     };
-    if let Some(daemon) = daemon {
-        daemon.report(Observation::OperatorRequested(asked)).await;
-    }
     let (missing_bytes, warning) = missing_wal(view, member).unzip();
     let plan = Plan { missing_bytes, warnings: warning.into_iter().collect(), ..Plan::default() };
-    // Until the member's position is known, the command keeps asking for the plan.
+    // If the member's position is not known yet, a repetition of the request reports the plan.
     let known = postgres_of(view, member).is_some_and(|p| p.in_recovery.is_some());
-    Ok(json!({ "asked": name, "primary": false, "plan": known.then_some(plan) }))
+    Ok(under_way(asked, known.then_some(plan), vec![request]))
+}
+
+pub(super) fn already_primary(asked: &Adoption, view: &MemberView) -> Prepared {
+    let term = Some(view.announced_term().0);
+    Prepared::only(Receipt::Adoption(Answer { asked: asked.name.clone(), primary: true, term, plan: None }))
+}
+
+/// Returns an adoption that is not complete yet. A dry run makes none of its requests.
+pub(super) fn under_way(asked: &Adoption, plan: Option<Plan>, requests: Vec<OperatorRequest>) -> Prepared {
+    let receipt = Receipt::Adoption(Answer { asked: asked.name.clone(), primary: false, term: None, plan });
+    match asked.dry_run {
+        true => Prepared::only(receipt),
+        false => Prepared { receipt, requests, goal: Some(Goal::Adoption(asked.clone())) },
+    }
+}
+
+/// Returns the named member once it is the primary.
+pub(super) fn adopted(asked: &Adoption, view: &MemberView) -> Option<Primary> {
+    let has_own_data = view.primary().is_some_and(|primary| !has_other_data(view, primary));
+    goal::primary(view).filter(|primary| primary.primary == asked.name && has_own_data)
 }
 
 /// Returns how many bytes a member is behind the furthest known WAL position, and a warning that states this.

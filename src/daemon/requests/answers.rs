@@ -1,24 +1,20 @@
 //! The adapter for the control socket. It passes each request to the daemon's API or to its handler, and sends the reply.
 
-use super::adoption::adopt;
+use super::commands::shadow_refusal;
 use super::export::export;
-use super::forced_adoption::force;
 use super::may_start::may_start;
-use super::membership::{change, members, withdraw};
-use super::pause;
-use super::restart::{check_start, restart};
-use super::switchover::{SwitchoverRequest, switch_over};
+use super::membership::members;
+use super::restart::check_start;
+use super::socket;
 use crate::actors::{GetLog, GetView, Observer, Sequencer};
 use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::handle::Daemon;
-use crate::daemon::certificate::Peers;
 use crate::daemon::health::losses;
-use crate::daemon::health::rejoin::{Asked, Rejoins, rejoin_there};
 use crate::daemon::tasks::start_checks::StartChecks;
+use crate::events::Observation;
 use crate::events::rejoin::RejoinReport;
-use crate::events::{Observation, PauseRequest};
 use actix::Addr;
 use serde_json::json;
 use std::rc::Rc;
@@ -29,8 +25,6 @@ use tokio::sync::{mpsc, watch};
 pub(crate) struct Around {
     pub(crate) api: Daemon,
     pub(crate) config: watch::Receiver<Config>,
-    pub(crate) peers: Peers,
-    pub(crate) rejoins: Rejoins,
     pub(crate) start_checks: StartChecks,
 }
 
@@ -60,15 +54,7 @@ pub(crate) async fn answer(
                 | Request::Export { .. }
         );
         if changes && around.config().shadow {
-            let remedy = "a trial needs no changes; to let pgfo take control, see \"Try pgfo beside repmgr or Patroni\" in the manual";
-            end(
-                reply,
-                Err(ControlError::new(
-                    "shadow",
-                    "this daemon runs in shadow mode and makes no changes",
-                    remedy,
-                )),
-            );
+            end(reply, Err(shadow_refusal()));
             continue;
         }
         match request {
@@ -91,78 +77,37 @@ pub(crate) async fn answer(
                     end(reply, may_start(async || view(&sequencer).await).await);
                 });
             }
-            Request::Adopt { name, confirmed } => {
-                let answer = match view(&sequencer).await {
-                    Ok(view) => {
-                        adopt(&name, confirmed, &view, &around.config(), &around.peers, Some(&daemon)).await
-                    }
-                    Err(why) => Err(why),
+            Request::Submit { command, timeout_ms } => {
+                let api = around.api.clone();
+                // The checks of a command may query PostgreSQL, which may hang.
+                actix::spawn(async move {
+                    let submitted = api.submit(command, Nanos(timeout_ms.saturating_mul(1_000_000))).await;
+                    end(reply, submitted.map(|submitted| json!(submitted)));
+                });
+            }
+            Request::Outcome { id } => {
+                let api = around.api.clone();
+                actix::spawn(async move {
+                    let outcome = socket::outcome(id, &api, &reply).await;
+                    end(reply, Ok(json!(outcome)));
+                });
+            }
+            older @ (Request::Adopt { .. }
+            | Request::Adoption(_)
+            | Request::Switchover { .. }
+            | Request::Pause { .. }
+            | Request::Resume { .. }
+            | Request::Restart { .. }
+            | Request::Rejoin { .. }
+            | Request::AcknowledgeLosses { .. }
+            | Request::ChangeMember { .. }
+            | Request::WithdrawChange) => {
+                let (api, Some(command)) = (around.api.clone(), older.older_command()) else {
+                    continue;
                 };
-                end(reply, answer);
-            }
-            Request::Adoption(asked) => {
-                let (around, daemon) = (around.clone(), daemon.clone());
-                // Every member's PostgreSQL is queried, and a lost host does not answer.
                 actix::spawn(async move {
-                    let (config, peers) = (&around.config(), &around.peers);
-                    let answer = match view(&sequencer).await {
-                        Ok(view) if asked.others_gone || asked.replace_history => {
-                            force(&asked, &view, config, &daemon).await
-                        }
-                        Ok(view) => {
-                            let daemon = Some(&daemon).filter(|_| !asked.dry_run);
-                            adopt(&asked.name, asked.confirmed, &view, config, peers, daemon).await
-                        }
-                        Err(why) => Err(why),
-                    };
-                    end(reply, answer);
-                });
-            }
-            Request::Switchover { to, drain_ms, dry_run } => {
-                let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
-                let requested = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
-                // The checks query the primary, which may hang.
-                actix::spawn(async move {
-                    let known = async || view(&sequencer).await;
-                    end(reply, switch_over(requested, known, &around.config(), &daemon).await);
-                });
-            }
-            Request::Pause { lasts_ms, by, reason } => {
-                let requested = PauseRequest { lasts: Nanos::from_millis(lasts_ms), by, why: reason };
-                let answer = match view(&sequencer).await {
-                    Ok(view) => pause::pause(requested, &view, &daemon).await,
-                    Err(why) => Err(why),
-                };
-                end(reply, answer);
-            }
-            Request::Resume { confirmed } => {
-                let daemon = daemon.clone();
-                // The request may wait for the first answer of a PostgreSQL instance that has just started.
-                actix::spawn(async move {
-                    end(reply, pause::resume(confirmed, async || view(&sequencer).await, &daemon).await);
-                });
-            }
-            Request::Restart { name, dry_run } => {
-                let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
-                // The request queries that member's PostgreSQL, which may hang.
-                actix::spawn(async move {
-                    end(
-                        reply,
-                        match view(&sequencer).await {
-                            Ok(view) => {
-                                restart(
-                                    &name,
-                                    dry_run,
-                                    &view,
-                                    &around.config(),
-                                    &around.start_checks,
-                                    &daemon,
-                                )
-                                .await
-                            }
-                            Err(why) => Err(why),
-                        },
-                    );
+                    let receipt = socket::older(command, &api, &reply).await;
+                    end(reply, receipt.map(|receipt| json!(receipt)));
                 });
             }
             Request::CheckStart { name } => {
@@ -173,21 +118,7 @@ pub(crate) async fn answer(
                         Ok(view) => check_start(&name, &view, &around.config(), start_checks, &daemon).await,
                         Err(why) => Err(why),
                     };
-                    end(reply, answer);
-                });
-            }
-            Request::Rejoin { name, dry_run, rebuild, timeout_ms } => {
-                let (sequencer, around, daemon) = (sequencer.clone(), around.clone(), daemon.clone());
-                let asked = Asked { name, dry_run, rebuild, timeout: Nanos::from_millis(timeout_ms) };
-                actix::spawn(async move {
-                    let answer = match view(&sequencer).await {
-                        Ok(view) => {
-                            rejoin_there(asked, &view, &around.config(), &around.rejoins, &daemon, &reply)
-                                .await
-                        }
-                        Err(why) => Err(why),
-                    };
-                    end(reply, answer);
+                    end(reply, answer.map(|checked| json!(checked)));
                 });
             }
             Request::RejoinReport { report } => {
@@ -203,30 +134,9 @@ pub(crate) async fn answer(
                     end(reply, losses::judge(found, limit, around.api.records(), &daemon).await)
                 });
             }
-            Request::AcknowledgeLosses { dry_run } => {
-                let answer = match view(&sequencer).await {
-                    Ok(view) => Ok(losses::acknowledge(dry_run, &view, &daemon).await),
-                    Err(why) => Err(why),
-                };
-                end(reply, answer);
-            }
             Request::Members => {
                 let members = view(&sequencer).await.map(|view| members(&view, &around.config()));
                 end(reply, members.map(|members| json!(members)));
-            }
-            Request::ChangeMember { member, edition } => {
-                let answer = match view(&sequencer).await {
-                    Ok(view) => change(*member, edition, &view, &around.config(), &daemon).await,
-                    Err(why) => Err(why),
-                };
-                end(reply, answer);
-            }
-            Request::WithdrawChange => {
-                let answer = match view(&sequencer).await {
-                    Ok(view) => withdraw(&view, &around.config(), &daemon).await,
-                    Err(why) => Err(why),
-                };
-                end(reply, answer);
             }
             Request::Export { from, to } => {
                 let Ok(log) = sequencer.send(GetLog).await else { continue };

@@ -1,20 +1,20 @@
-//! `pgfo adopt --others-are-gone` and `--replace-history`: describes the consequences and forwards the request to the core,
+//! `pgfo adopt --others-are-gone` and `--replace-history`: describes the consequences and prepares the request for the core,
 //! which decides (O1, O2). This module also builds the faults and refusals that point the operator to these commands (O3).
 
-use super::adoption::missing_wal;
+use super::adoption::{already_primary, missing_wal, under_way};
+use super::goal::Prepared;
 use super::membership::in_force;
-use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::{Adoption, ControlError};
 use crate::core::MemberView;
 use crate::daemon::api::adoption::Plan;
+use crate::daemon::api::requests::Primary;
 use crate::daemon::health::other_data::has_other_data;
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
-use crate::events::{Capability, MemberId, NoAdoption, Observation, OperatorRequest};
+use crate::events::{Capability, MemberId, NoAdoption, OperatorRequest};
 use crate::postgres::{BeforeAdoption, before_adoption};
 use crate::story::{listed, no_adoption};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,33 +22,47 @@ use tokio::time::Instant;
 /// Timeout for asking each member's PostgreSQL whether it is a primary. The query to a lost host takes the full timeout.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// Answers `{"primary":true}` once the adoption is complete; before that, the plan.
-pub(crate) async fn force(
+/// Returns this member once its forced adoption is complete.
+pub(super) fn adopted(asked: &Adoption, view: &MemberView, config: &Config) -> Option<Primary> {
+    let leads =
+        view.leadership.tenure == Some(view.announced_term()) && view.lease_is_valid() && view.is_writable();
+    let pending =
+        view.adoption.sole_survivor || view.adoption.changed.is_some() || view.pauses.paused.is_some();
+    let is_complete =
+        leads && !pending && (is_alone(view) || !asked.others_gone) && members_apply(view, config);
+    is_complete.then(|| Primary { primary: asked.name.clone(), term: view.announced_term().0 })
+}
+
+fn is_alone(view: &MemberView) -> bool {
+    view.settings.others().all(|m| view.has_left(m))
+}
+
+/// Returns whether this process uses the member list that is in force. Otherwise it is about to restart.
+fn members_apply(view: &MemberView, config: &Config) -> bool {
+    config.membership.is_by(view.membership.listed.as_ref().map(|listed| &listed.list))
+}
+
+/// Prepares a forced adoption, and describes its consequences.
+pub(super) async fn force(
     asked: &Adoption,
     view: &MemberView,
     config: &Config,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+) -> Result<Prepared, ControlError> {
     let name = &asked.name;
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
     if member != view.me() {
         let why = format!("only the daemon of {name} can examine the data that is to be adopted");
         return Err(ControlError::new("not-local", why, format!("run the command on {name}")));
     }
-    let alone = view.settings.others().all(|m| view.has_left(m));
-    let leads =
-        view.leadership.tenure == Some(view.announced_term()) && view.lease_is_valid() && view.is_writable();
-    let pending =
-        view.adoption.sole_survivor || view.adoption.changed.is_some() || view.pauses.paused.is_some();
-    let members_apply = config.membership.is_by(view.membership.listed.as_ref().map(|listed| &listed.list));
-    if leads && !pending && (alone || !asked.others_gone) && members_apply {
-        return Ok(json!({ "asked": name, "primary": true, "term": view.announced_term().0 }));
+    if adopted(asked, view, config).is_some() {
+        return Ok(already_primary(asked, view));
     }
-    if view.adoption.sole_survivor || view.leadership.tenure > Some(view.announced_term()) || !members_apply {
-        return Ok(json!({ "asked": name, "primary": false }));
+    let is_promoted = view.leadership.tenure > Some(view.announced_term());
+    if view.adoption.sole_survivor || is_promoted || !members_apply(view, config) {
+        return Ok(under_way(asked, None, Vec::new()));
     }
     // A sole member is a quorum by itself, so no other member has to be removed.
-    let removes = asked.others_gone && !alone;
+    let removes = asked.others_gone && !is_alone(view);
     let allowed = match removes {
         true => view.may_continue_alone(asked.replace_history),
         false if !asked.replace_history && has_other_data(view, member) => Err(NoAdoption::DataChanged),
@@ -74,21 +88,16 @@ pub(crate) async fn force(
     }
     let own = query_members(view, config).await?;
     let plan = plan(view, removes, &own);
-    if !asked.dry_run {
-        let request = match removes {
-            true => OperatorRequest::OthersAreGone {
-                list: Arc::new(view.list_request(in_force(view, config), config.membership_digest())),
-                replace_history: asked.replace_history,
-            },
-            false => OperatorRequest::ReplaceHistory,
-        };
-        daemon.report(Observation::OperatorRequested(request)).await;
-        // Resume only after the request above, which keeps the other members from running for election when the pause ends.
-        if silent_pause.is_some() {
-            daemon.report(Observation::OperatorRequested(OperatorRequest::Resume { confirmed: true })).await;
-        }
-    }
-    Ok(json!({ "asked": name, "primary": false, "plan": plan }))
+    let mut requests = vec![match removes {
+        true => OperatorRequest::OthersAreGone {
+            list: Arc::new(view.list_request(in_force(view, config), config.membership_digest())),
+            replace_history: asked.replace_history,
+        },
+        false => OperatorRequest::ReplaceHistory,
+    }];
+    // Resume only after the request above, which keeps the other members from running for election when the pause ends.
+    requests.extend(silent_pause.map(|_| OperatorRequest::Resume { confirmed: true }));
+    Ok(under_way(asked, Some(plan), requests))
 }
 
 /// Queries every member's PostgreSQL and returns the local answer. A primary may run on a host whose daemon is down.

@@ -1,15 +1,15 @@
-//! The daemon's side of `pgfo member`: lists the members and forwards the operator's changes to the core (M6). It checks
+//! The daemon's side of `pgfo member`: lists the members and prepares the operator's changes for the core (M6). It checks
 //! whether the cluster would still work after a change, but decides nothing.
 
-use crate::actors::Observer;
+use super::goal::{Goal, Prepared, Step};
 use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
 use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
 use crate::daemon::api::membership::{Listed, Members};
+use crate::daemon::api::requests::{Done, Receipt, WithdrawalReceipt};
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
-use crate::events::{Capability, ListedMember, MemberId, MemberList, Observation, OperatorRequest};
-use serde_json::{Value, json};
+use crate::events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};
 use std::sync::Arc;
 
 /// Returns the members, and whether a quorum knows this list.
@@ -50,11 +50,7 @@ fn pending(view: &MemberView, config: &Config) -> Option<String> {
 }
 
 /// Asks the primary to withdraw the pending change (M9).
-pub(crate) async fn withdraw(
-    view: &MemberView,
-    config: &Config,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+pub(super) fn withdraw(view: &MemberView, config: &Config) -> Result<Prepared, ControlError> {
     if !view.listed_before().is_empty() {
         return Err(ControlError::new(
             "committed",
@@ -66,7 +62,9 @@ pub(crate) async fn withdraw(
         let why = "this member has no vote, and does not learn of pending changes";
         return Err(ControlError::new("no-voter", why, "run the command on a voting member"));
     }
-    let Some(pending) = pending(view, config) else { return Ok(json!({ "withdrawn": null })) };
+    let Some(pending) = pending(view, config) else {
+        return Ok(Prepared::only(Receipt::Withdrawal(WithdrawalReceipt { withdrawn: None })));
+    };
     if !view.primary().is_some_and(|p| is_primary(view, p) && view.reaches(p)) {
         let remedy = "`pgfo adopt NAME` promotes a standby, also one whose removal is pending; then repeat the command";
         return Err(ControlError::new(
@@ -75,10 +73,32 @@ pub(crate) async fn withdraw(
             remedy,
         ));
     }
-    let in_force = view.list_request(in_force(view, config), config.membership_digest());
-    let request = Arc::new(MemberList { edition: MemberList::WITHDRAWAL, ..in_force });
-    daemon.report(Observation::OperatorRequested(OperatorRequest::ChangeMembers(request))).await;
-    Ok(json!({ "withdrawn": pending }))
+    let members = in_force(view, config);
+    let list = view.list_request(members.clone(), config.membership_digest());
+    Ok(Prepared::new(
+        Receipt::Withdrawal(WithdrawalReceipt { withdrawn: Some(pending.clone()) }),
+        OperatorRequest::ChangeMembers(Arc::new(MemberList { edition: MemberList::WITHDRAWAL, ..list })),
+        Goal::Withdrawal { change: pending, members },
+    ))
+}
+
+/// A withdrawal is done when the primary has replaced its proposal, and the members are still `before`.
+pub(super) fn withdrawal_step(
+    change: &str,
+    before: &[ListedMember],
+    view: &MemberView,
+    config: &Config,
+) -> Step {
+    let now = members(view, config);
+    if now.pending.is_some() {
+        return Step::Waiting(format!("{change} is still pending"));
+    }
+    if !now.members.iter().map(|m| &m.member).eq(before) {
+        return Step::refused(format!(
+            "{change} was committed first; reverse it with `pgfo member set`, `add` or `remove`"
+        ));
+    }
+    Step::done(Done::Members(now))
 }
 
 /// Returns the members in the order of their numbers. The list in the event log is newer than the configuration that this
@@ -89,13 +109,12 @@ pub(crate) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> 
 }
 
 /// Requests a member list that contains `wanted` as a new or changed entry. `seen` is the edition that the change is based on.
-pub(crate) async fn change(
+pub(super) fn change(
     wanted: ListedMember,
     seen: u32,
     view: &MemberView,
     config: &Config,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+) -> Result<Prepared, ControlError> {
     let edition = view.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
     if edition != seen {
         return Err(ControlError::new(
@@ -114,9 +133,31 @@ pub(crate) async fn change(
     }
     possible(&wanted, &members, view)?;
     let list = view.list_request(members, config.membership_digest());
-    let edition = list.edition;
-    daemon.report(Observation::OperatorRequested(OperatorRequest::ChangeMembers(Arc::new(list)))).await;
-    Ok(json!({ "edition": edition }))
+    let receipt = Receipt::MemberChange { edition: list.edition };
+    Ok(Prepared::new(
+        receipt,
+        OperatorRequest::ChangeMembers(Arc::new(list)),
+        Goal::MemberChange { wanted, edition },
+    ))
+}
+
+/// A change is done when a quorum has a later edition that contains the entry.
+pub(super) fn change_step(wanted: &ListedMember, edition: u32, view: &MemberView, config: &Config) -> Step {
+    let now = members(view, config);
+    if now.edition <= edition || !now.settled {
+        let state = now.pending_with_remedy().unwrap_or_else(|| {
+            "see `pgfo member list`; `pgfo member withdraw` cancels a pending change".to_owned()
+        });
+        return Step::Waiting(format!("the change is not committed yet, but may still be: {state}"));
+    }
+    if !now.members.iter().any(|m| m.member == *wanted) {
+        return Step::refused(format!(
+            "another change to the member list was committed first, and {} is unchanged: repeat the command if you \
+             still want the change",
+            wanted.name
+        ));
+    }
+    Step::done(Done::Members(now))
 }
 
 /// Validates an entry, on its own and against the other members. The error holds the problem and its remedy.

@@ -1,12 +1,21 @@
 //! Answers the requests on the control socket.
 
+mod acknowledge;
 mod adoption;
 pub(super) mod answers;
+pub(super) mod commands;
 mod export;
+pub(super) mod feed;
+mod follower;
 mod forced_adoption;
+mod goal;
 mod may_start;
 pub(super) mod membership;
 pub(super) mod pause;
+mod pending;
+pub(super) mod registry;
+mod rejoin;
 mod restart;
+mod socket;
 pub(super) mod switchover;
 mod switchover_checks;

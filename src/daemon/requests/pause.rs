@@ -1,15 +1,16 @@
-//! The daemon's side of `pgfo pause` and `pgfo resume`: checks that the primary is reachable and forwards the request to the
-//! core. It decides nothing.
+//! The daemon's side of `pgfo pause` and `pgfo resume`: checks that the primary is reachable and recognizes the
+//! beginning and the end of a pause. It decides nothing.
 
-use crate::actors::{Observer, postgres_of};
+use super::goal::{self, Delivery, Goal, Prepared, Step};
+use crate::actors::postgres_of;
 use crate::control::ControlError;
 use crate::core::MemberView;
+use crate::daemon::api::requests::{Done, PauseReceipt, Receipt, ResumeReceipt};
 use crate::daemon::api::status::PauseSeen;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
-use crate::events::{MemberId, Observation, OperatorRequest, PauseRequest};
+use crate::events::{MemberId, OperatorRequest, PauseRequest};
 use crate::story::moment;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -19,13 +20,9 @@ const START_HEARTBEATS: u64 = 3;
 const START_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) async fn pause(
-    request: PauseRequest,
-    view: &MemberView,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+pub(super) fn pause(request: PauseRequest, view: &MemberView) -> Result<Prepared, ControlError> {
     let refused = |code, why: String, remedy: &str| Err(ControlError::new(code, why, remedy));
-    let last = view.pauses.planned_pause.as_ref();
+    let last = view.pauses.planned_pause.as_ref().map(|p| p.until.0);
     let held = view.holds_planned_pause();
     let Some(primary) = view.primary().filter(|p| held || is_primary(view, *p)) else {
         return refused(
@@ -46,18 +43,39 @@ pub(crate) async fn pause(
         let why = format!("a switchover from {name} to {} is in progress", view.settings.name(to));
         return refused("switchover", why, "try again after the switchover");
     }
-    daemon.report(Observation::OperatorRequested(OperatorRequest::Pause(Arc::new(request)))).await;
-    Ok(json!({ "primary": name, "last": last.map(|p| p.until.0) }))
+    let receipt = Receipt::Pause(PauseReceipt { primary: name.to_owned(), last });
+    Ok(Prepared::new(
+        receipt,
+        OperatorRequest::Pause(Arc::new(request)),
+        Goal::Pause { last, planned: false },
+    ))
 }
 
-pub(crate) async fn resume(
+/// A pause is done when a quorum holds it. The primary sends its plan before its answer.
+pub(super) fn pause_step(
+    last: Option<i64>,
+    planned: &mut bool,
+    delivery: Delivery,
+    view: &MemberView,
+) -> Step {
+    match seen(view).filter(|seen| Some(seen.id) != last && delivery != Delivery::Unconfirmed) {
+        Some(seen) if seen.begun => return Step::done(Done::Paused(seen)),
+        Some(_) => *planned = true,
+        None if *planned => return Step::refused("too few members agreed in time".to_owned()),
+        None => {}
+    }
+    Step::Waiting(
+        "the cluster is not paused yet, but the pause may still take effect; see `pgfo status`".to_owned(),
+    )
+}
+
+pub(super) async fn resume(
     confirmed: bool,
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+) -> Result<Prepared, ControlError> {
     let view = &with_primarys_answer(known).await?;
     let Some(pause) = view.pause_known() else {
-        return Ok(json!({ "paused": false }));
+        return Ok(Prepared::only(Receipt::Resume(ResumeReceipt { paused: false })));
     };
     let heard = view.reaches(pause.primary);
     if !heard && !confirmed {
@@ -75,8 +93,19 @@ pub(crate) async fn resume(
         return Err(other_data_refusal(view, pause.primary));
     }
     let asked = OperatorRequest::Resume { confirmed: !heard };
-    daemon.report(Observation::OperatorRequested(asked)).await;
-    Ok(json!({ "paused": true }))
+    Ok(Prepared::new(Receipt::Resume(ResumeReceipt { paused: true }), asked, Goal::Resume))
+}
+
+/// A pause has ended when there is a primary without it. If the paused primary is down, a standby takes over.
+pub(super) fn resume_step(view: &MemberView) -> Step {
+    // A member without a vote may know the pause only from the heartbeats of the others.
+    let goes_on =
+        view.pause_known().is_some_and(|p| p.term == view.announced_term() && view.pauses.resumed < Some(p));
+    let paused = goes_on || view.pauses.paused.is_some() || view.pauses.planned_pause.is_some();
+    match goal::primary(view).filter(|_| !paused) {
+        Some(primary) => Step::done(Done::Primary(primary)),
+        None => Step::Waiting("there is no primary yet; `pgfo status` shows why".to_owned()),
+    }
 }
 
 /// O3: returns the view once it contains an answer from the paused primary's PostgreSQL, or once that instance is evidently

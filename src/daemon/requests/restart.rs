@@ -1,67 +1,126 @@
-//! The daemon's side of `pgfo restart`: identifies the current run of a member's PostgreSQL, and forwards the operator's
-//! restart request to the core.
+//! The daemon's side of `pgfo restart`: identifies the current run of a member's PostgreSQL, and recognizes when a new
+//! run is back.
 
+use super::goal::{Goal, Prepared, Restart, Step};
 use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
+use crate::daemon::api::requests::{Done, Outcome, Receipt};
+use crate::daemon::api::restart::{Checked, Run};
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
-use crate::events::{Capability, Observation, OperatorRequest, StartCheck};
+use crate::events::{Capability, MemberId, OperatorRequest, StartCheck};
 use crate::postgres::current_run;
-use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+const START_FAILED: &str = "start-failed";
 
-pub(crate) async fn restart(
+pub(super) async fn restart(
     name: &str,
     dry_run: bool,
     view: &MemberView,
     config: &Config,
     start_checks: &StartChecks,
-    daemon: &Observer,
-) -> Result<Value, ControlError> {
+) -> Result<Prepared, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
-    let refused = |why: String, remedy: &str| Err(ControlError::new("no-restart", why, remedy));
+    let run = query_run(member, view, config, start_checks).await?;
+    if dry_run {
+        return Ok(Prepared::only(Receipt::Restart(run)));
+    }
+    if !view.reaches(member) {
+        let remedy = "start that daemon, or restart PostgreSQL there manually";
+        return Err(refused(format!("the daemon of {name} is unreachable"), remedy));
+    }
+    if !run.in_recovery && !view.holds_planned_pause() {
+        let remedy = "pause the cluster first, or run `pgfo switchover`";
+        return Err(refused(format!("{name} accepts writes, so a restart would cause a failover"), remedy));
+    }
+    let goal = Restart {
+        member,
+        started: run.started,
+        as_primary: !run.in_recovery,
+        unchanged: true,
+        back_at: None,
+    };
+    Ok(Prepared::new(Receipt::Restart(run), request(&goal), Goal::Restart(goal)))
+}
+
+/// Awaits a restart that has another cause than a request.
+pub(super) fn await_restart(name: &str, started: i64, config: &Config) -> Result<Prepared, ControlError> {
+    let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
+    let goal = Restart { member, started, as_primary: false, unchanged: false, back_at: None };
+    Ok(Prepared { goal: Some(Goal::Restart(goal)), ..Prepared::only(Receipt::Empty) })
+}
+
+/// The request names the postmaster, so a repetition never restarts its successor.
+pub(super) const fn request(goal: &Restart) -> OperatorRequest {
+    OperatorRequest::Restart { member: goal.member, postmaster_started: goal.started }
+}
+
+/// A restart is done when a new run streams or accepts writes. A heartbeat does not identify the run, so PostgreSQL is queried.
+pub(super) async fn step(
+    goal: &mut Restart,
+    timeout: Nanos,
+    view: &MemberView,
+    config: &Config,
+    start_checks: &StartChecks,
+) -> Step {
+    let name = view.settings.name(goal.member);
+    let run = query_run(goal.member, view, config, start_checks).await;
+    goal.unchanged = run.as_ref().is_ok_and(|run| run.started == goal.started);
+    match run {
+        Err(why) if why.code == START_FAILED => return Step::Ended(Outcome::Unknown(why.to_string())),
+        // The instance does not answer while it is down.
+        Err(_) => {}
+        Ok(run) if goal.as_primary && run.in_recovery => {
+            let why =
+                format!("{name} came back as a standby, because the pause had ended; see `pgfo status`");
+            return Step::Ended(Outcome::Unknown(why));
+        }
+        Ok(run) => {
+            let is_back = !goal.unchanged && (run.streams || !run.in_recovery);
+            goal.back_at = is_back.then(|| goal.back_at.unwrap_or_else(Instant::now));
+            // Members rely on heartbeats. They have to know that the instance is back before the operator's next command.
+            let is_heard =
+                |at: Instant| run.heard_ms_ago.is_some_and(|ms| u128::from(ms) <= at.elapsed().as_millis());
+            if goal.back_at.is_some_and(|at| !run.in_recovery || is_heard(at)) {
+                return Step::done(Done::Restarted(run));
+            }
+        }
+    }
+    Step::Waiting(format!("{name} is not back after {timeout}; `pgfo status` shows why"))
+}
+
+fn refused(why: String, remedy: &str) -> ControlError {
+    ControlError::new("no-restart", why, remedy)
+}
+
+async fn query_run(
+    member: MemberId,
+    view: &MemberView,
+    config: &Config,
+    start_checks: &StartChecks,
+) -> Result<Run, ControlError> {
+    let name = view.settings.name(member);
     let connectors = settings::targets(config).map(|targets| targets.connectors);
     let Some(connector) = connectors.ok().and_then(|all| all.get(&member).cloned()) else {
-        return refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member");
+        return Err(refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member"));
     };
-    let run = match current_run(connector, Instant::now() + QUERY_TIMEOUT).await {
-        Ok(run) => run,
-        Err(why) => {
-            if let Some(failure) = start_checks.failures().get(&member) {
-                let what = format!("PostgreSQL did not start on {name}: {failure}");
-                return Err(ControlError::new(
-                    "start-failed",
-                    what,
+    let run =
+        current_run(connector, Instant::now() + QUERY_TIMEOUT).await.map_err(|why| {
+            match start_checks.failures().get(&member) {
+                Some(failure) => ControlError::new(
+                    START_FAILED,
+                    format!("PostgreSQL did not start on {name}: {failure}"),
                     "fix the problem there; pgfo retries the start",
-                ));
+                ),
+                None => refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`"),
             }
-            return refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`");
-        }
-    };
-    if !dry_run {
-        if !view.reaches(member) {
-            return refused(
-                format!("the daemon of {name} is unreachable"),
-                "start that daemon, or restart PostgreSQL there manually",
-            );
-        }
-        if !run.in_recovery && !view.holds_planned_pause() {
-            let remedy = "pause the cluster first, or run `pgfo switchover`";
-            return refused(format!("{name} accepts writes, so a restart would cause a failover"), remedy);
-        }
-        daemon
-            .report(Observation::OperatorRequested(OperatorRequest::Restart {
-                member,
-                postmaster_started: run.started,
-            }))
-            .await;
-    }
+        })?;
     let heard_ms_ago = match member == view.me() {
         true => view.answer().filter(|a| a.postmaster_started == run.started && a.streaming).map(|_| 0),
         false => {
@@ -69,10 +128,13 @@ pub(crate) async fn restart(
             view.peer(member).filter(|_| streams).map(|p| Nanos(view.now.nanos_since(p.heard_at)).as_millis())
         }
     };
-    Ok(json!({
-        "started": run.started, "in_recovery": run.in_recovery, "streams": run.streams, "pending": run.pending,
-        "heard_ms_ago": heard_ms_ago,
-    }))
+    Ok(Run {
+        started: run.started,
+        in_recovery: run.in_recovery,
+        streams: run.streams,
+        pending: run.pending,
+        heard_ms_ago,
+    })
 }
 
 /// M8: asks a member to check whether its PostgreSQL would start. The answer also states whether that member's release supports
@@ -83,7 +145,7 @@ pub(crate) async fn check_start(
     config: &Config,
     start_checks: &StartChecks,
     daemon: &Observer,
-) -> Result<Value, ControlError> {
+) -> Result<Checked, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
     if !view.reaches(member) {
         let why = format!("the daemon of {name} is unreachable");
@@ -94,10 +156,10 @@ pub(crate) async fn check_start(
         ));
     }
     if view.lacks(member, Capability::RestartChecks) {
-        return Ok(json!({ "checked": false }));
+        return Ok(Checked { checked: false });
     }
     match start_checks.request(member, daemon).await {
-        StartCheck::Passed => Ok(json!({ "checked": true })),
+        StartCheck::Passed => Ok(Checked { checked: true }),
         StartCheck::Failed(why) => Err(ControlError::new(
             "would-not-start",
             format!("PostgreSQL would not start on {name}: {why}"),

@@ -1,18 +1,20 @@
-//! The daemon's side of `pgfo switchover`: checks whether a switchover is possible now, and forwards the request to the core.
-//! It decides nothing.
+//! The daemon's side of `pgfo switchover`: checks whether a switchover is possible now, and recognizes its end. It decides
+//! nothing.
 
+use super::goal::{self, Delivery, Goal, Prepared, Step};
 use super::switchover_checks::Seen;
-use crate::actors::{LOWER_SETTING, Observer, postgres_of};
+use crate::actors::{LOWER_SETTING, postgres_of};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
+use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::api::status::SwitchoverSeen;
 use crate::daemon::api::switchover::{Answer, Check};
 use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
-use crate::events::{MemberId, NoSwitchover, Observation, OperatorRequest, Unelectable};
+use crate::events::{MemberId, NoSwitchover, OperatorRequest, Term, Unelectable};
 use crate::postgres::{before_switchover, prospects};
 use crate::story::{no_switchover, went_on};
 use std::time::Duration;
@@ -34,12 +36,11 @@ pub(crate) struct SwitchoverRequest {
     pub(crate) dry_run: bool,
 }
 
-pub(crate) async fn switch_over(
+pub(super) async fn switch_over(
     request: SwitchoverRequest,
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
     config: &Config,
-    daemon: &Observer,
-) -> Result<serde_json::Value, ControlError> {
+) -> Result<Prepared, ControlError> {
     let named = match &request.to {
         None => None,
         Some(name) => Some(config.membership.id_of(name).ok_or_else(|| unknown(name, config))?),
@@ -77,15 +78,40 @@ pub(crate) async fn switch_over(
         );
     }
     let begins = !request.dry_run && checks.iter().all(|check| !check.forbids);
-    if begins {
-        let asked = OperatorRequest::SwitchOver { to, drain: request.drain };
-        daemon.report(Observation::OperatorRequested(asked)).await;
-    }
     let name = |m: MemberId| view.settings.name(m).to_owned();
     let term = view.announced_term().0;
     let last = last_seen(view).map(|seen| seen.id);
-    serde_json::to_value(Answer { primary: name(primary), to: to.map(name), term, checks, last, begins })
-        .map_err(|why| ControlError::new("internal", why.to_string(), "report it as a bug"))
+    let receipt =
+        Receipt::Switchover(Answer { primary: name(primary), to: to.map(name), term, checks, last, begins });
+    let Some(to) = to.filter(|_| begins) else { return Ok(Prepared::only(receipt)) };
+    let asked = OperatorRequest::SwitchOver { to: Some(to), drain: request.drain };
+    Ok(Prepared::new(receipt, asked, Goal::Switchover { term: Term(term), to, last }))
+}
+
+/// A switchover is done when a later term has a primary, which may be another member than `to`.
+pub(super) fn step(
+    term: Term,
+    to: MemberId,
+    last: Option<u64>,
+    delivery: Delivery,
+    view: &MemberView,
+) -> Step {
+    let seen = match delivery {
+        Delivery::Unconfirmed => None,
+        // A refusal would have come under the request's ID, so the one in the view belongs to another request.
+        Delivery::Accepted => begun(view),
+        Delivery::Unanswered => last_seen(view).filter(|_| view.successor().is_none()),
+    };
+    if let Some(why) = seen.filter(|seen| Some(seen.id) != last).and_then(|seen| seen.given_up) {
+        return Step::refused(why);
+    }
+    match goal::primary(view).filter(|primary| primary.term > term.0) {
+        Some(primary) => Step::done(Done::Primary(primary)),
+        None => Step::Waiting(format!(
+            "{} is not the primary yet, but may still be promoted; see `pgfo status`",
+            view.settings.name(to)
+        )),
+    }
 }
 
 /// Returns whether the refusal may be temporary, because the standby was restarted a moment ago.
@@ -105,14 +131,16 @@ pub(crate) fn last_seen(view: &MemberView) -> Option<SwitchoverSeen> {
         to: None,
         given_up: Some(no_switchover(&view.settings, &refused.why)),
     });
-    let given =
-        view.leadership.begun_switchover.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
-            id: g.begun.0,
-            to: Some(view.settings.name(g.to).to_owned()),
-            given_up: g.given_up.as_ref().map(|why| went_on(&view.settings, why)),
-        });
     let is_notified = |seen: &SwitchoverSeen| view.now.nanos_since(BootNanos(seen.id)) < REPORTED_FOR.0;
-    [refused.filter(is_notified), given].into_iter().flatten().max_by_key(|seen| seen.id)
+    [refused.filter(is_notified), begun(view)].into_iter().flatten().max_by_key(|seen| seen.id)
+}
+
+fn begun(view: &MemberView) -> Option<SwitchoverSeen> {
+    view.leadership.begun_switchover.as_ref().filter(|g| view.now < g.until).map(|g| SwitchoverSeen {
+        id: g.begun.0,
+        to: Some(view.settings.name(g.to).to_owned()),
+        given_up: g.given_up.as_ref().map(|why| went_on(&view.settings, why)),
+    })
 }
 
 /// Adds the readiness findings of the successor, and of the current primary, which has to follow the successor afterwards.

@@ -12,6 +12,8 @@ use crate::daemon::health::obstacles::Obstacles;
 use crate::daemon::listen::Listening;
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::requests::answers;
+use crate::daemon::requests::commands::Commands;
+use crate::daemon::requests::registry::Requests;
 use crate::daemon::settings;
 use crate::daemon::status::{LastRefresh, Status};
 use crate::events::{Actor, Event};
@@ -99,7 +101,11 @@ fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Resu
         check_now: parts.check_now.clone(),
         last_refresh: LastRefresh::default(),
     };
-    Ok(Daemon { status: Rc::new(status), records: parts.records.clone() })
+    Ok(Daemon {
+        status: Rc::new(status),
+        records: parts.records.clone(),
+        requests: Rc::new(start_requests(parts)?),
+    })
 }
 
 /// Answers requests on the control socket until the returned server is dropped.
@@ -115,13 +121,23 @@ fn serve_control_socket(
     let around = answers::Around {
         api,
         config: parts.configured.subscribe(),
-        peers: parts.peers.clone(),
-        rejoins: parts.rejoins.clone(),
         start_checks: parts.start_checks.clone(),
     };
     let answering = answers::answer(asked, parts.sequencer.clone(), parts.observer(Actor::Daemon), around);
     spawn_vital("control socket", &parts.logger, answering);
     Ok(server)
+}
+
+fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {
+    let commands = Commands {
+        sequencer: parts.sequencer.clone(),
+        config: parts.configured.subscribe(),
+        peers: parts.peers.clone(),
+        start_checks: parts.start_checks.clone(),
+    };
+    let boot = crate::os::boot_id().context("could not read the kernel's boot ID")?;
+    let (feed, rejoins) = (parts.request_feed.clone(), parts.rejoins.clone());
+    Ok(Requests::start(commands, parts.observer(Actor::Daemon), feed, rejoins, boot, parts.logger.clone()))
 }
 
 /// Passes the remaining records to the event log, and waits until its maintenance has processed them. The log flushes and closes

@@ -13,6 +13,7 @@ use crate::daemon::certificate::Peers;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
 use crate::daemon::record_log::new_record_logger;
+use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::rejoin::RejoinRequest;
@@ -52,6 +53,7 @@ pub(super) struct Parts {
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
     pub(super) rejoins: Rejoins,
     pub(super) start_checks: StartChecks,
+    pub(super) request_feed: RequestFeed,
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
     /// The current configuration. A reload replaces it and the three settings below.
@@ -113,6 +115,7 @@ impl Parts {
         let (taken_in, taken) = watch::channel(false);
         let (clock_handle, clock) = Clock::new();
         let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
+        let request_feed = RequestFeed::new();
         let (notes, poolers) = (Notes::default(), Poolers::default());
         let postgres = PostgresInputs {
             guard_lost,
@@ -147,7 +150,12 @@ impl Parts {
             records: records.clone(),
             clock: clock_handle,
             logger: logger.clone(),
-            record_logger: new_record_logger(logger.clone(), rejoins.clone(), start_checks.clone()),
+            record_logger: new_record_logger(
+                logger.clone(),
+                rejoins.clone(),
+                start_checks.clone(),
+                request_feed.clone(),
+            ),
         };
         let mut started = None;
         let sequencer = Sequencer::start(sequencer_config, |address| {
@@ -187,6 +195,7 @@ impl Parts {
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
             start_checks,
+            request_feed,
             check_now: Arc::default(),
             configured: watch::Sender::new(config.clone()),
             interval: watch::Sender::new(config.heartbeat.interval),

@@ -535,3 +535,11 @@ pub fn pause_request(seconds: u64) -> Arc<pgfo_core::events::PauseRequest> {
         why: "kernel".to_owned(),
     })
 }
+
+/// Returns the request that a member forwards.
+pub fn forwarded(decisions: &[Decision]) -> Option<&pgfo_core::events::RequestEnvelope> {
+    decisions.iter().find_map(|decision| match decision {
+        Decision::RequestForwarded(request) => Some(&**request),
+        _ => None,
+    })
+}

@@ -319,7 +319,7 @@ pub fn rejoined_at_the_witness(action: &Action) -> bool {
             | Message::PrimaryAnnounced(_)
             | Message::ConfirmedDown { .. }
             | Message::LeaseReleased { .. }
-            | Message::RejoinRequestRelayed(_) => true,
+            | Message::Request(_) => true,
             _ => false,
         },
         Action::WantsRejoin { at, .. } => *at == MemberId(2),

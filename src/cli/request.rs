@@ -1,0 +1,115 @@
+//! Submits a command to the daemon, and awaits its outcome by the request's ID.
+
+mod older;
+
+use super::{ask, connect};
+use crate::config::Config;
+use crate::control::{ClientError, Command, Request, StreamPart};
+use crate::daemon::api::requests::{Outcome, Submitted};
+use crate::events::RequestId;
+use crate::exit::{Exit, Refusal};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// How often to connect again to a daemon that is restarting.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A command that the daemon has checked.
+pub(super) struct Submission<'a> {
+    config: &'a Config,
+    awaits: Awaits,
+    until: Instant,
+}
+
+enum Awaits {
+    Id(Option<RequestId>),
+    /// The daemon runs an earlier release, which has no request IDs.
+    Older {
+        command: Command,
+        receipt: Value,
+    },
+}
+
+/// Submits a command, and returns its receipt. The outcome is unknown if there is none after `timeout`.
+pub(super) fn submit<R: DeserializeOwned>(
+    config: &Config,
+    command: Command,
+    timeout: Duration,
+) -> Result<(R, Submission<'_>), Refusal> {
+    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+    let (receipt, awaits) = match ask(config, &Request::Submit { command: command.clone(), timeout_ms }) {
+        Ok(answer) => {
+            let Submitted { id, receipt } = read::<Submitted<Value>>(answer)?;
+            (receipt, Awaits::Id(id))
+        }
+        Err(ClientError::Refused(why)) if why.code == "bad-request" => {
+            let receipt = older::submit(config, &command).map_err(|why| Refusal::from(&why))?;
+            (receipt.clone(), Awaits::Older { command, receipt })
+        }
+        Err(why) => return Err(Refusal::from(&why)),
+    };
+    Ok((read(receipt)?, Submission { config, awaits, until: Instant::now() + timeout }))
+}
+
+impl Submission<'_> {
+    /// Waits until the command is done. The error of a refused command has [`Exit::Refused`], and that of an unknown outcome
+    /// has [`Exit::Unknown`].
+    pub(super) fn outcome<D: DeserializeOwned>(&self) -> Result<D, Refusal> {
+        self.outcome_with(|_: IgnoredAny| {})
+    }
+
+    /// Like [`Self::outcome`], and passes each progress report to `report`.
+    pub(super) fn outcome_with<D: DeserializeOwned, P: DeserializeOwned>(
+        &self,
+        mut report: impl FnMut(P),
+    ) -> Result<D, Refusal> {
+        let mut sink = |part: StreamPart<'_>| -> std::io::Result<()> {
+            if let StreamPart::Item(item) = part
+                && let Some(progress) = serde_json::from_value(item)?
+            {
+                report(progress);
+            }
+            Ok(())
+        };
+        let outcome = match &self.awaits {
+            Awaits::Id(Some(id)) => self.by_id(*id, &mut sink)?,
+            Awaits::Id(None) => Outcome::Refused("the daemon did not start the command".to_owned()),
+            Awaits::Older { command, receipt } => {
+                older::outcome(self.config, command, receipt, self.until, &mut sink)
+                    .map_err(|why| Refusal::from(&why))?
+            }
+        };
+        match outcome {
+            Outcome::Done(done) => read(done),
+            Outcome::Refused(why) => Err(Refusal::refused(why)),
+            Outcome::Unknown(why) => Err(Refusal { exit: Exit::Unknown, why }),
+        }
+    }
+
+    /// The daemon restarts itself during some commands. Its next process knows the request too.
+    fn by_id(
+        &self,
+        id: RequestId,
+        mut sink: impl FnMut(StreamPart<'_>) -> std::io::Result<()>,
+    ) -> Result<Outcome<Value>, Refusal> {
+        loop {
+            match connect(self.config)
+                .and_then(|mut client| client.stream(&Request::Outcome { id }, &mut sink))
+            {
+                Ok(outcome) => return read(outcome),
+                Err(why) if Instant::now() >= self.until => {
+                    let why = format!(
+                        "the command may still take effect; run `pgfo status` on another member: {why}"
+                    );
+                    return Ok(Outcome::Unknown(why));
+                }
+                Err(_) => std::thread::sleep(RECONNECT_INTERVAL),
+            }
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
+    serde_json::from_value(answer).map_err(|why| Refusal::from(&ClientError::Reply(why.to_string())))
+}

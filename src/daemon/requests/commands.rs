@@ -1,0 +1,135 @@
+//! Lists, for each command, how the daemon prepares it, when it repeats it, and how it recognizes its outcome.
+
+use super::goal::{Delivery, Goal, Prepared, Step};
+use super::switchover::SwitchoverRequest;
+use super::{acknowledge, adoption, forced_adoption, membership, pause, rejoin, restart, switchover};
+use crate::actors::{GetView, Sequencer};
+use crate::config::Config;
+use crate::control::{Command, ControlError};
+use crate::core::{MemberView, Nanos};
+use crate::daemon::api::requests::{Done, Receipt};
+use crate::daemon::certificate::Peers;
+use crate::daemon::tasks::start_checks::StartChecks;
+use crate::events::PauseRequest;
+use crate::events::rejoin::News;
+use actix::Addr;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The parts of the daemon that the commands read.
+pub(crate) struct Commands {
+    pub(crate) sequencer: Addr<Sequencer>,
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) peers: Peers,
+    pub(crate) start_checks: StartChecks,
+}
+
+/// What is known about a request apart from the view.
+pub(super) struct Known<'a> {
+    pub(super) delivery: Delivery,
+    pub(super) timeout: Nanos,
+    /// The latest report of the rejoin that the request started.
+    pub(super) report: Option<&'a News>,
+}
+
+impl Commands {
+    pub(super) async fn view(&self) -> Result<MemberView, ControlError> {
+        self.sequencer.send(GetView).await.map_err(|e| {
+            ControlError::new("internal", format!("the sequencer has stopped: {e}"), "see the daemon's log")
+        })
+    }
+
+    /// Checks a command, and returns its requests for the core. It changes nothing.
+    pub(super) async fn prepare(&self, command: &Command) -> Result<Prepared, ControlError> {
+        let config = &self.config.borrow().clone();
+        if config.shadow {
+            return Err(shadow_refusal());
+        }
+        let (view, known) = (&self.view().await?, async || self.view().await);
+        match command.clone() {
+            Command::Switchover { to, drain_ms, dry_run } => {
+                let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
+                switchover::switch_over(request, known, config).await
+            }
+            Command::Pause { lasts_ms, by, reason } => {
+                pause::pause(PauseRequest { lasts: Nanos::from_millis(lasts_ms), by, why: reason }, view)
+            }
+            Command::Resume { confirmed } => pause::resume(confirmed, known).await,
+            Command::Restart { name, dry_run } => {
+                restart::restart(&name, dry_run, view, config, &self.start_checks).await
+            }
+            Command::AwaitRestart { name, started } => restart::await_restart(&name, started, config),
+            Command::Adopt(asked) if asked.is_forced() => forced_adoption::force(&asked, view, config).await,
+            Command::Adopt(asked) => adoption::adopt(&asked, view, config, &self.peers),
+            Command::Rejoin { name, dry_run, rebuild, timeout_ms } => {
+                rejoin::rejoin(&name, dry_run, rebuild, Nanos::from_millis(timeout_ms), view, config)
+            }
+            Command::AcknowledgeLosses { dry_run } => Ok(acknowledge::acknowledge(dry_run, view)),
+            Command::ChangeMember { member, edition } => membership::change(*member, edition, view, config),
+            Command::WithdrawChange => membership::withdraw(view, config),
+        }
+    }
+
+    /// Prepares the repetition of a command.
+    pub(super) async fn prepare_again(
+        &self,
+        command: &Command,
+        goal: &Goal,
+    ) -> Result<Prepared, ControlError> {
+        let Goal::Restart(goal) = goal else { return self.prepare(command).await };
+        let requests = goal.unchanged.then(|| restart::request(goal)).into_iter().collect();
+        Ok(Prepared { requests, ..Prepared::only(Receipt::Empty) })
+    }
+
+    /// Compares a goal with the view.
+    pub(super) async fn step(&self, goal: &mut Goal, known: Known<'_>, view: &MemberView) -> Step {
+        let config = &self.config.borrow().clone();
+        match goal {
+            Goal::Switchover { term, to, last } => switchover::step(*term, *to, *last, known.delivery, view),
+            Goal::Pause { last, planned } => pause::pause_step(*last, planned, known.delivery, view),
+            Goal::Resume => pause::resume_step(view),
+            Goal::Restart(goal) => restart::step(goal, known.timeout, view, config, &self.start_checks).await,
+            Goal::Adoption(asked) => {
+                let adopted = match asked.is_forced() {
+                    true => forced_adoption::adopted(asked, view, config),
+                    false => adoption::adopted(asked, view),
+                };
+                let waiting =
+                    || Step::Waiting(format!("{} has not been elected and promoted yet", asked.name));
+                adopted.map_or_else(waiting, |primary| Step::done(Done::Primary(primary)))
+            }
+            Goal::MemberChange { wanted, edition } => membership::change_step(wanted, *edition, view, config),
+            Goal::Withdrawal { change, members } => {
+                membership::withdrawal_step(change, members, view, config)
+            }
+            Goal::Rejoin { name, .. } => rejoin::step(name, known.report),
+            Goal::Acknowledgement => acknowledge::step(known.delivery),
+        }
+    }
+}
+
+/// Returns how often a command is repeated until it has an outcome, or `None` if it is sent only once. A request can be lost,
+/// and its target may be busy or may be replaced.
+pub(super) const fn repeat_interval(command: &Command) -> Option<Duration> {
+    match command {
+        Command::Adopt(_) | Command::ChangeMember { .. } | Command::WithdrawChange => {
+            Some(Duration::from_secs(1))
+        }
+        // A request that arrives takes effect sooner than this.
+        Command::Restart { .. } => Some(Duration::from_secs(10)),
+        Command::Switchover { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::AwaitRestart { .. }
+        | Command::Rejoin { .. }
+        | Command::AcknowledgeLosses { .. } => None,
+    }
+}
+
+pub(super) fn shadow_refusal() -> ControlError {
+    ControlError::new(
+        "shadow",
+        "this daemon runs in shadow mode and makes no changes",
+        "a trial needs no changes; to let pgfo take control, see \"Try pgfo beside repmgr or Patroni\" in the manual",
+    )
+}
