@@ -9,6 +9,8 @@ use crate::runbook::Heading;
 
 /// Every heartbeat adds a record. A view without a record for more than this many intervals is stale.
 const STALE_AFTER_INTERVALS: u64 = 3;
+/// If the primary's heartbeats are missing for more than this many intervals, the end of its lease is unknown.
+const LEASE_KNOWN_FOR_INTERVALS: u64 = 2;
 
 /// This member's knowledge at the moment of reading.
 pub(super) struct Snapshot {
@@ -60,7 +62,10 @@ fn lease_end(view: &MemberView) -> Option<BootNanos> {
         return None;
     }
     if primary != view.me() {
-        return reported_lease_end(view, primary).filter(|_| view.pause_known().is_none());
+        // A primary that is cut off only from this member renews its lease with the grants of the other voters.
+        let silence = view.now.nanos_since(view.peer(primary)?.heard_at);
+        let is_known = silence <= LEASE_KNOWN_FOR_INTERVALS * view.settings.heartbeat_interval.0;
+        return reported_lease_end(view, primary).filter(|_| is_known && view.pause_known().is_none());
     }
     let held = view.leadership.lease.filter(|_| view.lease_is_valid());
     let is_fenced = !view.pause_protects() && view.sees_its_postgres();

@@ -121,6 +121,13 @@ fn a_lease_also_ends_if_the_heartbeat_that_reported_it_is_too_old_by_then() {
 }
 
 #[test]
+fn missing_heartbeats_do_not_show_that_a_lease_has_ended() {
+    let mut published = Published::by("n2", 2_920);
+    published.view.now = after_ms(2_500);
+    assert_eq!(published.read_after_ms(3_200).primary.as_deref(), Some("n1"));
+}
+
+#[test]
 fn a_primary_needs_no_lease_during_a_pause_or_without_fencing() {
     for me in ["n1", "n2"] {
         let (mut paused, mut unfenced) = (Published::by(me, 0), Published::by(me, 0));
