@@ -6,7 +6,7 @@ use super::fence::Fenced;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::actors::held::Held;
 use crate::actors::observer::Observer;
-use crate::events::{MemberId, Observation, PostgresIdentity};
+use crate::events::{MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport};
 use crate::guard::identity::{Identification, identify};
 use crate::guard::protocol::ProcessId;
 use crate::postgres::{Answer, Postmaster, ProbeOutcome, Prober};
@@ -60,6 +60,17 @@ impl IdentityWatch {
         *self.last_reported.borrow_mut() = Some(new.clone());
         let (postmaster_started, identity) = new;
         self.observer.report(Observation::PostgresIdentified { postmaster_started, identity }).await;
+    }
+
+    /// Notes the result of a local probe before it is reported. After a refused connection, the core may forget a failed
+    /// identification. The next failure is therefore reported even if the postmaster and the reason are the same (I2).
+    pub(crate) fn note_probe(&self, report: &ProbeReport) {
+        if matches!(report, ProbeReport::Failed(ProbeFailure::Refused)) {
+            let mut last = self.last_reported.borrow_mut();
+            if matches!(*last, Some((_, PostgresIdentity::Unknown { .. }))) {
+                *last = None;
+            }
+        }
     }
 
     /// Records that a first probe was made, whatever its result.
