@@ -40,7 +40,8 @@ impl Voter {
     fn report_taken_number(&self, from: MemberId, proposed: &Roster, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(number) = view.membership.roster_agreed.as_ref().map(|agreed| agreed.number) else { return };
-        if from != view.me()
+        if view.revision >= 7
+            && from != view.me()
             && view.primary() == Some(from)
             && number > proposed.number.max(view.membership.roster.number)
         {
