@@ -142,6 +142,16 @@ fn the_backoff_doubles_until_the_settings_change() {
 }
 
 #[test]
+fn a_rejoin_that_failed_with_earlier_settings_causes_no_backoff() {
+    let mut b = diverged(Some(REWIND));
+    assert_eq!(checks_after(&mut b, 10), Some(3));
+    assert!(starts(&mut b, UNDELAYED));
+    configure(&mut b, Some(RejoinSettings { rebuild: true, ..REWIND }));
+    b.see(Observation::AutomaticRejoinCompleted { term: Term(1), succeeded: false });
+    assert_eq!(checks_after(&mut b, 10), Some(3));
+}
+
+#[test]
 fn a_diverged_member_with_a_lower_number_goes_first() {
     let mut c = Member::new(C, false);
     configure(&mut c, Some(REWIND));

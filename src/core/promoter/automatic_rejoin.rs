@@ -68,6 +68,8 @@ pub(super) struct AutomaticRejoin {
     /// False in shadow mode, and in logs of earlier revisions.
     configured: bool,
     settings: Option<RejoinSettings>,
+    /// Whether the settings have changed since the last rejoin was ordered. Its failure then causes no backoff.
+    reconfigured: bool,
     turns: RejoinTurns,
     need: Option<Need>,
     /// When the check, rejoin or count in progress was ordered, or last reported.
@@ -82,7 +84,7 @@ impl AutomaticRejoin {
             Observation::StandbyConfigured(standby) => {
                 self.configured = true;
                 if self.settings != standby.rejoin {
-                    (self.settings, self.failed) = (standby.rejoin, None);
+                    (self.settings, self.failed, self.reconfigured) = (standby.rejoin, None, true);
                 }
             }
             _ if !self.configured => {}
@@ -109,7 +111,7 @@ impl AutomaticRejoin {
                 let before = self.failed.filter(|failed| failed.term == *term);
                 let backoff = before.map_or(BACKOFF_MIN, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
                 let failed = Failed { term: *term, backoff, retry_at: view.after(backoff) };
-                self.failed = (!succeeded).then_some(failed);
+                self.failed = (!succeeded && !self.reconfigured).then_some(failed);
                 (self.pending_at, self.need) = (None, None);
             }
             Observation::LossCountCompleted { term, succeeded } => {
@@ -128,6 +130,9 @@ impl AutomaticRejoin {
                 | Decision::LossCountOrdered { .. }
         ) {
             self.pending_at = Some(view.now);
+        }
+        if matches!(decision, Decision::AutomaticRejoinOrdered { .. }) {
+            self.reconfigured = false;
         }
     }
 
