@@ -428,6 +428,7 @@ fn is_of_substance(event: &Event) -> bool {
             | Decision::MembersShared { .. }
             | Decision::HistoryShared { .. }
             | Decision::ResumeRepeated { .. }
+            | Decision::RejoinCheckOrdered
             | Decision::RoleFailed { .. }
     )
 }
