@@ -20,10 +20,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How many progress reports are kept for a slow client.
 const PROGRESS_MAX: usize = 64;
+/// How often PostgreSQL is queried during a restart. Each query opens a connection.
+const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The parts of the daemon that all requests share.
 pub(super) struct Shared {
@@ -126,9 +128,17 @@ impl Follower {
             if let Some(refused) = self.repeat_if_due().await? {
                 return Ok(refused);
             }
-            // Each heartbeat is a record, so a repetition needs no timer of its own.
-            let _changed_or_late = timeout(left, self.records.changed()).await;
+            self.wait(left).await;
         }
+    }
+
+    /// Waits until the goal is worth comparing again, but at most for `left`.
+    async fn wait(&mut self, left: Duration) {
+        if matches!(self.request.goal, Goal::Restart(_)) {
+            return sleep(left.min(QUERY_INTERVAL)).await;
+        }
+        // Each heartbeat is a record, so a repetition needs no timer of its own.
+        let _changed_or_late = timeout(left, self.records.changed()).await;
     }
 
     /// Returns the outcome if the answer is a final refusal.
