@@ -137,8 +137,9 @@ impl Follower {
         if matches!(self.request.goal, Goal::Restart(_)) {
             return sleep(left.min(QUERY_INTERVAL)).await;
         }
-        // Each heartbeat is a record, so a repetition needs no timer of its own.
-        let _changed_or_late = timeout(left, self.records.changed()).await;
+        // The heartbeat interval may be much longer than the interval between repetitions.
+        let longest = repeat_interval(&self.request.command).map_or(left, |interval| left.min(interval));
+        let _changed_or_late = timeout(longest, self.records.changed()).await;
     }
 
     /// Returns the outcome if the answer is a final refusal.
