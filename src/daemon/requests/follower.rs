@@ -58,7 +58,7 @@ pub(super) struct Follower {
     /// Whether the request may have been sent more than once. A refusal then does not prove that it has no effect.
     is_repeated: bool,
     /// Why the last attempt had no effect.
-    obstacle: Option<String>,
+    pub(super) obstacle: Option<String>,
 }
 
 impl Follower {

@@ -57,10 +57,12 @@ impl Requests {
     }
 
     async fn begin(&self, command: Command, timeout: Nanos) -> Result<Submitted, ControlError> {
+        let mut obstacle = None;
         let Prepared { receipt, requests, goal } =
             match (self.shared.commands.prepare(&command).await, &command) {
                 // A repetition sends the request once the obstacle has cleared.
                 (Err(why), Command::Adopt(asked)) if !asked.dry_run && TRANSIENT.contains(&&*why.code) => {
+                    obstacle = Some(why.to_string());
                     adoption::under_way(asked, None, Vec::new())
                 }
                 (prepared, _) => prepared?,
@@ -70,6 +72,7 @@ impl Requests {
         let request =
             Pending { id, command, goal, delivery: Delivery::Unconfirmed, timeout, boot: self.boot, until };
         let mut follower = self.register(request, false);
+        follower.obstacle = obstacle;
         follower.send(requests).await?;
         actix::spawn(follower.run());
         Ok(Submitted { id: Some(id), receipt })
