@@ -21,7 +21,7 @@ fn timed(change: impl FnOnce(&mut Timings)) -> Scenario {
 /// The one error of a scenario names this place, and says this.
 #[track_caller]
 fn refused(scenario: &Scenario, place: &str, says: &str) {
-    let found = check(&scenario).unwrap_err();
+    let found = check(scenario).unwrap_err();
     let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
     assert_eq!(found.iter().map(|f| f.place.as_str()).collect::<Vec<_>>(), [place], "{lines:?}");
     assert!(found[0].problem.contains(says), "{}", lines[0]);
@@ -30,7 +30,7 @@ fn refused(scenario: &Scenario, place: &str, says: &str) {
 
 #[track_caller]
 fn doubted(scenario: &Scenario, place: &str, says: &str) {
-    let found = check(&scenario).unwrap();
+    let found = check(scenario).unwrap();
     assert_eq!(found.iter().map(|f| f.place.as_str()).collect::<Vec<_>>(), [place], "{found:?}");
     assert!(found[0].problem.contains(says), "{}", found[0]);
 }

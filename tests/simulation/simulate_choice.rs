@@ -19,7 +19,7 @@ fn equal_positions_and_the_higher_priority_wins() {
 
 #[test]
 fn the_location_outranks_a_higher_priority() {
-    let s = kept("340_the_primarys_location_outranks_a_higher_priority");
+    let s = kept("344_the_primarys_location_outranks_a_higher_priority");
     play_seeds(&s, 2, |o, w| assert_eq!(writers(w), [C], "{}", tail(o)));
 
     // `failover.locations` replaces the preference for the primary's location.
