@@ -146,7 +146,7 @@ impl World {
         let probe = Probe { target, kind, started };
         let timeout = Nanos::from_millis(self.scenario.timings.probe_ms);
         // The prober's timeout does not wait for a congested link.
-        if latency > timeout {
+        if latency > timeout && self.scenario.clogged_probes_time_out {
             let report = self.reports.put(ProbeReport::Failed(ProbeFailure::TimedOut));
             return self.for_daemon(id, timeout, Happening::ProbeEnds(probe, report));
         }

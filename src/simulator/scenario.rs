@@ -154,6 +154,9 @@ pub struct Scenario {
     /// Whether each member's `upstream` is also configured in the daemons, which then repoint their standbys (M11).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repoints: bool,
+    /// Whether a probe times out while its link is clogged. Otherwise it fails only when it arrives, as if the prober were stalled.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub clogged_probes_time_out: bool,
     /// Whether the fence after a postmaster's exit starts before its flush if no other effect is waiting, as in a real daemon
     /// (L7). Otherwise the fence waits as if it were queued behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -190,6 +193,7 @@ impl Default for Scenario {
             rejoins: false,
             rejoin_loss_max: None,
             repoints: false,
+            clogged_probes_time_out: false,
             sweeps_at_once: false,
         }
     }

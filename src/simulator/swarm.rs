@@ -142,6 +142,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         rejoins: rejoins(seed),
         rejoin_loss_max: super::swarm_rare::rejoin_loss_max(seed),
         repoints,
+        clogged_probes_time_out: true,
         sweeps_at_once: sweeps_at_once(seed),
     }
 }

@@ -36,7 +36,7 @@ fn a_switchover_is_modelled_as_one() {
     let logs = played(&json!([asked]), dir.path());
     assert_eq!(page(&logs)["cause"]["words"], "node1 switched over to node3 at the operator's request");
     let case = modelled(&logs);
-    assert_eq!(case["fault"], "node1 was told to give over to node3", "{case:#}");
+    assert_eq!(case["fault"], "a switchover from node1 to node3 was requested", "{case:#}");
     assert_eq!(case["modelled_what_if"]["promoted"], 4, "{case:#}");
     assert_eq!(case["happened"]["fenced"], false, "{case:#}");
 }
@@ -50,7 +50,7 @@ fn a_pause_is_reported_as_the_reason_why_no_member_took_over_sooner() {
     let ended_s = reported["pause"]["ended_ns"].as_i64().unwrap() / 1_000_000_000;
     assert!(reported["pause"]["by"] == "dba" && (15..20).contains(&ended_s), "{:#}", reported["pause"]);
     assert!(explain(&page_args(&logs)).1.contains("\nPause: the cluster was paused by dba until "));
-    assert_eq!(modelled(&logs)["fault"], "the postmaster of node1 ended, within an operator's pause");
+    assert_eq!(modelled(&logs)["fault"], "the postmaster of node1 exited, during an operator's pause");
 }
 
 #[test]

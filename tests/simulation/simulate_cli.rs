@@ -258,7 +258,7 @@ fn rehearse(text: &str, more: &[&str]) -> Output {
 fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_reported_by_place() {
     let cases = [
         (r#"{"primary": 7}"#, "primary: there is no member 7; members are numbered from 0, so use 0 to 2"),
-        (r#"{"members": []}"#, "members: no members are listed"),
+        (r#"{"members": []}"#, "members: no members; omit the key"),
         (
             r#"{"faults": [{"at_ms": 15000, "fault": {"Clog": {"from": [9], "to": [0], "for_ms": 5}}}]}"#,
             "faults[0].fault.Clog.from[0]: there is no member 9",

@@ -201,6 +201,16 @@ fn last_hash(frames: &[u8]) -> Hash {
     Hash(*frames.last_chunk().expect("a frame"))
 }
 
+/// Generates events until one has a valid list of extensions, whose tags must be in ascending order.
+fn drawn_event(draw: &mut Draw) -> Event {
+    loop {
+        match Event::deserialize(&mut *draw) {
+            Ok(event) => return event,
+            Err(Refused(why)) => assert!(why.contains("extension"), "{why}"),
+        }
+    }
+}
+
 fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
     (first..first + count)
         .map(|seq| Record {
@@ -209,7 +219,7 @@ fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
             wall: WallNanos(draw.number() as i64),
             actor: Actor::ROLES[draw.rng.random_range(0..4)].number(),
             cause: draw.rng.random::<bool>().then(|| Seq(draw.number())),
-            event: Event::deserialize(&mut *draw).expect("any event can be generated"),
+            event: drawn_event(draw),
         })
         .collect()
 }
