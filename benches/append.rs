@@ -1,6 +1,6 @@
-//! Measures the event log: latency of appends, group commit, packing's steps, speed of reading.
+//! Measures the event log: append latency, group commit, packing and read throughput.
 //!
-//! `cargo bench --bench append [-- DIRECTORY]`: the directory decides which disk is measured.
+//! Run `cargo bench --bench append [-- DIRECTORY]`. The directory selects the disk that is measured.
 
 use pgfo::log::{Durability, EventLog, LogOptions, LogReader, PackOptions, Receipt};
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
@@ -79,12 +79,12 @@ fn main() {
         None => tempfile::tempdir(),
     };
     let dir = dir.expect("a directory for the log");
-    // First, so that the resident memory is that of a daemon's usual life.
+    // This runs first, so that the resident memory is that of a daemon in normal operation.
     steady(&dir.path().join("steady"));
     measure(&dir.path().join("piled"));
 }
 
-/// A log that is packed as it grows: what it costs on disk and in memory.
+/// Measures the disk and memory usage of a log that is packed as it grows.
 fn steady(dir: &Path) {
     let before = resident_kib();
     let log = EventLog::<Event>::open(dir, LogOptions::default()).expect("opens").log;
@@ -111,14 +111,14 @@ fn steady(dir: &Path) {
     log.close().expect("closes");
 }
 
-/// Waits for the packing that is due.
+/// Waits until the pending packing is complete.
 fn append_pause(log: &EventLog<Event>, pack: &PackOptions) {
     wait_packed(log, pack.keep_records + pack.start_records);
 }
 
 fn measure(dir: &Path) {
     let resident_before = resident_kib();
-    // Packing waits until it is measured.
+    // These options postpone packing until it is measured.
     let pack = PackOptions { keep_records: 1000, start_records: u64::MAX / 2, ..PackOptions::default() };
     let pack = PackOptions { force_records: u64::MAX / 2, ..pack };
     let opened = EventLog::<Event>::open(dir, LogOptions { pack, ..LogOptions::default() }).expect("opens");
@@ -174,7 +174,7 @@ fn measure(dir: &Path) {
     let begun = Instant::now();
     let log = EventLog::<Event>::open(dir, options).expect("reopens").log;
     println!("reopened and verified {seq} hot records in {:.3} s", begun.elapsed().as_secs_f64());
-    // While it packs: a step delays a flush by no more than itself.
+    // Measures appends during packing. A flush should wait for at most one packing step.
     let mut times = Vec::new();
     while log.stats().hot_records > READ_RECORDS / 2 {
         seq += 1;

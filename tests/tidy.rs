@@ -1,9 +1,9 @@
-//! House rules that the compiler does not know: what decides is pure, and texts speak of the project.
+//! Checks the project conventions that the compiler cannot check: import cycles, module headers, citations and wording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Returns every file below `dir` whose name ends like that.
+/// Returns every file below `dir` whose name ends with `ending`.
 fn files(dir: &str, ending: &str) -> Vec<PathBuf> {
     fn walk(dir: &Path, ending: &str, out: &mut Vec<PathBuf>) {
         for entry in std::fs::read_dir(dir).unwrap() {
@@ -17,11 +17,11 @@ fn files(dir: &str, ending: &str) -> Vec<PathBuf> {
     }
     let mut out = Vec::new();
     walk(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir), ending, &mut out);
-    assert!(!out.is_empty(), "nothing below {dir}");
+    assert!(!out.is_empty(), "no files found below {dir}");
     out
 }
 
-/// The code of a file without its unit tests and comments, line by line.
+/// Returns the numbered lines of a file, without its unit tests and comments.
 fn code(path: &Path) -> Vec<(usize, String)> {
     let text = std::fs::read_to_string(path).unwrap();
     text.lines()
@@ -54,12 +54,12 @@ fn files_import_each_other_in_no_circle() {
         assert!(cycles.remove(directory).is_some(), "{directory} has no cycle: remove it from WITH_CYCLES");
     }
     assert!(cycles.is_empty(), "in a cycle, or importing one: {cycles:?}");
-    // What reads logs knows nothing of the incidents that are found in them.
+    // The modules that read logs must not depend on the analysis of incidents.
     let reads = |path: &PathBuf| path.parent().unwrap().ends_with("analysis") && !path.ends_with("mod.rs");
     let names_one = |path: &PathBuf| code(path).iter().any(|(_, line)| line.contains("incidents::"));
     let found: Vec<PathBuf> =
         files("src/analysis", ".rs").into_iter().filter(reads).filter(names_one).collect();
-    assert!(found.is_empty(), "looks for incidents: {found:?}");
+    assert!(found.is_empty(), "these files must not import `incidents`: {found:?}");
 }
 
 /// Cargo rejects a cycle between crates, so any cycle between top-level modules is inside one crate.
@@ -152,14 +152,17 @@ fn a_closed_pipe_ends_no_command() {
             if text.replace("eprint", "").contains("print!(")
                 || text.replace("eprint", "").contains("println!(")
             {
-                found.push(format!("{}:{line}: panics there; write to `pipe::stdout()`", path.display()));
+                found.push(format!(
+                    "{}:{line}: printing panics on a closed pipe; write to `pipe::stdout()`",
+                    path.display()
+                ));
             }
         }
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// A kept scenario says in one sentence what has to hold, not which seed it came from.
+/// The name of a stored scenario states the property that must hold, not the seed that it came from.
 #[test]
 fn kept_scenarios_say_what_they_show() {
     let unnamed: Vec<PathBuf> = files("tests/scenarios", ".json")
@@ -171,17 +174,17 @@ fn kept_scenarios_say_what_they_show() {
             name.is_empty() || name.starts_with("seed")
         })
         .collect();
-    assert!(unnamed.is_empty(), "say in \"name\" what has to hold: {unnamed:?}");
+    assert!(unnamed.is_empty(), "\"name\" must state the property that holds: {unnamed:?}");
 }
 
-/// Whoever looks for a rule finds the file that keeps it.
+/// Every source file that a rule in docs/protocol.md names must exist.
 #[test]
 fn rules_name_files_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let rules = std::fs::read_to_string(root.join("docs/protocol.md")).unwrap();
     let named = rules.split('`').filter(|word| word.ends_with(".rs") && !word.contains(' '));
     let missing: Vec<&str> = named.filter(|file| !root.join("src").join(file).is_file()).collect();
-    assert!(missing.is_empty(), "docs/protocol.md names what is not there: {missing:?}");
+    assert!(missing.is_empty(), "docs/protocol.md names files that do not exist: {missing:?}");
 }
 
 /// A reader who searches a file for a rule's number finds the code that implements the rule.
@@ -290,7 +293,7 @@ fn texts_and_identifiers_use_no_private_words() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// `cargo install --git` takes a repository only if one of its packages has a program.
+/// `cargo install --git` requires that exactly one package in the repository has an executable.
 #[test]
 fn there_is_one_program_to_install() {
     let mut cargo = std::process::Command::new(env!("CARGO"));

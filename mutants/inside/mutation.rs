@@ -1,27 +1,27 @@
-//! Compiled into the changed rules: which change is on, and which would make a difference.
+//! Compiled into the mutated core. Selects the active mutant, and records which mutants would change a value.
 
 use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How many changes there are.
+/// The number of mutants.
 pub const COUNT: usize = include!("count");
 const UNREAD: u32 = u32::MAX;
-/// More memory than any run takes.
+/// A memory limit that no correct run reaches.
 const PAGES_MAX: u64 = 400_000;
 
-/// The change that is on; 0: none.
+/// The active mutant, or 0 for none.
 static ON: AtomicU32 = AtomicU32::new(UNREAD);
-/// Which would have made a difference.
+/// The mutants that would have changed a value.
 static SEEN: [AtomicBool; COUNT] = [const { AtomicBool::new(false) }; COUNT];
-/// Which were come by, whether or not they would have made a difference.
+/// The mutants whose code was reached, whether or not they would have changed a value.
 static REACHED: [AtomicBool; COUNT] = [const { AtomicBool::new(false) }; COUNT];
 static SEEN_FILE: Mutex<Option<std::fs::File>> = Mutex::new(None);
-/// Steps done; a run whose steps take too long has ended up in a loop.
+/// The number of completed steps. A run whose step takes too long is in an endless loop.
 static STEPS: AtomicU64 = AtomicU64::new(0);
 
-/// Whether change `n`, which would make a difference here, is on.
+/// Returns whether mutant `n`, which would change a value here, is active.
 #[inline]
 pub fn differs(n: u32) -> bool {
     let on = ON.load(Relaxed);
@@ -47,7 +47,7 @@ fn first(n: u32) -> bool {
     ON.load(Relaxed) == n
 }
 
-/// Reads which change is on.
+/// Reads which mutant is active.
 pub fn begin() {
     let mut file = SEEN_FILE.lock().unwrap();
     if ON.load(Relaxed) != UNREAD {
@@ -63,7 +63,7 @@ pub fn begin() {
     ON.store(std::env::var("MUTANTS_ON").map_or(0, |n| n.parse().unwrap()), Relaxed);
 }
 
-/// One more run, or test, is done.
+/// Counts a completed run or test.
 pub fn step() {
     STEPS.fetch_add(1, Relaxed);
 }
@@ -85,12 +85,12 @@ fn watch(limit: Duration) {
     }
 }
 
-/// Returns the changes that would have made a difference since the last call.
+/// Returns the mutants that would have changed a value since the last call.
 pub fn take_seen() -> Vec<usize> {
     (0..COUNT).filter(|n| SEEN[*n].swap(false, Relaxed)).collect()
 }
 
-/// Returns the changes that were come by.
+/// Returns the mutants whose code was reached.
 pub fn reached() -> Vec<usize> {
     (0..COUNT).filter(|n| REACHED[*n].load(Relaxed)).collect()
 }
@@ -100,21 +100,21 @@ fn reach(n: u32) {
     REACHED[n as usize].store(true, Relaxed);
 }
 
-/// Changed: always true.
+/// The mutant is always true.
 #[inline]
 pub fn yes(n: u32, x: bool) -> bool {
     reach(n);
     x || differs(n)
 }
 
-/// Changed: always false.
+/// The mutant is always false.
 #[inline]
 pub fn no(n: u32, x: bool) -> bool {
     reach(n);
     x && !differs(n)
 }
 
-/// Changed: left out.
+/// The mutant omits the code.
 #[inline]
 pub fn runs(n: u32) -> bool {
     reach(n);
@@ -127,52 +127,52 @@ fn other(n: u32, is: bool, changed: bool) -> bool {
     if is != changed && differs(n) { changed } else { is }
 }
 
-/// Changed: `<=`.
+/// The mutant uses `<=`.
 #[inline]
 pub fn lt<A: PartialOrd<B>, B>(n: u32, a: &A, b: &B) -> bool {
     other(n, a < b, a <= b)
 }
 
-/// Changed: `<`.
+/// The mutant uses `<`.
 #[inline]
 pub fn le<A: PartialOrd<B>, B>(n: u32, a: &A, b: &B) -> bool {
     other(n, a <= b, a < b)
 }
 
-/// Changed: `>=`.
+/// The mutant uses `>=`.
 #[inline]
 pub fn gt<A: PartialOrd<B>, B>(n: u32, a: &A, b: &B) -> bool {
     other(n, a > b, a >= b)
 }
 
-/// Changed: `>`.
+/// The mutant uses `>`.
 #[inline]
 pub fn ge<A: PartialOrd<B>, B>(n: u32, a: &A, b: &B) -> bool {
     other(n, a >= b, a > b)
 }
 
-/// Changed: `None`.
+/// The mutant returns `None`.
 #[inline]
 pub fn some<T>(n: u32, x: T) -> Option<T> {
     reach(n);
     if differs(n) { None } else { Some(x) }
 }
 
-/// Changed: the smaller.
+/// The mutant returns the smaller value.
 #[inline]
 pub fn max<T: Ord>(n: u32, a: T, b: T) -> T {
     reach(n);
     if a != b && differs(n) { a.min(b) } else { a.max(b) }
 }
 
-/// Changed: the larger.
+/// The mutant returns the larger value.
 #[inline]
 pub fn min<T: Ord>(n: u32, a: T, b: T) -> T {
     reach(n);
     if a != b && differs(n) { a.max(b) } else { a.min(b) }
 }
 
-/// Changed: the other value.
+/// The mutant returns the other value.
 #[inline]
 pub fn pick<T>(n: u32, a: T, b: T) -> T {
     reach(n);

@@ -1,11 +1,11 @@
-//! Kept scenarios and seeds of the swarm, played for the judge: one line for each run.
+//! Runs stored scenarios and seeds for the judge, and writes one line per run.
 
 use crate::simulator::{Runner, Scenario, swarm};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
-/// What some runs come to, or decide, as the project's tests keep it.
+/// Reads the courses or the decisions from the golden files.
 fn kept(folder: &str) -> BTreeMap<String, String> {
     let read = |name| std::fs::read_to_string(format!("tests/golden/{folder}/{name}.txt")).unwrap();
     let text = read("scenarios") + &read("seeds");
@@ -13,10 +13,10 @@ fn kept(folder: &str) -> BTreeMap<String, String> {
     pairs.map(|(name, course)| (name.to_owned(), course.to_owned())).collect()
 }
 
-/// Plays what `MUTANTS_PLAYS` names: files of scenarios, and seeds; ends at the first that breaks an invariant, or comes to
-/// something else. That others than the kept decisions are made it tells at the end, if nothing else was noticed.
+/// Runs the scenario files and seeds that `MUTANTS_PLAYS` lists. Stops at the first run that violates an invariant or takes another
+/// course. Decisions that differ from the golden files are reported at the end, if nothing else was detected.
 #[test]
-#[ignore = "the judge asks for it"]
+#[ignore = "the mutation tool runs this test"]
 fn plays() {
     crate::mutation::begin();
     let list = std::fs::read_to_string(std::env::var("MUTANTS_PLAYS").unwrap()).unwrap();
@@ -40,7 +40,7 @@ fn plays() {
         }
         let name = Path::new(play).file_stem().unwrap().to_string_lossy();
         if courses.get(&*name).is_some_and(|before| *before != course.to_string()) {
-            println!("\nCAUGHT {play}: it comes to something else");
+            println!("\nCAUGHT {play}: the course differs");
             std::process::exit(86);
         }
         if decisions.get(&*name).is_some_and(|before| *before != course.decisions()) {
@@ -62,9 +62,9 @@ fn plays() {
     }
 }
 
-/// Disturbs members of many clusters, and writes what each comes to, and which changes would make a difference to it.
+/// Disturbs members of many clusters. Writes each member's result, and the mutants that would change a value in its run.
 #[test]
-#[ignore = "`--disturbances` asks for it"]
+#[ignore = "`--disturbances` runs this test"]
 fn disturbances() {
     crate::mutation::begin();
     let list = std::fs::read_to_string(std::env::var("MUTANTS_PLAYS").unwrap()).unwrap();
@@ -84,17 +84,17 @@ fn disturbances() {
     out.flush().unwrap();
 }
 
-/// Of one cluster.
+/// The number of disturbances per cluster.
 const DISTURBANCES: u64 = 24;
 
-/// What is decided begins with its digests.
+/// Returns the digests with which a result begins.
 fn digest(decided: &str) -> String {
     decided.split_whitespace().take(3).collect()
 }
 
-/// Disturbs the members that `MUTANTS_PLAYS` names until one comes to something else than it has there, and names that one.
+/// Disturbs the members that `MUTANTS_PLAYS` lists, and prints the first whose result differs from the listed one.
 #[test]
-#[ignore = "`--notice` asks for it"]
+#[ignore = "`--notice` runs this test"]
 fn notices() {
     crate::mutation::begin();
     let list = std::fs::read_to_string(std::env::var("MUTANTS_PLAYS").unwrap()).unwrap();

@@ -1,19 +1,19 @@
-//! Chooses which members are disturbed by the tests: few that together come by the most conditions of the rules.
+//! Selects a small set of disturbed members for the tests that together reach the most conditions in the core.
 
 use crate::judge::{Disturbed, Judge};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-/// So many disturbed members should notice each change, for one that makes a difference need not decide otherwise.
+/// The number of disturbed members that should cover each mutant, because a changed value does not always change a decision.
 const EACH: usize = 3;
 
-/// Chooses at most so many, the one that adds most first.
+/// Selects a limited number of members, beginning with the one that adds the most coverage.
 pub(crate) fn choose(all: &[Disturbed], count_max: usize) -> Vec<&str> {
     let mut left: BTreeMap<usize, usize> =
         all.iter().flat_map(|d| &d.seen).map(|change| (*change, EACH)).collect();
     let mut chosen: BTreeSet<&str> = BTreeSet::new();
     while chosen.len() < count_max {
-        // What few notice counts more than what most do.
+        // A mutant that few members cover weighs more than one that most members cover.
         let gain =
             |seen: &BTreeSet<usize>| -> usize { seen.iter().filter_map(|change| left.get(change)).sum() };
         let rest = all.iter().filter(|d| !chosen.contains(d.name.as_str()));
@@ -32,10 +32,10 @@ pub(crate) fn choose(all: &[Disturbed], count_max: usize) -> Vec<&str> {
     chosen.into_iter().collect()
 }
 
-/// So many disturbed members are tried for a change that nothing noticed.
+/// The number of disturbed members that are tried for a surviving mutant.
 const TRIED_MAX: usize = 80;
 
-/// Finds those that notice one of these changes, few if the same notices several. Returns them, and the changes that none notices.
+/// Finds a small set of members that detect these mutants. Returns the members, and the mutants that no member detects.
 pub(crate) fn noticing(
     judge: &Judge<'_>,
     all: &[Disturbed],
@@ -45,7 +45,7 @@ pub(crate) fn noticing(
     let left = judge.each(unnoticed, |on| {
         let touched: Vec<&Disturbed> = all.iter().filter(|d| d.seen.contains(on)).collect();
         let known = chosen.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // The others spread over all clusters.
+        // The remaining candidates are spread over all clusters.
         let step = touched.len().div_ceil(TRIED_MAX).max(1);
         let again = touched.iter().filter(|d| known.contains(&d.name));
         let among: Vec<&Disturbed> = again.chain(touched.iter().step_by(step)).copied().collect();

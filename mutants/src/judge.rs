@@ -1,4 +1,4 @@
-//! Plays what a change would make a difference to, the quickest first, until something notices it.
+//! Runs the checks that a mutant affects, the fastest first, until one detects the mutant.
 
 use crate::package::Package;
 use anyhow::{Context, bail, ensure};
@@ -8,30 +8,30 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// A run that takes so many seconds goes on for ever: others take a fraction of one.
+/// The timeout of a simulation, in seconds. A correct run takes a fraction of a second.
 const PLAY_SECONDS: &str = "60";
-/// So do some tests in one go, which take some ten seconds.
+/// The timeout of a batch of tests, which normally takes about ten seconds.
 const TESTS_SECONDS: &str = "120";
-/// So do the core's, which take some milliseconds.
+/// The timeout of the core's tests, which normally take milliseconds.
 const CORE_SECONDS: &str = "20";
-/// Most changes that the simulator notices are noticed within so many runs, sooner than by the longer tests.
+/// The simulator detects most mutants within this number of runs, which is faster than the longer tests.
 const FIRST_PLAYS: usize = 100;
-/// Who is not noticed in so many runs in which it makes a difference is not noticed.
+/// The maximum number of affected runs that are tried before a mutant counts as undetected.
 const PLAYS_MAX: usize = 600;
-/// Tests in one go: a program with several goes on after one of them failed.
+/// The number of tests per batch. A test executable continues its batch after a test has failed.
 const SIMULATIONS_AT_ONCE: usize = 12;
 
-/// What noticed a change, or how far it got unnoticed.
+/// The check that detected a mutant, or the number of checks that the mutant survived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Which kind of check noticed it, and which one.
+    /// The kind and the name of the check that detected the mutant.
     Caught { kind: String, by: String },
-    /// Nothing noticed it, though it made a difference in so many tests, and so many runs of the simulator.
+    /// No check detected the mutant, although it changed a value in these numbers of tests and simulations.
     Survived { tests: usize, plays: usize },
 }
 
-/// Notices that something is decided otherwise, not whether that is wrong.
-const DECISIONS: &str = "kept decisions";
+/// This check detects that a decision differs, not that it is wrong.
+const DECISIONS: &str = "golden decisions";
 
 impl Verdict {
     fn caught(kind: &str, by: String) -> Self {
@@ -42,55 +42,55 @@ impl Verdict {
         Self::caught(kind_of(&by), by)
     }
 
-    /// Whether another check may say more.
+    /// Returns whether another check may give a more specific result.
     fn is_weak(&self) -> bool {
         matches!(self, Self::Caught { kind, .. } if kind == DECISIONS)
     }
 }
 
-/// What happens without any change: which changes would have made a difference to what.
+/// The results without a mutant: for each check, the mutants that would have changed a value.
 pub(crate) struct Baseline {
-    /// Tests of the core and of the guard's machine.
+    /// The tests of the core and of the guard's state machine.
     core: Vec<(String, BTreeSet<usize>)>,
-    /// Hand-written simulations.
+    /// The written simulations.
     simulations: Vec<(String, BTreeSet<usize>)>,
-    /// What members decide whose observations are disturbed.
+    /// The decisions of members whose observations are disturbed.
     disturbed: Vec<(String, BTreeSet<usize>)>,
-    /// Kept scenarios, then seeds of the swarm.
+    /// The stored scenarios, followed by the seeds.
     plays: Vec<(String, BTreeSet<usize>)>,
-    /// What some run of the simulator came by, whether or not it would have made a difference.
+    /// The mutants whose code a simulation reached, whether or not they would have changed a value.
     reached: BTreeSet<usize>,
 }
 
 impl Baseline {
-    /// Whether a run of the simulator came by that change.
+    /// Returns whether a simulation reached the mutant's code.
     pub(crate) fn reached(&self, on: usize) -> bool {
         self.reached.contains(&on)
     }
 }
 
-/// A member of a cluster, whose observations were disturbed.
+/// A cluster member whose observations were disturbed.
 #[derive(Clone)]
 pub(crate) struct Disturbed {
-    /// What is played, the member, and the number of the disturbance.
+    /// The scenario or seed, the member, and the number of the disturbance.
     pub(crate) name: String,
-    /// Digest of what it decided and knew.
+    /// The digest of the member's decisions and state.
     pub(crate) decided: String,
-    /// Which changes would make a difference to it.
+    /// The mutants that would change a value in this member's run.
     pub(crate) seen: BTreeSet<usize>,
 }
 
-/// Plays and tests for the judge, in the package's program.
+/// Runs simulations and tests in the package's executable.
 pub(crate) struct Judge<'a> {
     package: &'a Package,
     jobs: usize,
-    /// Whether the first check that notices a change is enough.
+    /// Whether to stop at the first check that detects a mutant.
     first: bool,
-    /// Whether only the quickest checks are asked.
+    /// Whether to run only the fastest checks.
     quick: bool,
 }
 
-/// Does `work` for every item, several at once; ends at the first that fails.
+/// Calls `work` for every item in parallel, and stops at the first failure.
 fn each<T: Sync, R: Send>(
     jobs: usize,
     items: &[T],
@@ -124,7 +124,7 @@ impl<'a> Judge<'a> {
         Self { package, jobs, first: first || quick, quick }
     }
 
-    /// Does `work` for each, as many at once as this judge may.
+    /// Calls `work` for every item, with this judge's number of jobs.
     pub(crate) fn each<T: Sync, R: Send>(
         &self,
         items: &[T],
@@ -147,11 +147,11 @@ impl<'a> Judge<'a> {
         self.package.at.join("scratch").join(&self.package.version).join(name)
     }
 
-    /// Runs everything without a change: all must hold, or nothing that follows means anything. Without a number of seeds
-    /// only the core's tests.
+    /// Runs all checks without a mutant. All must pass, or later results would be meaningless. Without a number of seeds, only the
+    /// core's tests run.
     pub(crate) fn baseline(&self, seeds: Option<u64>) -> anyhow::Result<Baseline> {
         if !self.scratch("").exists() {
-            // What other sources left.
+            // Removes the results of other versions of the sources.
             let _absent = std::fs::remove_dir_all(self.package.at.join("scratch"));
             std::fs::create_dir_all(self.scratch(""))?;
         }
@@ -190,7 +190,7 @@ impl<'a> Judge<'a> {
             let part = path.with_extension("part");
             std::fs::write(&part, "")?;
             let made = self.program(&["--exact", test]).env("MUTANTS_SEEN", &part).output()?;
-            ensure!(made.status.success(), "without any change, {test} fails");
+            ensure!(made.status.success(), "{test} fails without a mutant");
             std::fs::rename(&part, &path)?;
         }
         Ok(numbers(&std::fs::read_to_string(&path)?))
@@ -201,7 +201,7 @@ impl<'a> Judge<'a> {
         if !out.exists() {
             let part = out.with_extension("part");
             if let Some(noticed) = self.play(0, &format!("without.{n}"), plays, Some(&part))? {
-                bail!("without any change: {noticed}");
+                bail!("a check fails without a mutant: {noticed}");
             }
             std::fs::rename(&part, &out)?;
         }
@@ -229,7 +229,7 @@ impl<'a> Judge<'a> {
                     self.program(&["--exact", "plays::disturbances", "--ignored", "--nocapture"]);
                 command.env("MUTANTS_ON", "0").env("MUTANTS_PLAYS", &list).env("MUTANTS_OUT", &half);
                 if let Some(noticed) = noticed(&mut command)? {
-                    bail!("a disturbed member: {noticed}");
+                    bail!("the run of a disturbed member failed: {noticed}");
                 }
                 std::fs::rename(&half, &out)?;
             }
@@ -244,7 +244,7 @@ impl<'a> Judge<'a> {
         Ok(made.concat())
     }
 
-    /// Returns the first of these disturbed members that comes to something else with a change.
+    /// Returns the first of these disturbed members whose result a mutant changes.
     pub(crate) fn notices(&self, on: usize, among: &[&Disturbed]) -> anyhow::Result<Option<String>> {
         let list = self.scratch(&format!("notices.{on}"));
         let lines: Vec<String> = among.iter().map(|d| format!("{} {}", d.name, d.decided)).collect();
@@ -292,7 +292,7 @@ impl<'a> Judge<'a> {
         noticed(command.args(tests).env("MUTANTS_ON", on.to_string()).env("MUTANTS_STEP_SECONDS", seconds))
     }
 
-    /// Switches a change on, and tries whatever it makes a difference to.
+    /// Activates a mutant, and runs the checks that it affects.
     pub(crate) fn judge(&self, on: usize, baseline: &Baseline) -> anyhow::Result<Verdict> {
         let (core, simulations) = (touched(&baseline.core, on), touched(&baseline.simulations, on));
         let plays = touched(&baseline.plays, on);
@@ -317,7 +317,7 @@ impl<'a> Judge<'a> {
         }
         for part in simulations.chunks(SIMULATIONS_AT_ONCE) {
             if let Some(by) = self.test(on, part, TESTS_SECONDS)? {
-                return Ok(Verdict::caught("hand-written simulations", by));
+                return Ok(Verdict::caught("written simulations", by));
             }
         }
         let later = self.play(on, &on.to_string(), rest, None)?.map(Verdict::by_play);
@@ -343,17 +343,17 @@ fn is_of_core(test: &str) -> bool {
 }
 
 fn is_simulation(test: &str) -> bool {
-    // For each rule whose bug can be planted, a scenario in which it matters.
+    // For each planted bug, this test runs a scenario that depends on the rule.
     test == "planted_bugs::without_the_bug_the_same_seeds_hold" || test.starts_with("simulate_")
 }
 
 fn kind_of(play: &str) -> &'static str {
-    if play.contains("something else") {
-        "kept courses"
+    if play.contains("course differs") {
+        "golden courses"
     } else if play.contains("other decisions") {
         DECISIONS
     } else if play.contains(".json") {
-        "kept scenarios"
+        "stored scenarios"
     } else {
         "swarm"
     }
@@ -363,9 +363,9 @@ fn touched(all: &[(String, BTreeSet<usize>)], on: usize) -> Vec<&str> {
     all.iter().filter(|(_, seen)| seen.contains(&on)).map(|(name, _)| name.as_str()).collect()
 }
 
-/// Runs to the end; returns what was noticed.
+/// Runs the command to completion, and returns the failure that it detected, if any.
 fn noticed(command: &mut Command) -> anyhow::Result<Option<String>> {
-    let made = command.output().context("starting the tests")?;
+    let made = command.output().context("could not start the tests")?;
     if made.status.success() {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! Draws one-line changes of the rules, and tells which no check notices.
+//! Samples one-line changes to the core (mutants), and reports those that no check detects.
 
 mod disturbances;
 mod harmless;
@@ -18,61 +18,61 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Draws one-line changes of the rules, switches on one after the other, and tells which no check notices.
+/// Samples one-line changes to the core (mutants), activates each in turn, and reports those that no check detects.
 ///
-/// Ends with 1 if one survives that is not in the list of the harmless. What was judged is kept: the same command
-/// goes on where it was interrupted.
+/// Exits with 1 if a mutant survives that is not listed as harmless. Results are stored, so the same command resumes after an
+/// interruption.
 #[derive(Parser)]
 struct Args {
-    /// Draws others.
+    /// Selects another sample.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many are drawn.
+    /// Number of mutants in the sample.
     #[arg(long, default_value_t = 200)]
     count: usize,
-    /// Judges all that contain one of these texts instead, such as `voter/grants.rs:45`, a function or an id.
+    /// Tests all mutants that match one of these texts instead of a sample, such as `voter/grants.rs:45`, a function or an ID.
     #[arg(long)]
     only: Vec<String>,
-    /// Seeds of the swarm by which each is judged.
+    /// Number of simulator seeds that each mutant is tested with.
     #[arg(long, default_value_t = 3_000)]
     plays: u64,
-    /// Judges by the core's own tests alone: takes seconds, and notices less.
+    /// Runs only the core's tests. This takes seconds, and detects fewer mutants.
     #[arg(long)]
     core: bool,
-    /// Ends with the first check that notices a change: quicker, but does not tell whether only other decisions show it.
+    /// Stops at the first check that detects a mutant. This is faster, but does not show whether only the golden decisions detect it.
     #[arg(long)]
     first: bool,
-    /// Judges nothing, but chooses anew which members of which clusters the tests disturb, at most so many.
+    /// Tests no mutants, and instead selects at most this number of members for the tests to disturb.
     #[arg(long, value_name = "COUNT")]
     disturbances: Option<usize>,
-    /// Judges by the core's tests and the decisions of disturbed members alone.
+    /// Runs only the core's tests and the disturbed members.
     #[arg(long)]
     quick: bool,
-    /// Has the tests disturb further members, too: those that notice what survived.
+    /// Adds disturbed members that detect the surviving mutants to the tests.
     #[arg(long)]
     notice: bool,
-    /// Changes that are judged at once; otherwise one for each core.
+    /// Number of mutants that are tested in parallel. The default is one per CPU core.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Optimises the rules: what takes long to compile runs faster.
+    /// Optimization level of the core. A higher level compiles more slowly and runs faster.
     #[arg(long, default_value = "2")]
     opt_level: String,
 }
 
-/// The disturbed members that the tests play, and what they come to.
+/// The golden file with the disturbed members and their results.
 const DISTURBED: &str = "tests/golden/decisions/disturbed.txt";
 
-/// Seeds whose members are disturbed in search of one that notices a change.
+/// The number of seeds that are searched for a disturbed member that detects a mutant.
 const DISTURBED_SEEDS: u64 = 150;
 
 fn main() -> anyhow::Result<ExitCode> {
     let args = Args::parse();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the package lies in no repository")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("could not find the repository")?;
     let jobs = args.jobs.map_or_else(|| std::thread::available_parallelism().map(usize::from), Ok)?;
     let package = package::build(root, &target(root)?, &args.opt_level)?;
     let harmless = harmless::read(root, &package.places)?;
     let drawn = draw(&package.places, &args);
-    eprintln!("{} of {} changes are judged", drawn.len(), package.places.len());
+    eprintln!("testing {} of {} mutants", drawn.len(), package.places.len());
     let judge = Judge::new(&package, jobs, args.first, args.quick);
     if let Some(count_max) = args.disturbances {
         let all = judge.disturbances(args.plays)?;
@@ -81,12 +81,12 @@ fn main() -> anyhow::Result<ExitCode> {
             all.iter().filter(|d| chosen.contains(&d.name.as_str())).flat_map(|d| &d.seen).collect();
         let lines: String = chosen.iter().map(|name| format!("{name}: \n")).collect();
         std::fs::write(root.join(DISTURBED), lines)?;
-        println!("{} of {} chosen; {} changes matter to them", chosen.len(), all.len(), covered.len());
+        println!("selected {} of {} members, which cover {} mutants", chosen.len(), all.len(), covered.len());
         return Ok(ExitCode::SUCCESS);
     }
     let plays = (!args.core).then_some(if args.quick { 0 } else { args.plays });
     let baseline = judge.baseline(plays)?;
-    eprintln!("without a change, all checks pass");
+    eprintln!("all checks pass without a mutant");
     let results = Results::open(&package.at, &package.version, plays, args.first || args.quick)?;
     judge.each(&drawn, |n| {
         let place = &package.places[n - 1];
@@ -100,7 +100,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let (mut survived, mut known) = (0, 0);
     for n in &drawn {
         let place = &package.places[n - 1];
-        match results.get(place).context("was not judged")? {
+        match results.get(place).context("a mutant has no verdict")? {
             Verdict::Caught { kind, .. } => *caught.entry(kind).or_default() += 1,
             Verdict::Survived { .. } if harmless.contains_key(&place.key()) => known += 1,
             Verdict::Survived { tests, plays } => {
@@ -129,7 +129,11 @@ fn main() -> anyhow::Result<ExitCode> {
         lines.extend(chosen.iter().map(|name| format!("{name}: ")));
         lines.sort();
         std::fs::write(root.join(DISTURBED), lines.join("\n") + "\n")?;
-        println!("{} more disturbed members notice all but these of {}:", chosen.len(), left.len());
+        println!(
+            "{} more disturbed members detect {} mutants, except for the following:",
+            chosen.len(),
+            left.len()
+        );
         for n in unnoticed {
             let place = &package.places[n - 1];
             println!("    [{}] {}:{} {}", place.id(), place.file, place.line, place.key());
@@ -145,7 +149,7 @@ fn main() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(survived > 0)))
 }
 
-/// Cargo's directory, in which this program lies.
+/// Returns Cargo's target directory, which contains this executable.
 fn target(root: &Path) -> anyhow::Result<PathBuf> {
     let program = std::env::current_exe()?;
     Ok(program
@@ -154,8 +158,8 @@ fn target(root: &Path) -> anyhow::Result<PathBuf> {
         .map_or(root.join("target"), Path::to_owned))
 }
 
-/// The numbers of the changes to judge. Each has its place in the order by itself, so that others that come or go
-/// move few.
+/// Returns the numbers of the mutants to test. Each mutant's position in the order is independent of the others, so the sample changes
+/// little when the source changes.
 fn draw(places: &[MutationSite], args: &Args) -> Vec<usize> {
     let mut all: Vec<usize> = (1..=places.len()).collect();
     if !args.only.is_empty() {

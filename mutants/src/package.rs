@@ -1,5 +1,5 @@
-//! Writes a package of the rules with every change built in, the simulator and the tests, and has it compiled. Changes
-//! that do not compile are left out.
+//! Writes and compiles a package that contains the core with all mutants, the simulator and the tests. Mutants that do not compile are
+//! omitted.
 
 use crate::hash::hash;
 use crate::places::{MutationSite, instrument};
@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// What many runs come to, without a change.
+/// The golden courses of the simulations.
 const COURSES: &str = "tests/golden/courses";
-/// What they decide.
+/// The golden decisions of the simulations.
 const DECISIONS: &str = "tests/golden/decisions";
 
-/// Keep the rules: these are changed.
+/// Returns whether a file implements rules, and is therefore mutated.
 fn keeps_rules(file: &str) -> bool {
     let reported = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs"];
     let core =
@@ -24,13 +24,13 @@ fn keeps_rules(file: &str) -> bool {
 
 /// A compiled package.
 pub(crate) struct Package {
-    /// The tests' program.
+    /// The test executable.
     pub(crate) program: PathBuf,
-    /// Its directory.
+    /// The package's directory.
     pub(crate) at: PathBuf,
-    /// What can be changed; a change's number is its index and one.
+    /// The possible mutants. A mutant's number is its index plus one.
     pub(crate) places: Vec<MutationSite>,
-    /// Another one for other sources.
+    /// Identifies the version of the sources.
     pub(crate) version: String,
 }
 
@@ -49,15 +49,15 @@ fn files(root: &Path, dir: &str, out: &mut Vec<String>) -> anyhow::Result<()> {
 }
 
 fn write(path: &Path, text: &[u8]) -> anyhow::Result<()> {
-    // What did not change is not compiled again.
+    // An unchanged file is not written, so that Cargo does not compile it again.
     if std::fs::read(path).ok().as_deref() != Some(text) {
-        std::fs::create_dir_all(path.parent().context("no directory")?)?;
-        std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
+        std::fs::create_dir_all(path.parent().context("the path has no parent directory")?)?;
+        std::fs::write(path, text).with_context(|| format!("could not write {}", path.display()))?;
     }
     Ok(())
 }
 
-/// With the features and the profile that the workspace has, so that what it compiled is not compiled again.
+/// The manifest has the workspace's features and profile, so that Cargo reuses the compiled dependencies.
 const MANIFEST: &str = r#"[workspace]
 [package]
 name = "pgfo-changed"
@@ -83,7 +83,7 @@ opt-level = 1
 debug = false
 "#;
 
-/// Writes the package below cargo's directory, and compiles it.
+/// Writes the package below Cargo's target directory, and compiles it.
 pub(crate) fn build(root: &Path, target: &Path, opt_level: &str) -> anyhow::Result<Package> {
     let at = &target.join("mutants").join(format!("opt-level-{opt_level}"));
     let kept = at.join("left_out");
@@ -95,9 +95,9 @@ pub(crate) fn build(root: &Path, target: &Path, opt_level: &str) -> anyhow::Resu
             Ok(program) => return Ok(Package { program, at: at.to_owned(), places, version }),
             Err((numbers, text)) => {
                 if numbers.is_empty() {
-                    bail!("the rules' copy does not compile:\n{text}");
+                    bail!("the mutated copy of the core does not compile:\n{text}");
                 }
-                eprintln!("{} changes do not compile and are left out", numbers.len());
+                eprintln!("{} mutants do not compile and are omitted", numbers.len());
                 if std::env::var_os("MUTANTS_ERRORS").is_some() {
                     eprintln!("{text}");
                 }
@@ -132,7 +132,7 @@ fn source(
             {
                 let path = format!("{group}/{name}");
                 let text = std::fs::read_to_string(root.join("tests").join(&path))?;
-                // What starts the program itself is no test of the rules.
+                // Tests that start the pgfo executable do not test the mutated core.
                 if !text.contains("CARGO_BIN_EXE") && module != "simulate_courses" {
                     tests.push((module.to_owned(), path.clone()));
                     top.push(format!("tests/{path}"));
@@ -179,7 +179,7 @@ fn source(
     Ok((places, format!("{version:016x}")))
 }
 
-/// The program, or the numbers of the changes on lines with errors, and the errors.
+/// Returns the executable, or else the compiler's errors and the numbers of the mutants on the affected lines.
 type Compiled = Result<PathBuf, (BTreeSet<usize>, String)>;
 
 fn compile(at: &Path, target: &Path) -> anyhow::Result<Compiled> {

@@ -1,12 +1,12 @@
-//! Finds what can be changed in a source file, and writes the file so that each change can be switched on at
-//! run time. Nothing moves to another line.
+//! Finds the mutation sites in a source file, and rewrites the file so that each mutant can be activated at run time. Line numbers are
+//! preserved.
 //!
-//! All changes are compiled into one copy of the rules. A run without any tells for each test and seed which changes would make a difference
-//! there: only those are played. So *never reached* means that no run came by that line, and *never made a difference*, that the changed
-//! line always said the same.
+//! All mutants are compiled into one copy of the core. A run without a mutant records, for each test and seed, which mutants would
+//! change a value, and a mutant is tested only there. *Never reached* therefore means that no run executed the line, and *never made a
+//! difference* means that the mutated line always gave the same value.
 //!
-//! Left alone are conditions for logs of older releases (`revision`), which golden logs check, whether an instant is passed by a nanosecond,
-//! and lines for the guard's log.
+//! Three kinds of code are not mutated: conditions for logs of earlier releases (`revision`), which the golden logs check; whether a
+//! comparison of instants includes equality; and the guard's log messages.
 
 use crate::hash::hash;
 use anyhow::Context;
@@ -16,55 +16,55 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{BinOp, Expr, Stmt, UnOp};
 
-/// Something that can be changed.
+/// A possible change at one position in the source.
 #[derive(Clone, Debug)]
 pub(crate) struct MutationSite {
-    /// The file, from the repository's root.
+    /// The file's path, relative to the repository's root.
     pub(crate) file: String,
-    /// Its line.
+    /// The line number.
     pub(crate) line: usize,
     /// The function, with its type.
     pub(crate) function: String,
-    /// What stands there.
+    /// The original code.
     pub(crate) original: String,
-    /// What it becomes.
+    /// The replacement.
     pub(crate) change: String,
-    /// Which of several equal ones in the function.
+    /// The index among identical mutants in the function.
     pub(crate) nth: usize,
 }
 
 impl MutationSite {
-    /// What it is known by, wherever its line moves.
+    /// Returns a key that identifies the mutant independently of its line number.
     pub(crate) fn key(&self) -> String {
         let nth = if self.nth == 0 { String::new() } else { format!(" #{}", self.nth + 1) };
         format!("{} | {} | {} -> {}{nth}", self.file, self.function, self.original, self.change)
     }
 
-    /// Its key, shorter.
+    /// Returns a short hash of the key.
     pub(crate) fn id(&self) -> String {
         format!("{:08x}", hash(self.key().as_bytes()) >> 32)
     }
 }
 
-/// Where a truth value stands.
+/// The context of a Boolean expression.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
-    /// It decides by itself.
+    /// The expression is the whole condition.
     Root,
-    /// A condition among several that are all needed.
+    /// The expression is an operand of `&&`.
     And,
-    /// A condition among several of which one is enough.
+    /// The expression is an operand of `||`.
     Or,
-    /// What it is part of is changed already.
+    /// The enclosing expression is already mutated.
     Inner,
 }
 
 struct Edit {
     at: usize,
-    /// Bytes that are replaced.
+    /// The number of bytes that are replaced.
     gone: usize,
     text: String,
-    /// Ends something: comes before what begins at the same place, and the last that began ends first.
+    /// Whether the edit closes a wrapper. At one position, closing edits precede opening edits, and the innermost closes first.
     closes: bool,
 }
 
@@ -72,7 +72,7 @@ struct Finder<'a> {
     file: &'a str,
     text: &'a str,
     functions: Vec<String>,
-    /// Local names for what is constant.
+    /// The local variables that have a constant value.
     constants: HashMap<String, bool>,
     edits: Vec<Edit>,
     places: &'a mut Vec<MutationSite>,
@@ -80,14 +80,14 @@ struct Finder<'a> {
     left_out: &'a [String],
 }
 
-/// Finds the places of a file, and returns its changed text. A change has its place's index as its number.
+/// Finds the mutation sites of a file, and returns its rewritten text. A mutant's number follows from its site's index.
 pub(crate) fn instrument(
     file: &str,
     text: &str,
     places: &mut Vec<MutationSite>,
     left_out: &[String],
 ) -> anyhow::Result<String> {
-    let tree = syn::parse_file(text).with_context(|| format!("reading {file}"))?;
+    let tree = syn::parse_file(text).with_context(|| format!("could not parse {file}"))?;
     let (functions, constants) = (Vec::new(), HashMap::new());
     let mut finder = Finder {
         file,
@@ -108,7 +108,7 @@ fn squeezed(text: &str) -> String {
     lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
 
-/// Closures given to these return a truth value.
+/// The methods whose closure argument returns a Boolean.
 const ASKED: &[&str] = &[
     "filter",
     "any",
@@ -124,7 +124,7 @@ const ASKED: &[&str] = &[
     "is_ok_and",
     "rposition",
 ];
-/// These return one.
+/// The methods that return a Boolean.
 const ANSWERS: &[&str] = &[
     "any",
     "all",
@@ -142,7 +142,7 @@ const ANSWERS: &[&str] = &[
 ];
 
 impl Finder<'_> {
-    /// What is constant in the product: no bug is planted, and what it records is of the newest revision of the core.
+    /// Recognizes expressions that are constant in production, where no bug is planted and records have the newest core revision.
     fn constant(&self, e: &Expr) -> Option<bool> {
         match e {
             Expr::Paren(p) => self.constant(&p.expr),
@@ -179,7 +179,7 @@ impl Finder<'_> {
         self.edits.push(Edit { at: range.end, gone: 0, text: after.to_owned(), closes: true });
     }
 
-    /// Notes a change; returns its number.
+    /// Records a mutant, and returns its number.
     fn place(&mut self, span: Span, change: &str) -> Option<usize> {
         let original = squeezed(&self.text[span.byte_range()]);
         let function = self.functions.join("::");
@@ -201,7 +201,7 @@ impl Finder<'_> {
             return None;
         }
         self.places.push(place);
-        // 0 means that none is on.
+        // The number 0 means that no mutant is active.
         Some(self.places.len())
     }
 
@@ -211,7 +211,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Changes a truth value, and what it is made of.
+    /// Mutates a Boolean expression and its operands.
     fn truth(&mut self, e: &Expr, role: Role) {
         if self.constant(e).is_some() {
             return;
@@ -219,7 +219,7 @@ impl Finder<'_> {
         match e {
             Expr::Paren(inner) => return self.truth(&inner.expr, role),
             Expr::Binary(b) if matches!(b.op, BinOp::And(_) | BinOp::Or(_)) => {
-                // What is constant in the product is no condition.
+                // An expression that is constant in production is not mutated.
                 if self.constant(&b.left).is_some() {
                     return self.truth(&b.right, role);
                 }
@@ -294,14 +294,14 @@ impl Finder<'_> {
         }
     }
 
-    /// A condition with a pattern: never true.
+    /// Mutates a condition with a pattern so that it never matches.
     fn never(&mut self, e: &Expr) {
         if let Some(n) = self.place(e.span(), "false") {
             self.wrap(e.span(), String::new(), &format!(" && crate::mutation::runs({n})"));
         }
     }
 
-    /// The parts of a truth value that was changed as a whole.
+    /// Mutates the parts of a Boolean expression that was already mutated as a whole.
     fn parts(&mut self, e: &Expr) {
         if let Expr::Binary(b) = e {
             let (with, other) = match b.op {
@@ -327,7 +327,7 @@ impl Finder<'_> {
         self.inside(e);
     }
 
-    /// A block whose value is a truth value.
+    /// Mutates a block that evaluates to a Boolean.
     fn answer(&mut self, block: &syn::Block) {
         for (i, stmt) in block.stmts.iter().enumerate() {
             match stmt {
@@ -357,7 +357,7 @@ impl Finder<'_> {
         self.functions.pop();
     }
 
-    /// What an expression is made of, the expression itself aside.
+    /// Mutates the parts of an expression.
     fn inside(&mut self, e: &Expr) {
         if let Expr::MethodCall(call) = e {
             let name = call.method.to_string();
@@ -393,7 +393,7 @@ impl Finder<'_> {
     }
 
     fn written(mut self) -> String {
-        // Stable: of what begins at one place the outer comes first, of what ends there the inner.
+        // The sort is stable. At one position, the outer wrapper opens first and the inner wrapper closes first.
         let mut closing: Vec<Edit> = Vec::new();
         let mut other: Vec<Edit> = Vec::new();
         for edit in self.edits.drain(..) {
@@ -416,7 +416,7 @@ impl Finder<'_> {
     }
 }
 
-/// Functions that only tell, or say what a checkpoint may leave out.
+/// Functions that only report state, or that define what a checkpoint may omit.
 const REPORTING_ONLY: &[&str] =
     &["name", "says", "fmt", "hash", "project", "shape", "never", "is_zero", "is_default"];
 
@@ -432,12 +432,12 @@ fn has_let(e: &Expr) -> bool {
     }
 }
 
-/// Whether a comparison is one of instants. Nothing may depend on a nanosecond, so `<` and `<=` are the same there.
+/// Returns whether a comparison is between instants. No rule may depend on one nanosecond, so `<` and `<=` are equivalent there.
 fn is_of_instants(text: &str) -> bool {
     ["now", "until", "ends_at", "deadline", "nanos_since"].iter().any(|word| text.contains(word))
 }
 
-/// Tests, and what exists in no release.
+/// Recognizes tests and other code that no release contains.
 fn is_left_out(attrs: &[syn::Attribute]) -> bool {
     attrs.iter().any(|a| match &a.meta {
         syn::Meta::List(l) if l.path.is_ident("cfg") => {
@@ -519,7 +519,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
                 }
             }
             Expr::While(w) => {
-                // Always true would never end.
+                // A loop whose condition is always true would never end.
                 self.truth(&w.cond, Role::Or);
                 self.visit_block(&w.body);
             }

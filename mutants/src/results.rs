@@ -1,4 +1,4 @@
-//! Keeps what was judged, so that an interrupted run goes on.
+//! Stores the verdicts, so that an interrupted run can resume.
 
 use crate::judge::Verdict;
 use crate::places::MutationSite;
@@ -18,7 +18,7 @@ impl Results {
         let by =
             plays.map_or("core".to_owned(), |plays| plays.to_string()) + if first { ".first" } else { "" };
         let path = at.join(format!("results.{version}.{by}"));
-        // A line without its end was interrupted.
+        // A line without a newline is the result of an interrupted write.
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let whole = text.rfind('\n').map_or("", |end| &text[..=end]);
         std::fs::write(&path, whole)?;

@@ -1,4 +1,4 @@
-//! Another seed draws other changes.
+//! Tests that another seed selects other mutants.
 
 #[path = "../src/hash.rs"]
 mod hash;

@@ -1,8 +1,8 @@
-//! A fixed handful of changes, judged by the core's tests alone. `make mutants` draws others, and judges by all.
+//! Tests a small fixed sample of mutants with the core's tests only. `make mutants` tests other samples with all checks.
 
 use std::process::{Command, Output};
 
-/// Cargo builds it with the tests.
+/// Cargo builds the tool together with the tests.
 fn program() -> std::path::PathBuf {
     let own = std::env::current_exe().unwrap();
     let program = own.ancestors().nth(2).unwrap().join("examples/mutants");
@@ -32,7 +32,7 @@ fn a_handful_of_changes_is_noticed_and_what_is_not_is_reported() {
     assert!(made.status.success(), "{text}\n{reported}");
     assert!(text.starts_with("6 drawn: 6 caught (6 by the core's tests)"), "{text}");
 
-    // Who lost its log would never vote again: kept scenarios notice that, and none of these tests.
+    // A member that lost its log would never vote again. The stored scenarios detect that, but the core's tests do not.
     let made = judged(&["MemberView::adopt_roster | self.forgetful = false -> left out"]);
     let text = String::from_utf8_lossy(&made.stdout);
     assert_eq!(made.status.code(), Some(1), "{text}");
