@@ -312,6 +312,8 @@ fn restored_data_is_fenced_and_kept_when_the_pause_expires() {
     await_success(&cluster, one, "adopt node1 --replace-history --yes");
     one.query("INSERT INTO notes VALUES ('second')").unwrap();
     for standby in [two, three] {
+        // The daemon removes the new primary's divergence mark only at its next check. A base backup must not pass it on.
+        std::fs::write(one.data_directory().unwrap().join("pg_logical/pgfo.diverged"), "").unwrap();
         done(standby, "rejoin --rebuild");
         await_notes(&cluster, standby, "first kept restored second");
     }
