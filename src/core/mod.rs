@@ -3,6 +3,7 @@
 
 pub mod admission;
 mod assertions;
+mod earlier_forwarding;
 mod effects;
 mod escalation_tracker;
 pub mod guard;

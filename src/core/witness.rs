@@ -1,7 +1,7 @@
 //! The Witness reports what this member sees. It sends heartbeats, answers pre-votes and passes on information that other
 //! members missed. None of its messages is binding, and it never votes.
 
-use crate::core::{BootNanos, MemberView, Nanos, ViewRole};
+use crate::core::{BootNanos, MemberView, Nanos, ViewRole, earlier_forwarding};
 use crate::events::loss::{Count, LostCommits};
 use crate::events::{
     Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions, MemberId, Message,
@@ -110,7 +110,8 @@ impl Witness {
     /// Forwards a request to its target, or refuses it if the target is unreachable.
     fn forward(&self, request: RequestEnvelope, out: &mut Vec<Event>) {
         let (me, id, member) = (self.view.me(), request.id, request.target);
-        if !self.view.reaches(member) {
+        let earlier = self.view.revision < 7;
+        if !self.view.reaches(member) && !earlier {
             // `pgfo status` reports a refused switchover.
             if matches!(request.command, OperatorRequest::SwitchOver { .. }) {
                 let why = NoSwitchover::NotPrimary;
@@ -123,8 +124,13 @@ impl Witness {
             return;
         }
         // The operator got an answer based on this member's own state, so the primary must know that state too.
-        if matches!(request.command, OperatorRequest::SwitchOver { to, .. } if to == Some(me)) {
+        if matches!(request.command, OperatorRequest::SwitchOver { to, .. } if to == Some(me))
+            && self.view.reaches(member)
+        {
             out.push(self.heartbeat());
+        }
+        if earlier {
+            return out.extend(earlier_forwarding::decision(&self.view, &request).map(Event::Decided));
         }
         out.push(Event::Decided(Decision::RequestForwarded(Arc::new(request))));
     }

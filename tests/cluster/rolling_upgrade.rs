@@ -162,6 +162,6 @@ fn members_of_two_releases_work_together() {
         println!("{}: versions {}, replay {}", log["member"], log["versions"], log["verdict"]);
         assert_eq!(log["versions"].as_array().unwrap().len(), 2, "{}", log["versions"]);
         let verdict = log["verdict"].as_str().unwrap();
-        assert!(matches!(verdict, "identical" | "diverged-from-other-revision"), "{}", log["divergences"]);
+        assert_eq!(verdict, "identical", "{}", log["divergences"]);
     }
 }

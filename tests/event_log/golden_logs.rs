@@ -77,8 +77,11 @@ fn every_recorded_format_replays() {
         let reader = LogReader::<Event>::open(&path).unwrap();
         let audit = audit_reader(reader, AuditOptions { all: false, story: true, receipts: false });
         let verdict = audit.verdict();
-        // A later core may decide otherwise, and says so by its revision; it must still read every record.
-        let fine = matches!(verdict, Verdict::Identical | Verdict::DivergedFromOtherRevision);
+        // The logs of the releases replay as identical. Earlier revisions decided differently, but every record must be readable.
+        let name = path.file_name().unwrap().to_string_lossy();
+        let is_unreleased = name.starts_with("format_1") || name.starts_with("revision_3");
+        let fine =
+            verdict == Verdict::Identical || is_unreleased && verdict == Verdict::DivergedFromOtherRevision;
         assert!(fine, "{}: {}", path.display(), verdict.word());
     }
 }
