@@ -22,7 +22,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
          retrying; 7 the daemon is unreachable."
 )]
 pub struct SwitchoverArgs {
-    /// Standby to promote. The default is the standby with the highest priority.
+    /// Standby to promote. The default is the standby with the highest priority in the most preferred location.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
     /// Waits until this time (UTC) before switching over: `23:30`, or `2026-05-17 23:30`. The checks run now and again at that

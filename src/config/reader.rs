@@ -120,7 +120,9 @@ impl<'r, 'f> Section<'r, 'f> {
             if self.known.contains(&name) {
                 continue;
             }
-            let meant = crate::text::closest(name, self.known.iter().copied());
+            let abbreviated =
+                || self.known.iter().copied().find(|key| name.len() >= 6 && key.starts_with(name));
+            let meant = crate::text::closest(name, self.known.iter().copied()).or_else(abbreviated);
             if let Some(meant) = meant.filter(|meant| !table.contains_key(*meant)) {
                 // The intended key has its default instead of the operator's value, so do not validate it.
                 let path = self.key_path(meant);

@@ -26,13 +26,21 @@ const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 /// The size of the read buffer for a flat file, in bytes.
 const BUFFER_BYTES: usize = 256 * 1024;
 
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound => "check the path",
+        io::ErrorKind::PermissionDenied => "run the command as root or as the owner of the log",
+        _ => "check that TMPDIR has space for a copy of the log",
+    }
+}
+
 /// The reason why a log cannot be read at all.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// There is no log of any kind.
     #[error("{} is not an event log; specify a log directory, its {STORE_NAME}, or an exported file", path.display())]
     NotALog { path: PathBuf },
-    #[error("could not read {}: {error}; check the path, its permissions, and that TMPDIR has space for a copy", path.display())]
+    #[error("could not read {}: {error}; {}", path.display(), remedy(error))]
     Io { path: PathBuf, error: io::Error },
 }
 

@@ -76,11 +76,15 @@ impl Invitation {
     pub fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
         let again = "create a new invitation with `pgfo invite`, and copy the whole file";
-        let size = std::fs::metadata(path).map_err(|e| format!("could not read {file}: {e}"))?.len();
+        let size = std::fs::metadata(path)
+            .map_err(|e| format!("could not read {file}: {e}; specify the file that `pgfo invite` printed"))?
+            .len();
         if size > FILE_BYTES_MAX {
             return Err(format!("{file} is not an invitation: the file is too large"));
         }
-        let bytes = std::fs::read(path).map_err(|e| format!("could not read {file}: {e}"))?;
+        let bytes = std::fs::read(path).map_err(|e| {
+            format!("could not read {file}: {e}; specify the file that `pgfo invite` printed")
+        })?;
         if bytes.trim_ascii().is_empty() {
             return Err(format!(
                 "{file} is empty, which means that `pgfo invite` failed: see its error message; {again}"

@@ -12,10 +12,11 @@ pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     let files = logs.iter().flat_map(Gathered::files);
     for log in files.filter(|log| log.audit.verdict() != Verdict::Identical) {
         let (path, style) = (log.path.display(), BAD);
-        writeln!(
-            out,
-            "{style}Do not rely on {path}: this report uses only the part of it that could be read.{style:#}"
-        )?;
+        let why = match log.audit.verdict() {
+            Verdict::Unreadable => "this report uses only the part of it that could be read",
+            _ => "this release derives other decisions than the recorded ones",
+        };
+        writeln!(out, "{style}Do not rely on {path}: {why}.{style:#}")?;
         verdict(log, out)?;
         writeln!(out)?;
     }

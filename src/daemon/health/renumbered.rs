@@ -21,7 +21,7 @@ pub(crate) fn renumbered(recovered: &States, new: &Settings) -> Option<String> {
     differing(&old, new)
 }
 
-/// Like [`renumbered`], but reads the log in `dir`. If a daemon has that log open, queries the daemon at `control` instead.
+/// Like `renumbered`, but reads the log in `dir`. If a daemon has that log open, queries the daemon at `control` instead.
 pub fn renumbered_since(dir: &Path, control: &Path, new: &Settings) -> Option<String> {
     let old = if is_open(dir) { reported_names(control)? } else { names_of(&last_settings(dir)?) };
     differing(&old, new)

@@ -72,7 +72,8 @@ fn the_extended_format_is_a_marker_the_first_format_and_the_list() {
 
 #[test]
 fn a_list_that_no_release_writes_is_refused() {
-    let lists: [(&[(u32, &[u64])], u32); 8] = [
+    type Entries<'a> = &'a [(u32, &'a [u64])];
+    let lists: [(Entries, u32); 8] = [
         (&[(2, &[1]), (1, &[1])], 1),
         (&[(9, &[1]), (9, &[1])], 9),
         (&[(2, &[0])], 2),
