@@ -33,7 +33,7 @@ fn a_handful_of_changes_is_noticed_and_what_is_not_is_reported() {
     assert!(text.starts_with("6 drawn: 6 caught (6 by the core's tests)"), "{text}");
 
     // A member that lost its log would never vote again. The stored scenarios detect that, but the core's tests do not.
-    let made = judged(&["MemberView::adopt_roster | self.forgetful = false -> left out"]);
+    let made = judged(&["MemberView::adopt_roster | self.membership.forgetful = false -> left out"]);
     let text = String::from_utf8_lossy(&made.stdout);
     assert_eq!(made.status.code(), Some(1), "{text}");
     assert!(text.contains("src/core/view/folding.rs:") && text.contains("1 survived"), "{text}");
