@@ -182,7 +182,6 @@ impl HeartbeatProber {
             }
             if let Some(identities) = identities.filter(|_| own) {
                 identities.asked();
-                identities.note_probe(&report);
             }
             drop(prober);
             if let Some((targets, reported_value)) = local
@@ -256,13 +255,10 @@ impl Handler<Massage> for HeartbeatProber {
             let asked = connector.clone();
             let mut prober = Prober::new(connector, Duration::MAX);
             let probe = prober.probe(true, deadline).await;
-            if let (Some(identities), ProbeOutcome::Answered(answer)) = (&identities, &probe.outcome) {
+            if let (Some(identities), ProbeOutcome::Answered(answer)) = (identities, &probe.outcome) {
                 identities.identify_instance(&mut prober, answer).await;
             }
             let report = reported(&probe, &asked, &complaint);
-            if let Some(identities) = &identities {
-                identities.note_probe(&report);
-            }
             if is_evidence(&report) {
                 let _ = me.try_send(Distrust(target));
             }

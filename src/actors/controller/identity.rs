@@ -6,7 +6,7 @@ use super::fence::Fenced;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::actors::held::Held;
 use crate::actors::observer::Observer;
-use crate::events::{MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport};
+use crate::events::{MemberId, Observation, PostgresIdentity};
 use crate::guard::identity::{Identification, identify};
 use crate::guard::protocol::ProcessId;
 use crate::postgres::{Answer, Postmaster, ProbeOutcome, Prober};
@@ -35,8 +35,8 @@ impl IdentityWatch {
         Self { data_dir, observer, held, seen: Cell::new(None), last_reported: RefCell::default() }
     }
 
-    /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports the result when
-    /// it changes.
+    /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports each failure, and
+    /// any other result when it changes.
     pub(crate) async fn identify_instance(&self, prober: &mut Prober, answer: &Answer) {
         let (started, backend) = (answer.postmaster_start.0, answer.backend_pid);
         let known = self
@@ -54,23 +54,15 @@ impl IdentityWatch {
         let own = |reported: &(i64, PostgresIdentity)| {
             reported.1 == PostgresIdentity::Own && new.1 == PostgresIdentity::Own
         };
-        if self.last_reported.borrow().as_ref().is_some_and(|reported| *reported == new || own(reported)) {
+        let repeats =
+            self.last_reported.borrow().as_ref().is_some_and(|reported| *reported == new || own(reported));
+        // I2: the core forgets a failed identification when an instance ends, so every failure is reported.
+        if settled && repeats {
             return;
         }
         *self.last_reported.borrow_mut() = Some(new.clone());
         let (postmaster_started, identity) = new;
         self.observer.report(Observation::PostgresIdentified { postmaster_started, identity }).await;
-    }
-
-    /// Notes the result of a local probe before it is reported. After a refused connection, the core may forget a failed
-    /// identification. The next failure is therefore reported even if the postmaster and the reason are the same (I2).
-    pub(crate) fn note_probe(&self, report: &ProbeReport) {
-        if matches!(report, ProbeReport::Failed(ProbeFailure::Refused)) {
-            let mut last = self.last_reported.borrow_mut();
-            if matches!(*last, Some((_, PostgresIdentity::Unknown { .. }))) {
-                *last = None;
-            }
-        }
     }
 
     /// Records that a first probe was made, whatever its result.
