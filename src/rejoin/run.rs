@@ -77,12 +77,13 @@ pub fn run(
     let unfinished =
         State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, on_news };
+    // An interrupted run may have copied another source than this job's.
+    let copied_primary = unfinished.is_none() && job.source.is_none() && job.copy_command.is_none();
     let done = match unfinished {
         None => run.begin(),
         Some(state) => run.go_on(state),
     }?;
     // A primary that was adopted a moment ago may still have the mark of its time as a standby. A copy of the primary is not diverged.
-    let copied_primary = job.source.is_none() && job.copy_command.is_none();
     if copied_primary && matches!(done.method, Method::Rewind | Method::BaseBackup) {
         DivergenceMark::remove(&job.data_dir)
             .map_err(at("could not remove the divergence mark in", &job.data_dir))?;
