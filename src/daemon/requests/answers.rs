@@ -35,7 +35,8 @@ impl Around {
     }
 }
 
-/// Answers requests until the socket is closed.
+/// Answers requests until the socket is closed. The loop awaits nothing but the next request, so that the status is answered
+/// while the sequencer hangs.
 pub(crate) async fn answer(
     mut asked: mpsc::Receiver<Incoming>,
     sequencer: Addr<Sequencer>,
@@ -122,10 +123,16 @@ pub(crate) async fn answer(
                 });
             }
             Request::RejoinReport { report } => {
-                daemon
-                    .report(Observation::RejoinReported(Arc::new(RejoinReport::new(report.run, report.news))))
-                    .await;
-                end(reply, Ok(serde_json::Value::Null));
+                let daemon = daemon.clone();
+                actix::spawn(async move {
+                    daemon
+                        .report(Observation::RejoinReported(Arc::new(RejoinReport::new(
+                            report.run,
+                            report.news,
+                        ))))
+                        .await;
+                    end(reply, Ok(serde_json::Value::Null));
+                });
             }
             Request::Divergence { found, limit } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
@@ -135,15 +142,20 @@ pub(crate) async fn answer(
                 });
             }
             Request::Members => {
-                let members = view(&sequencer).await.map(|view| members(&view, &around.config()));
-                end(reply, members.map(|members| json!(members)));
+                let around = around.clone();
+                actix::spawn(async move {
+                    let members = view(&sequencer).await.map(|view| members(&view, &around.config()));
+                    end(reply, members.map(|members| json!(members)));
+                });
             }
             Request::Export { from, to } => {
-                let Ok(log) = sequencer.send(GetLog).await else { continue };
-                // A long export blocks when its client is slow, so it runs on a separate thread.
-                tokio::task::spawn_blocking(move || {
-                    let answer = export(&log, from, to, &reply);
-                    end(reply, answer);
+                actix::spawn(async move {
+                    let Ok(log) = sequencer.send(GetLog).await else { return };
+                    // A long export blocks when its client is slow, so it runs on a separate thread.
+                    tokio::task::spawn_blocking(move || {
+                        let answer = export(&log, from, to, &reply);
+                        end(reply, answer);
+                    });
                 });
             }
         }
