@@ -3,17 +3,19 @@
 mod page;
 
 use super::width::width;
-use super::{Target, connect, load, pipe};
+use super::{Target, load, pipe};
 use crate::config::Config;
-use crate::control::Request;
+use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
 use crate::daemon::api::status::{Health, StatusReport};
 use crate::exit::Exit;
 use serde::Deserialize as _;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
 /// The refresh interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to wait for the status. A daemon that runs answers within three seconds, even if its checks hang.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `pgfo status`.
 #[derive(clap::Args, Debug)]
@@ -51,8 +53,18 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 
 fn show(args: &StatusArgs, config: &Config, out: &mut impl Write) -> anyhow::Result<Exit> {
     let name = &config.node.name;
-    let answer = match connect(config).and_then(|mut client| client.call(&Request::Status)) {
+    let client = Client::connect_with(&config.node.run_directory.join(CONTROL_SOCKET), REPLY_TIMEOUT);
+    let answer = match client.and_then(|mut client| client.call(&Request::Status)) {
         Ok(answer) => answer,
+        Err(ClientError::Unknown { cause, .. }) if cause.kind() == ErrorKind::WouldBlock => {
+            anstream::eprintln!(
+                "the daemon of {name} does not respond within {} s: it may be suspended or overloaded. Run `pgfo status` \
+                 on another member. If `ps` shows the daemon in state T, continue it with `kill -CONT PID`; otherwise \
+                 check its log and restart it.",
+                REPLY_TIMEOUT.as_secs()
+            );
+            return Ok(Exit::Unreachable);
+        }
         Err(why) => {
             anstream::eprintln!("could not query the daemon of {name}: {why}");
             return Ok(Exit::Unreachable);

@@ -3,7 +3,11 @@
 use crate::support;
 
 use pgfo::config::Config;
+use pgfo::control::{CONTROL_SOCKET, Request};
 use rustix::fs::{CWD, Mode, mkfifoat};
+use std::io::Write as _;
+use std::os::unix::net::UnixStream;
+use std::time::Instant;
 use support::{finish, healthy, within};
 
 #[test]
@@ -28,11 +32,28 @@ fn the_status_is_answered_while_a_disk_or_the_sequencer_hangs() {
         let is_stale = status.raw["faults"][0]["kind"] == "daemon-trouble";
         if is_stale { Ok(status) } else { Err(status.summary()) }
     });
+    // A request that waits for the sequencer does not delay a later request for the status.
+    let socket = Config::load(&node.config_file()).unwrap().0.node.run_directory.join(CONTROL_SOCKET);
+    let mut waiting = UnixStream::connect(socket).unwrap();
+    writeln!(waiting, "{}", serde_json::to_string(&Request::Members).unwrap()).unwrap();
+    let behind = node.status();
     std::fs::remove_file(&hang).unwrap();
+    assert_eq!(behind.unwrap().raw["faults"][0]["kind"], "daemon-trouble");
     let stale = stale.unwrap();
     assert_eq!((stale.exit_code, &stale.primary), (2, &None), "{}", stale.raw);
 
     let recovered = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!((recovered.primary.as_deref(), recovered.term), (Some("node1"), stale.term));
+
+    let standby = cluster.node("node2");
+    standby.freeze_daemon().unwrap();
+    let asked = Instant::now();
+    let (code, said) =
+        support::pgfo(standby, &["status", "--config", &standby.config_file().to_string_lossy()]);
+    let waited = asked.elapsed();
+    standby.thaw_daemon().unwrap();
+    assert!(code == 7 && said.contains("does not respond") && said.contains("kill -CONT"), "{code}: {said}");
+    assert!(waited.as_secs() < 10, "{waited:?}");
+    cluster.wait_healthy(within(60)).unwrap();
     finish(cluster);
 }
