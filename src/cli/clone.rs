@@ -100,7 +100,7 @@ fn clone(
     let source = sources.copied(args.copy.from.as_deref()).map_err(unreachable)?;
     outcome.primary = Some(primary.name.clone());
     let mut job = local_postgres::job(config, postgres, &primary.name, true)?;
-    job.source = Some(source.connector.clone());
+    job.source = (source.name != primary.name).then(|| source.connector.clone());
     job.copy_command.clone_from(&args.copy.copy_command);
     let begun = rejoin::begun(&job, printer)?;
     let inspection = if begun { None } else { Some(inspect(&job)?) };

@@ -1,6 +1,6 @@
 //! Detects and marks data whose history has diverged from the primary's (R3). A WAL receiver overwrites the WAL that proves the
-//! divergence, so the result is stored in a file with the data. `pg_rewind` removes that file, and a base backup does not
-//! contain it.
+//! divergence, so the result is stored in a file with the data. A rewind or a base backup from the primary
+//! removes that file.
 
 use super::Job;
 use super::comparison::{HistoryRelation, Own, by_timelines};
@@ -59,6 +59,15 @@ impl DivergenceMark {
     pub fn remove(data_dir: &Path) -> std::io::Result<()> {
         copy::remove_file(&data_dir.join(MARK_FILE))
     }
+}
+
+/// Durably removes the mark from data that was just copied from the primary. A primary that was adopted a moment ago may still
+/// have the mark of its time as a standby. The caller records the copy as complete only afterwards, so a resumed run can trust
+/// any mark that it finds.
+pub(super) fn remove_inherited_mark(data: &Path) -> Result<(), RejoinError> {
+    DivergenceMark::remove(data)
+        .and_then(|()| copy::flush_dir(&data.join("pg_logical")))
+        .map_err(at("could not remove the divergence mark in", data))
 }
 
 /// The result of comparing a running standby with the primary.

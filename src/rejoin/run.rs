@@ -19,7 +19,7 @@ use super::primary::Primary;
 use super::room::Room;
 use super::state::{Lock, State};
 use super::tools::Tools;
-use super::{DivergenceMark, Job, kept, settle};
+use super::{Job, kept, settle};
 use crate::events::rejoin::{Loss, Method, News, Step};
 use crate::guard::seal;
 use crate::postgres::{Sweep, confirm_gone};
@@ -77,17 +77,10 @@ pub fn run(
     let unfinished =
         State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, on_news };
-    // An interrupted run may have copied another source than this job's.
-    let copied_primary = unfinished.is_none() && job.source.is_none() && job.copy_command.is_none();
     let done = match unfinished {
         None => run.begin(),
         Some(state) => run.go_on(state),
     }?;
-    // A primary that was adopted a moment ago may still have the mark of its time as a standby. A copy of the primary is not diverged.
-    if copied_primary && matches!(done.method, Method::Rewind | Method::BaseBackup) {
-        DivergenceMark::remove(&job.data_dir)
-            .map_err(at("could not remove the divergence mark in", &job.data_dir))?;
-    }
     if let Err(why) = super::timelines::adopt_those_of_primary(&tools, job, &run.primary) {
         (run.on_news)(News::Note(format!(
             "could not restrict the WAL archive to the primary's timelines, so the standby may follow any timeline in it: {why}"

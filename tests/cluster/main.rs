@@ -33,6 +33,7 @@ mod receiver_end;
 mod rejoin;
 mod rejoin_layouts;
 mod rejoin_loss;
+mod rejoin_marks;
 mod reload;
 mod restart;
 #[cfg(feature = "fault-injection")]

@@ -4,6 +4,7 @@ use super::{Done, Run, unused_stamp};
 use crate::events::rejoin::{Method, News, Step};
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::discard::Diverged;
+use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::allowed;
 use crate::rejoin::room::{Room, data_in};
@@ -60,6 +61,10 @@ impl Run<'_> {
         let taken = backup::take(self.tools, job, &self.primary, &room, &stamp, self.on_news);
         self.lock.share(false)?;
         taken?;
+        // The mark of a standby or of a backup also applies to its copy.
+        if job.source.is_none() && job.copy_command.is_none() {
+            remove_inherited_mark(&room.new_data())?;
+        }
         let (phase, primary) = (Phase::MovingAside, job.primary.clone());
         let state = State { phase, room: room.path().to_path_buf(), stamp, primary };
         state.save(&job.state_dir)?;

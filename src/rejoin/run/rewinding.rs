@@ -6,6 +6,7 @@ use crate::rejoin::archive::Archive;
 use crate::rejoin::comparison::history_in;
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::discard::Diverged;
+use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::histories;
 use crate::rejoin::plan::{self, Comparison, allowed};
@@ -109,6 +110,7 @@ impl Run<'_> {
             Ok(fork) => fork,
             Err(why) => return self.rebuild_instead(None, &why, Some(state)),
         };
+        remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
         State { phase: Phase::PuttingBack, ..state.clone() }.save(&job.state_dir)?;
         let done = self.put_back(room, state, Method::Rewind)?;
