@@ -37,8 +37,14 @@ pub(super) fn submit<R: DeserializeOwned>(
     command: Command,
     timeout: Duration,
 ) -> Result<(R, Submission<'_>), Refusal> {
-    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-    let (receipt, awaits) = match ask(config, &Request::Submit { command: command.clone(), timeout_ms }) {
+    let send = |timeout: Duration| {
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        ask(config, &Request::Submit { command: command.clone(), timeout_ms })
+    };
+    // This adoption restarts the daemon, possibly before it replies. A repetition joins the adoption that is under way.
+    let restarts = matches!(&command, Command::Adopt(asked) if asked.others_gone);
+    let answer = if restarts { across_restart(timeout, send) } else { send(timeout) };
+    let (receipt, awaits) = match answer {
         Ok(answer) => {
             let Submitted { id, receipt } = read::<Submitted<Value>>(answer)?;
             (receipt, Awaits::Id(id))
@@ -50,6 +56,32 @@ pub(super) fn submit<R: DeserializeOwned>(
         Err(why) => return Err(Refusal::from(&why)),
     };
     Ok((read(receipt)?, Submission { config, awaits, until: Instant::now() + timeout }))
+}
+
+/// Calls `send` with the remaining time, and repeats the call if its reply is lost. If no repetition succeeds, the outcome stays
+/// unknown, because the first call may have taken effect.
+fn across_restart(
+    timeout: Duration,
+    mut send: impl FnMut(Duration) -> Result<Value, ClientError>,
+) -> Result<Value, ClientError> {
+    let until = Instant::now() + timeout;
+    let (path, mut cause) = match send(timeout) {
+        Err(ClientError::Unknown { path, cause }) => (path, cause),
+        answer => return answer,
+    };
+    while Instant::now() < until {
+        std::thread::sleep(RECONNECT_INTERVAL);
+        match send(until.saturating_duration_since(Instant::now())) {
+            Ok(answer) => return Ok(answer),
+            Err(ClientError::Refused(why)) => {
+                cause = std::io::Error::other(format!("it then refused a repetition ({why})"));
+                break;
+            }
+            // The daemon is still restarting.
+            Err(_) => {}
+        }
+    }
+    Err(ClientError::Unknown { path, cause })
 }
 
 impl Submission<'_> {
@@ -112,4 +144,34 @@ impl Submission<'_> {
 
 fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
     serde_json::from_value(answer).map_err(|why| Refusal::from(&ClientError::Reply(why.to_string())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::ErrorKind;
+
+    fn lost() -> Result<Value, ClientError> {
+        Err(ClientError::Unknown { path: "s".into(), cause: ErrorKind::UnexpectedEof.into() })
+    }
+
+    fn down() -> Result<Value, ClientError> {
+        Err(ClientError::NotRunning { path: "s".into(), cause: ErrorKind::NotFound.into() })
+    }
+
+    fn exit(timeout: Duration, replies: Vec<Result<Value, ClientError>>) -> Exit {
+        let mut replies = replies.into_iter();
+        let answer = across_restart(timeout, |_| replies.next().unwrap_or_else(down));
+        answer.map_or_else(|why| Exit::from(&why), |_| Exit::Ok)
+    }
+
+    #[test]
+    fn a_command_is_repeated_only_after_a_lost_reply() {
+        let long = Duration::from_secs(60);
+        assert_eq!(exit(long, vec![lost(), down(), Ok(Value::Null)]), Exit::Ok);
+        assert_eq!(exit(long, vec![down(), Ok(Value::Null)]), Exit::Unreachable);
+        let refused = Err(ClientError::Refused(crate::control::ControlError::new("paused", "why", "remedy")));
+        assert_eq!(exit(long, vec![lost(), refused, Ok(Value::Null)]), Exit::Unknown);
+        assert_eq!(exit(RECONNECT_INTERVAL, vec![lost()]), Exit::Unknown);
+    }
 }
