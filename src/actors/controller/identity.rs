@@ -144,3 +144,75 @@ impl Tools {
         fence
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::observer::Observe;
+    use crate::events::{Actor as ActorName, SystemId, Timeline};
+    use crate::postgres::{ConnInfo, Connector, Environment, PostmasterStart, StartupWait};
+    use actix::{Actor, Context, Handler, System};
+    use std::sync::mpsc;
+
+    struct Recorder(mpsc::Sender<Observation>);
+
+    impl Actor for Recorder {
+        type Context = Context<Self>;
+    }
+
+    impl Handler<Observe> for Recorder {
+        type Result = ();
+
+        fn handle(&mut self, message: Observe, _: &mut Context<Self>) {
+            self.0.send(message.observation).unwrap();
+        }
+    }
+
+    /// Returns the answer of a backend that does not exist.
+    fn answer() -> Answer {
+        Answer {
+            system_id: SystemId(1),
+            in_recovery: false,
+            timeline: None,
+            checkpoint_timeline: Timeline(1),
+            recovery_end_timeline: None,
+            write_lsn: None,
+            receive_lsn: None,
+            replay_lsn: None,
+            replay_paused: false,
+            receiver: None,
+            startup_wait: StartupWait::NotVisible,
+            postmaster_start: PostmasterStart(5),
+            primary_conninfo_empty: None,
+            restore_command_empty: None,
+            synchronous_standby_names: String::new(),
+            standbys: 0,
+            backend_pid: i32::MAX,
+        }
+    }
+
+    #[test]
+    fn a_repeated_failure_of_an_identification_is_reported_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (sender, reported) = mpsc::channel();
+        System::new().block_on(async {
+            let observer = Observer::new(ActorName::HeartbeatProber, Recorder(sender).start().recipient());
+            let watch = IdentityWatch::new(dir.path().to_owned(), observer, Held::default());
+            // No server listens in this directory.
+            let text = format!("host={} user=postgres", dir.path().display());
+            let conninfo = ConnInfo::parse(&text, &Environment::of_process()).unwrap();
+            let mut prober = Prober::new(Connector::new(conninfo).unwrap(), Duration::MAX);
+            for _ in 0..2 {
+                watch.identify_instance(&mut prober, &answer()).await;
+            }
+        });
+        let reported: Vec<_> = reported.try_iter().collect();
+        let is_failure = |observation: &Observation| {
+            matches!(
+                observation,
+                Observation::PostgresIdentified { identity: PostgresIdentity::Unknown { .. }, .. }
+            )
+        };
+        assert!(reported.len() == 2 && reported.iter().all(is_failure), "{reported:?}");
+    }
+}
