@@ -165,7 +165,9 @@ fn show(answer: &Answer) -> anyhow::Result<()> {
             _ => (anstyle::AnsiColor::Green, "ok"),
         };
         let style = style.on_default();
-        writeln!(out, "  {style}{mark:<3}{style:#} {check:<13} {says}")?;
+        // Scripts rely on the stored identifier, so only the label differs.
+        let label = if check == "foreseen" { "readiness" } else { check };
+        writeln!(out, "  {style}{mark:<3}{style:#} {label:<13} {says}")?;
     }
     Ok(())
 }

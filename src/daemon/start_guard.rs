@@ -27,7 +27,9 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     match state.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
         RejoinState::Free => {}
         RejoinState::UnderWay => {
-            anyhow::bail!("a rejoin is in progress: PostgreSQL stays stopped until it ends")
+            anyhow::bail!(
+                "a rejoin is in progress: PostgreSQL stays stopped until it ends; wait for it, and check `pgfo status`"
+            )
         }
         RejoinState::Interrupted { doing } => anyhow::bail!(
             "a rejoin was interrupted while {doing}, so PostgreSQL cannot start: run `pgfo rejoin` to continue"
@@ -58,15 +60,23 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     if unsealed {
         return Ok(format!("PostgreSQL may start as a primary: {why}"));
     }
-    if dry_run {
-        return Ok(format!("PostgreSQL would be sealed with standby.signal and start read-only: {why}"));
-    }
-    seal::seal(data).with_context(|| format!("could not seal {}", data.display()))?;
-    Ok(format!(
-        "sealed with standby.signal, so PostgreSQL starts read-only: {why}. It can become the primary by winning an \
-         election; if no member has newer data, request one with `pgfo adopt {}`",
+    let remedy = format!(
+        "It can become the primary by winning an election; if no member has newer data, request one with `pgfo adopt {}`",
         config.node.name
-    ))
+    );
+    if dry_run {
+        return Ok(format!(
+            "PostgreSQL would be sealed with standby.signal and start read-only: {why}. {remedy}"
+        ));
+    }
+    seal::seal(data).with_context(|| {
+        format!(
+            "could not seal {}, so PostgreSQL must not start (make the directory writable for this user, or free disk \
+             space, then start PostgreSQL again)",
+            data.display()
+        )
+    })?;
+    Ok(format!("sealed with standby.signal, so PostgreSQL starts read-only: {why}. {remedy}"))
 }
 
 /// Timeout for the guard's answer. PostgreSQL does not start meanwhile.
@@ -78,7 +88,14 @@ fn ask(config: &Config, marked: bool) -> (bool, String) {
     let answer = answer.and_then(|mut client| client.call(&Request::MayStart).map_err(|e| e.to_string()));
     let answer = match answer {
         Ok(value) => value,
-        Err(why) => return (false, format!("the daemon is unreachable ({why})")),
+        Err(why) => {
+            return (
+                false,
+                format!(
+                    "the daemon is unreachable ({why}); if it does not run, start it (`systemctl start pgfo`)"
+                ),
+            );
+        }
     };
     let why = answer["why"].as_str().unwrap_or("the daemon gave no reason").to_owned();
     let by = answer["by"].as_str();
@@ -104,7 +121,12 @@ fn require_armed_guard(config: &Config, why: String) -> (bool, String) {
     match guard_time_left(&config.node.run_directory) {
         Ok(Some(left)) if left > config.fencing.reserve => (true, why),
         Ok(_) => (false, format!("{why}, but no guard is armed to fence PostgreSQL when the lease expires")),
-        Err(e) => (false, format!("{why}, but its guard is unreachable ({e})")),
+        Err(e) => (
+            false,
+            format!(
+                "{why}, but its guard is unreachable ({e}); if the guard does not run, start it (`systemctl start pgfo-guard`)"
+            ),
+        ),
     }
 }
 

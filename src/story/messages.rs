@@ -213,7 +213,15 @@ fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Description {
     };
     let pause = if h.paused.is_some() { "; it is paused" } else { "" };
     let lease = h.lease_left.map_or(String::new(), |left| format!("; its lease is valid for {left}"));
-    let postgres = h.postgres.map_or(String::new(), |p| format!("; its PostgreSQL {}", postgres(&p)));
+    let is_announced = h.announced.is_some_and(|a| w.name(a.primary) == peer);
+    let postgres = h.postgres.map_or(String::new(), |p| {
+        // After a clause about another primary, or about none, "is a primary" would read as a contradiction.
+        if writes && !is_announced {
+            format!("; its own PostgreSQL {}", postgres(&p, "accepts writes"))
+        } else {
+            format!("; its PostgreSQL {}", postgres(&p, "is a primary"))
+        }
+    });
     let can = match &h.electable {
         _ if writes => String::new(),
         Err(Unelectable::Witness | Unelectable::Primary) => String::new(),
@@ -224,12 +232,13 @@ fn heartbeat(scene: &Scene<'_>, peer: &str, h: &Heartbeat) -> Description {
     description(level, "heartbeat heard", format!("{held}{postgres}{can}{able}{lease}{pause}"))
 }
 
-fn postgres(p: &PostgresState) -> String {
+/// Describes a PostgreSQL instance, with `writable` as the phrase for one that is not in recovery.
+fn postgres(p: &PostgresState, writable: &str) -> String {
     let at = p.received.max(p.replayed).map_or(String::new(), |lsn| format!(" at {lsn}"));
     let sealed = if p.sealed && !p.streaming { ", sealed" } else { "" };
     let state = match (p.alive, p.in_recovery, p.streaming) {
         (false, _, _) => "is down",
-        (true, Some(false), _) => "is a primary",
+        (true, Some(false), _) => writable,
         (true, Some(true), true) => "is streaming",
         (true, Some(true), false) => "is a standby that is not streaming",
         (true, None, _) => "is running",

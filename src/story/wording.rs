@@ -240,7 +240,7 @@ pub fn unelectable(why: &Unelectable) -> String {
         Unelectable::NotRegistered => "its event log is not registered, or may have lost records".to_owned(),
         Unelectable::LogStalled => "its event log cannot be written".to_owned(),
         Unelectable::Quarantined => "a role in its daemon is quarantined after repeated failures".to_owned(),
-        Unelectable::Primary => "it is already the primary".to_owned(),
+        Unelectable::Primary => "it holds the primary role".to_owned(),
         Unelectable::PromotionFailed => "its last promotion failed".to_owned(),
         Unelectable::PostgresNotShown => {
             "it cannot verify that the PostgreSQL instance it connects to is the one it would fence"
@@ -254,7 +254,7 @@ pub fn unelectable(why: &Unelectable) -> String {
         Unelectable::Unguarded => "its guard process does not respond".to_owned(),
         Unelectable::BeingRemoved => "a pending membership change removes it".to_owned(),
         Unelectable::PrimaryNotServing => {
-            "it is already the primary, and its PostgreSQL is not serving clients".to_owned()
+            "it holds the primary role, but its PostgreSQL is not serving clients".to_owned()
         }
         Unelectable::DataChanged => "its data was restored or upgraded during a pause".to_owned(),
         Unelectable::FormerData => "its data dates from before the cluster's history was replaced".to_owned(),

@@ -66,7 +66,7 @@ fn an_altered_decision_diverges_and_is_named() {
     let log = write(&mut cluster, NODE2, dir.path());
     let (exit, out, _) = replay(&args(std::slice::from_ref(&log)));
     assert_eq!(exit, Exit::Degraded, "{out}");
-    assert!(out.contains("node2: diverged: ") && out.contains("1 differ:"), "{out}");
+    assert!(out.contains("node2: decisions differ: ") && out.contains("1 differ:"), "{out}");
     assert!(out.contains(&format!("record {vote}, in response to #")), "{out}");
     assert!(out.contains("recorded  voter: node2 voted for node3 in term 2: "), "{out}");
     assert!(out.contains("is not behind node2's position 0/10;"), "{out}");

@@ -234,7 +234,12 @@ pub fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
             None if after < 0 => format!("{} before the first sign of failure", span(-after)),
             None => format!("{} after the first sign of failure", span(after)),
         };
-        words.push(format!("{by} last saw {old} at {heard}, {when}; the new timeline begins at {at}"));
+        let seen = if *by == old {
+            format!("the daemon of {old} last saw its own PostgreSQL")
+        } else {
+            format!("{by} last saw {old}")
+        };
+        words.push(format!("{seen} at {heard}, {when}; the new timeline begins at {at}"));
         words.push(if loss.came_back {
             format!(
                 "these logs do not show where the WAL of {old} ended when it returned, so they give no upper bound \

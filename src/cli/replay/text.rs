@@ -188,7 +188,10 @@ pub(crate) fn verdict(log: &Log, out: &mut impl Write) -> io::Result<()> {
             writeln!(out, "{name}: {GOOD}identical{GOOD:#}: {counts}")?;
         }
         Verdict::Diverged | Verdict::DivergedFromOtherRevision => {
-            writeln!(out, "{name}: {BAD}diverged{BAD:#}: {records} records, {checked} decisions re-derived")?;
+            writeln!(
+                out,
+                "{name}: {BAD}decisions differ{BAD:#}: {records} records, {checked} decisions re-derived"
+            )?;
         }
         Verdict::Unreadable => {
             if let Some(damage) = &audit.damage {
