@@ -33,16 +33,13 @@ fn code(path: &Path) -> Vec<(usize, String)> {
 }
 
 /// The directories below `src/` whose modules still import each other in a cycle.
-const WITH_CYCLES: [&str; 9] = [
-    "config",
+const WITH_CYCLES: [&str; 3] = [
+    // Candidacy, lease and promotion are parts of one state machine, and each reads the state of the others.
     "core/promoter",
-    "lab/testbed",
-    "peer",
-    "postgres",
-    "rejoin",
+    // `World` holds the state of every simulated component, and each component acts on the whole `World`.
     "simulator",
+    // `ClusterModel` calls the actions, the judge and the reduction, and each of them reads the model.
     "simulator/model",
-    "story",
 ];
 
 /// Files that import each other cannot be read one at a time.

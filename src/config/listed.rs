@@ -98,20 +98,6 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 impl Member {
-    /// Returns this member as an entry of a member list.
-    pub fn listed(&self) -> ListedMember {
-        ListedMember {
-            name: self.name.clone(),
-            address: self.address.to_string(),
-            conninfo: self.conninfo.as_ref().map(Conninfo::without_secrets),
-            location: self.location.clone(),
-            votes: self.votes,
-            priority: self.priority,
-            upstream: self.upstream.clone(),
-            removed: self.removed,
-        }
-    }
-
     /// Builds a member from a list entry. `configured` is the member's section in the configuration file, if there is one. The
     /// password in that section is preserved.
     fn of_list(listed: &ListedMember, configured: Option<&Self>) -> Result<Self, String> {
@@ -150,36 +136,6 @@ impl Membership {
         };
         Ok(Self::in_force(members, place, list))
     }
-}
-
-/// Describes each difference between the `[[member]]` sections and the effective member list.
-pub(super) fn contradictions(configured: &Membership, in_force: &Membership) -> Vec<String> {
-    let mut found = Vec::new();
-    for member in configured.members() {
-        let name = &member.name;
-        let Some(now) = in_force.members().iter().find(|m| m.name == *name && !m.removed) else {
-            found.push(format!("{name} is no longer a member"));
-            continue;
-        };
-        let (one, other) = (member.listed(), now.listed());
-        let mut differs = |what: &str, is: String, differs: bool| {
-            if differs {
-                found.push(format!("the {what} of {name} is {is}"));
-            }
-        };
-        differs("address", other.address.clone(), one.address != other.address);
-        differs("location", other.location.clone(), one.location != other.location);
-        differs(
-            "vote",
-            if other.votes { "counted" } else { "not counted" }.to_owned(),
-            one.votes != other.votes,
-        );
-        let upstream = other.upstream.clone().unwrap_or_else(|| "the primary".to_owned());
-        differs("upstream", upstream, one.upstream != other.upstream);
-        let conninfo = other.conninfo.clone().unwrap_or_default();
-        differs("conninfo", format!("{conninfo:?}"), one.conninfo != other.conninfo);
-    }
-    found
 }
 
 #[cfg(test)]
@@ -254,7 +210,7 @@ mod tests {
         assert_eq!(in_force.digest(), configured.digest());
         let password = in_force.this_member().conninfo.as_ref().map(Conninfo::expose);
         assert_eq!(password, Some("host=b password=s3cret"));
-        assert_eq!(contradictions(&configured, &in_force), ["the vote of a is not counted"]);
+        assert_eq!(in_force.instead_of(&configured).contradictions(), ["the vote of a is not counted"]);
         keep_members(&log, None).unwrap();
         assert_eq!(read_members(&log).unwrap(), None);
     }

@@ -5,7 +5,7 @@
 
 use super::conninfo::Conninfo;
 use super::words::{MemberRole, word_of};
-use crate::events::{MemberId, MemberList};
+use crate::events::{ListedMember, MemberId, MemberList};
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::net::IpAddr;
@@ -122,7 +122,7 @@ impl Membership {
 
     /// Replaces the configured membership, and records the differences.
     pub(super) fn instead_of(self, configured: &Self) -> Self {
-        Self { contradictions: super::listed::contradictions(configured, &self), ..self }
+        Self { contradictions: contradictions(configured, &self), ..self }
     }
 
     /// Returns the effective member list, or `None` if the configuration file defines the members.
@@ -221,4 +221,50 @@ impl Membership {
         }
         hash.finalize().into()
     }
+}
+
+impl Member {
+    /// Returns this member as an entry of a member list.
+    pub fn listed(&self) -> ListedMember {
+        ListedMember {
+            name: self.name.clone(),
+            address: self.address.to_string(),
+            conninfo: self.conninfo.as_ref().map(Conninfo::without_secrets),
+            location: self.location.clone(),
+            votes: self.votes,
+            priority: self.priority,
+            upstream: self.upstream.clone(),
+            removed: self.removed,
+        }
+    }
+}
+
+/// Describes each difference between the `[[member]]` sections and the effective member list.
+fn contradictions(configured: &Membership, in_force: &Membership) -> Vec<String> {
+    let mut found = Vec::new();
+    for member in configured.members() {
+        let name = &member.name;
+        let Some(now) = in_force.members().iter().find(|m| m.name == *name && !m.removed) else {
+            found.push(format!("{name} is no longer a member"));
+            continue;
+        };
+        let (one, other) = (member.listed(), now.listed());
+        let mut differs = |what: &str, is: String, differs: bool| {
+            if differs {
+                found.push(format!("the {what} of {name} is {is}"));
+            }
+        };
+        differs("address", other.address.clone(), one.address != other.address);
+        differs("location", other.location.clone(), one.location != other.location);
+        differs(
+            "vote",
+            if other.votes { "counted" } else { "not counted" }.to_owned(),
+            one.votes != other.votes,
+        );
+        let upstream = other.upstream.clone().unwrap_or_else(|| "the primary".to_owned());
+        differs("upstream", upstream, one.upstream != other.upstream);
+        let conninfo = other.conninfo.clone().unwrap_or_default();
+        differs("conninfo", format!("{conninfo:?}"), one.conninfo != other.conninfo);
+    }
+    found
 }

@@ -2,54 +2,15 @@
 
 use crate::core::admission::{Admission, Claim, Objection};
 use crate::events::MemberId;
+use crate::peer::claimant::{Claimant, FORGOTTEN_AFTER};
 use crate::peer::dial::{self, Context};
 use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub::PeerState;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// A process that has not tried to connect for this long is gone. A refused daemon tries about once a second.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(6);
-
 /// The number of refused sources that are remembered for each member.
 const CLAIMANTS_MAX: usize = 8;
-
-/// A second process that uses a member's name and is being refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Duplicate {
-    pub member: String,
-    /// The member's configured address.
-    pub address: String,
-    /// The address that the refused process connects from.
-    pub source: IpAddr,
-    /// Whether the original is known to be running. If not, the member may have moved to `source`.
-    pub original_runs: bool,
-}
-
-/// The refused attempts from one source.
-#[derive(Debug)]
-pub(crate) struct Claimant {
-    source: IpAddr,
-    /// The objection, and the number of the incoming session that was open then.
-    situation: (Objection, Option<u64>),
-    /// When that situation began.
-    since: Instant,
-    last_attempt: Instant,
-    /// Whether the attempts have lasted too long to be a daemon that restarts or reconnects.
-    is_reported: bool,
-}
-
-impl Claimant {
-    /// Returns the report about this claimant, if there is one.
-    pub(crate) fn duplicate(&self, member: &str, address: &str) -> Option<Duplicate> {
-        (self.is_reported && self.last_attempt.elapsed() < FORGOTTEN_AFTER).then(|| Duplicate {
-            member: member.to_owned(),
-            address: address.to_owned(),
-            source: self.source,
-            original_runs: !matches!(self.situation.0, Objection::NotAtAddress | Objection::NotListening),
-        })
-    }
-}
 
 /// Decides whether the process that connected from `source` is `member` (I5). Returns whether its session may replace others.
 pub(crate) async fn admit<M>(

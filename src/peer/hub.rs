@@ -4,24 +4,16 @@
 
 use crate::core::admission::{Known, Origin};
 use crate::events::MemberId;
-use crate::peer::event::{DisconnectReason, PeerEvent, RefusedReason};
-use crate::peer::gate::Claimant;
+use crate::peer::claimant::Claimant;
+use crate::peer::event::{DisconnectReason, PeerEvent};
 use crate::peer::handshake::Hello;
+use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
 use crate::peer::limit::RefusalLimiter;
-use crate::peer::session::{Direction, SessionKey};
 use crate::peer::tls::TlsMaterial;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
-
-/// The messages that the sessions, the dialler and the listener send to the hub.
-pub(crate) enum HubMessage<M> {
-    Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
-    Received { key: SessionKey, message: M },
-    Down { key: SessionKey, why: DisconnectReason },
-    Refused { remote: SocketAddr, reason: RefusedReason },
-}
 
 pub(crate) struct Slot {
     number: u64,

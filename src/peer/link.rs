@@ -5,10 +5,10 @@
 //! does not preserve order across reconnections, and does not guarantee delivery.
 
 use crate::events::{Capabilities, MemberId};
+use crate::peer::claimant::Duplicate;
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
-use crate::peer::gate::Duplicate;
 use crate::peer::handshake::{Hello, Local};
 use crate::peer::hub::{self, HubShared};
 use crate::peer::tls::{TlsFileError, TlsMaterial};

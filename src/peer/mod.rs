@@ -3,6 +3,7 @@
 
 mod accept;
 mod backoff;
+mod claimant;
 mod config;
 mod dial;
 mod event;
@@ -10,6 +11,7 @@ pub mod frame;
 mod gate;
 pub mod handshake;
 mod hub;
+mod hub_message;
 mod known_members;
 mod limit;
 mod link;
@@ -19,9 +21,9 @@ mod stream;
 pub mod tls;
 mod tls_fault;
 
+pub use claimant::Duplicate;
 pub use config::{ConfigError, LinkConfig, LinkTiming, PeerMember, Security};
 pub use event::{DisconnectReason, PeerEvent, RefusedReason};
-pub use gate::Duplicate;
 pub use handshake::{Hello, HelloExtensions, ProcessNonce, Refusal};
 pub use known_members::KnownMembers;
 pub use link::{PeerHandle, PeerLink, PeerStatus, SendOutcome, StartError};

@@ -8,7 +8,7 @@ use crate::events::MemberId;
 use crate::peer::event::DisconnectReason;
 use crate::peer::frame::{self, FRAME_BYTES_MAX, FrameError};
 use crate::peer::handshake::Hello;
-use crate::peer::hub::HubMessage;
+use crate::peer::hub_message::{HubMessage, SessionKey};
 use crate::peer::stream::BoxedDuplex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,22 +33,6 @@ const ALIVE_SHARE: u32 = 2;
 /// two connections between two members carries messages in only one direction, and answering the heartbeats avoids a separate
 /// timer.
 const ANSWER_SHARE: u32 = 4;
-
-/// Which side opened the connection. One connection in each direction is current, so that two members that dial each other
-/// simultaneously never close each other's connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Direction {
-    Dialled = 0,
-    Accepted = 1,
-}
-
-/// Identifies one session of this process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SessionKey {
-    pub(crate) member: MemberId,
-    pub(crate) direction: Direction,
-    pub(crate) number: u64,
-}
 
 /// A connection whose two sides have accepted each other.
 pub(crate) struct Session {

@@ -4,6 +4,7 @@
 use super::outcome::Outcome;
 use super::process;
 use super::session::Session;
+use super::statements::IN_THE_WAY;
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,18 +12,6 @@ use tokio::time::Instant;
 /// The time allowed for replaying the last WAL. Sessions that still block replay after this time are terminated, because the
 /// cluster accepts no writes meanwhile.
 pub const CONFLICT_GRACE: Duration = Duration::from_secs(1);
-/// Finds the sessions that the startup process waits for: those that hold a lock on the same relation, or whose open
-/// transaction holds a snapshot, a pinned page or a temporary file. PostgreSQL identifies the holder of a lock. For the other
-/// conflicts it reports only that one exists.
-pub(super) const IN_THE_WAY: &str = "\
-SELECT b.pid FROM pg_stat_activity s JOIN pg_stat_activity b \
- ON b.backend_type = 'client backend' AND b.pid <> pg_backend_pid() \
-WHERE s.backend_type = 'startup' AND CASE \
- WHEN s.wait_event_type = 'Lock' THEN EXISTS (SELECT FROM pg_locks w JOIN pg_locks h \
-  ON h.locktype = w.locktype AND h.database = w.database AND h.relation = w.relation \
-  WHERE w.pid = s.pid AND NOT w.granted AND h.pid = b.pid AND h.granted) \
- WHEN s.wait_event_type = 'BufferPin' OR s.wait_event = 'RecoveryConflictSnapshot' THEN b.backend_xmin IS NOT NULL \
- ELSE s.wait_event = 'RecoveryConflictTablespace' AND b.xact_start IS NOT NULL END";
 
 impl Session {
     /// Terminates the sessions that currently block replay on a standby that is to be promoted, and returns their PIDs.

@@ -38,6 +38,7 @@ mod sql;
 mod start_check;
 mod start_errors;
 mod start_options;
+mod statements;
 mod storage;
 mod switchover;
 mod switchover_standby;

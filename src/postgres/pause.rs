@@ -6,14 +6,9 @@ use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
 use super::outcome::{OperationError, Outcome};
 use super::session::Session;
+use super::statements::WHILE_PAUSED;
 use std::path::Path;
 use tokio::time::Instant;
-
-/// The settings that must be at least as high on a standby as on its primary. Returns no rows unless replay is paused.
-pub(super) const WHILE_PAUSED: &str = "\
-SELECT s.name, s.setting::bigint FROM pg_settings s WHERE s.name IN ('max_connections', 'max_worker_processes', \
- 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction') \
- AND CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() = 'paused' ELSE false END";
 
 impl Session {
     /// Returns the setting that made the local standby pause replay, with its primary's value, or `None` if there is no such

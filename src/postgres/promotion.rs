@@ -3,10 +3,11 @@
 
 use super::answer::PostmasterStart;
 use super::archive;
-use super::conflict::{CONFLICT_GRACE, IN_THE_WAY};
+use super::conflict::CONFLICT_GRACE;
 use super::outcome::{OperationError, Outcome};
 use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
+use super::statements::{IN_RECOVERY, PROMOTE, WRITES};
 use crate::core::Nanos;
 use crate::events::{Lsn, SystemId, Timeline};
 use std::collections::BTreeSet;
@@ -24,16 +25,6 @@ const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// The ending of an error for a statement that was not executed at all, for example because a privilege is missing:
 /// PostgreSQL's class 42.
 const NOT_RUN: &str = "(SQLSTATE 42";
-const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
-/// The backend that signals its postmaster also reports which postmaster that is, so another cannot take its place in between.
-/// `pg_promote(true)` is not used, because it polls only every 100 ms.
-const PROMOTE: &str = "SELECT p.started, CASE WHEN $1::bigint IS NULL OR $1::bigint = p.started \
- THEN pg_promote(false) END \
- FROM (SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started) p";
-const WRITES: &str =
-    "SELECT pg_walfile_name(pg_current_wal_insert_lsn()), system_identifier FROM pg_control_system()";
-/// The statements that a promotion runs. A session prepares them in advance.
-pub(super) const STATEMENTS: [&str; 4] = [IN_RECOVERY, PROMOTE, WRITES, IN_THE_WAY];
 /// A timeline history file grows by one line per promotion. This limit allows a million lines.
 const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 

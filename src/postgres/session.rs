@@ -4,7 +4,8 @@
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
-use super::{pause, promotion, settings, sql, targets};
+use super::sql;
+use super::statements::{PROMOTION, RECOVERY_TARGET, UPSTREAM_SETTINGS, WHILE_PAUSED};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
 use std::collections::HashMap;
@@ -129,10 +130,10 @@ impl Session {
     /// Prepares the statements that a failover will need, and runs the read-only ones. A backend's first run of a query fills
     /// its caches, which costs milliseconds that a failover should not have to spend.
     async fn warm_up(&mut self, deadline: Instant) -> Result<(), LinkError> {
-        for query in promotion::STATEMENTS {
+        for query in PROMOTION {
             self.statement(query, deadline).await?;
         }
-        for query in [STATE_QUERY, sql::PROBE, settings::READ, targets::IN_EFFECT, pause::WHILE_PAUSED] {
+        for query in [STATE_QUERY, sql::PROBE, UPSTREAM_SETTINGS, RECOVERY_TARGET, WHILE_PAUSED] {
             let statement = self.statement(query, deadline).await?;
             let Some(link) = &self.link else { return Ok(()) };
             let warmed = link.within(link.client.query(&statement, &[]), deadline).await;

@@ -5,16 +5,11 @@ use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
 use super::session::{Session, alter_reset, alter_set};
 use super::sql;
+use super::statements::UPSTREAM_SETTINGS;
 use crate::events::Timeline;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use tokio::time::Instant;
-
-/// Reads the four settings, and where they come from.
-pub(super) const READ: &str = "SELECT s.name, current_setting(s.name) AS value, \
-     coalesce(s.sourcefile LIKE '%/postgresql.auto.conf', false) AS automatic, w.received_tli \
-     FROM pg_settings s LEFT JOIN pg_stat_wal_receiver w ON true WHERE s.name IN \
-     ('primary_conninfo', 'restore_command', 'wal_retrieve_retry_interval', 'primary_slot_name')";
 
 /// ALTER SYSTEM cannot override a setting from the command line.
 const FIXED: &str = "SELECT source = 'command line' FROM pg_settings WHERE name = 'primary_conninfo'";
@@ -125,7 +120,7 @@ impl Session {
         self.open(deadline).await?;
         let mut out = UpstreamSettings::default();
         let mut found = 0;
-        for row in self.rows(READ, deadline).await? {
+        for row in self.rows(UPSTREAM_SETTINGS, deadline).await? {
             let setting =
                 Setting { value: row.try_get("value")?, set_by_alter_system: row.try_get("automatic")? };
             out.received_timeline = sql::timeline(&row, "received_tli")?;

@@ -4,18 +4,8 @@
 
 use super::outcome::Outcome;
 use super::session::{Session, alter_reset, alter_set};
+use super::statements::RECOVERY_TARGET;
 use tokio::time::Instant;
-
-/// The target at which this recovery ends. PostgreSQL reads the targets only at startup, and refuses to start with more than
-/// one.
-pub(super) const IN_EFFECT: &str = "\
-SELECT pg_is_in_recovery() AS in_recovery, (SELECT t.name || ' = ''' || t.value || '''' FROM (VALUES \
- ('recovery_target', current_setting('recovery_target')), \
- ('recovery_target_lsn', current_setting('recovery_target_lsn')), \
- ('recovery_target_name', current_setting('recovery_target_name')), \
- ('recovery_target_time', current_setting('recovery_target_time')), \
- ('recovery_target_xid', current_setting('recovery_target_xid'))) t(name, value) \
- WHERE t.value <> '' LIMIT 1) AS target";
 
 /// The timeline that this recovery is pinned to, which prevents it from following a new primary, and whether the server
 /// streams.
@@ -43,7 +33,7 @@ impl Session {
 
     async fn target_in_effect(&mut self, deadline: Instant) -> Outcome<(bool, Option<String>)> {
         self.open(deadline).await?;
-        let row = self.row(IN_EFFECT, &[], deadline).await?;
+        let row = self.row(RECOVERY_TARGET, &[], deadline).await?;
         let in_recovery = row.try_get("in_recovery")?;
         let target = row.try_get::<_, Option<String>>("target")?;
         Ok((in_recovery, target.filter(|_| in_recovery)))

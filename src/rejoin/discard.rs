@@ -2,10 +2,12 @@
 //! core's verdict, and obeys it.
 
 use super::Job;
-use super::comparison::{HistoryRelation, Own, compare};
+use super::comparison::HistoryRelation;
+use super::divergence::compare;
 use super::error::{RejoinError, at};
 use super::histories::Stretch;
 use super::loss::Reading;
+use super::own::Own;
 use super::primary::Primary;
 use super::tools::Tools;
 use crate::control::{Client, Request};

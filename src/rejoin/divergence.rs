@@ -3,10 +3,11 @@
 //! removes that file.
 
 use super::Job;
-use super::comparison::{HistoryRelation, Own, by_timelines};
+use super::comparison::{HistoryRelation, by_timelines};
 use super::copy;
 use super::error::{RejoinError, at};
 use super::histories::{self, History, file_name};
+use super::own::Own;
 use super::primary::Primary;
 use super::tools::Tools;
 use crate::control_file::ControlFile;
@@ -152,9 +153,21 @@ fn compare_once(
     })
 }
 
+/// Compares the member's data with the primary's history.
+pub(super) fn compare(
+    own: &Own,
+    primary: &Primary<'_>,
+    job: &Job,
+    theirs: &History,
+) -> Result<HistoryRelation, RejoinError> {
+    let relation = by_timelines(own, primary, job, theirs)?;
+    Ok(overrules(&relation, own, primary, job, theirs)?
+        .map_or(relation, |why| HistoryRelation::Unknown { why }))
+}
+
 /// Returns the reason why a rejoin cannot rely on `relation`, the result of comparing the timeline histories, and needs a base
 /// backup.
-pub(super) fn overrules(
+fn overrules(
     relation: &HistoryRelation,
     own: &Own,
     primary: &Primary<'_>,

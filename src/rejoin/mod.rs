@@ -20,6 +20,7 @@ mod logs;
 mod loss;
 mod mounts;
 mod names;
+mod own;
 mod plan;
 mod prerequisites;
 mod primary;

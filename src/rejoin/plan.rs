@@ -2,11 +2,13 @@
 //! changes nothing.
 
 use super::archive::Archive;
-use super::comparison::{HistoryRelation, Own, compare};
+use super::comparison::HistoryRelation;
 use super::controldata::ControlData;
+use super::divergence::compare;
 use super::error::{RejoinError, at};
 use super::histories::{History, parse_name};
 use super::names::{self, Names};
+use super::own::Own;
 use super::prerequisites::{self, Work};
 use super::primary::Primary;
 use super::room::data_in;

@@ -8,11 +8,12 @@ mod relocate;
 mod resume;
 mod rewinding;
 
-use super::comparison::{HistoryRelation, Own};
+use super::comparison::HistoryRelation;
 use super::controldata::ControlData;
 use super::discard::{self, Diverged};
 use super::error::{RejoinError, at};
 use super::names::Names;
+use super::own::Own;
 use super::plan::{self, Comparison, Inspection};
 use super::prerequisites::{self, Work};
 use super::primary::Primary;

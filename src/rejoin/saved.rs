@@ -2,10 +2,10 @@
 //! rewound standby need. The second is the state of the data, so that an interrupted rewind can start over. A list of files and
 //! their sizes is enough for that, because the next rewind copies again every block that the first one changed in place.
 
-use super::comparison::Own;
 use super::copy;
 use super::error::{RejoinError, at};
 use super::histories::{file_name, parse_name};
+use super::own::Own;
 use super::room::{Room, data_in};
 use crate::events::{Lsn, Timeline};
 use crate::os::if_there;

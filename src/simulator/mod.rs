@@ -7,6 +7,7 @@ mod clones;
 mod course;
 mod daemon;
 mod delays;
+mod dice;
 mod dispatcher;
 mod disturbances;
 mod draw;

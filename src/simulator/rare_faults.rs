@@ -1,10 +1,10 @@
 //! Generates additional kinds of faults for some of the seeds, with separate random keys. A seed without such faults runs as it
 //! would without this module. In a seed that has some, all other faults are unchanged too.
 
+use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{ActorReport, FailingRole, Fault, PromotionFault, Rejection, TimedFault};
 use super::scenario::Timings;
-use super::swarm::{Dice, Stage};
 
 /// One in this many seeds has such faults.
 const ONE_SEED_IN: u64 = 5;

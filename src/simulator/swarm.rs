@@ -1,7 +1,8 @@
 //! The swarm, which generates a scenario from a seed. The cluster size, the timings, and the kinds and number of faults differ
 //! between seeds, so that each seed stresses the cluster in a different way.
 
-use super::draw::{Domain, Draw, Draws};
+use super::dice::{Dice, Stage};
+use super::draw::Domain;
 use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
 use super::rare_faults::more_faults;
 use super::scenario::{Scenario, ScenarioMember, Timings};
@@ -23,59 +24,6 @@ const SWIZZLE: u64 = 32;
 const CRASH_LOOP: u64 = 33;
 /// The time that remains after the faults: the bound of V1 and V2, plus a margin.
 const AFTER_MS: u64 = 180_000;
-
-/// A sequence of random draws for one part of a seed.
-pub(super) struct Dice {
-    pub(super) draws: Draws,
-    pub(super) domain: Domain,
-    pub(super) next: u64,
-}
-
-impl Dice {
-    /// Creates the draws of a seed, or of a part of a seed that has its own key.
-    pub(super) fn new(key: u64, domain: Domain) -> Self {
-        Self { draws: Draws::new(key), domain, next: 1 }
-    }
-
-    pub(super) fn next(&mut self) -> Draw {
-        self.next += 1;
-        self.draws.draw(self.domain, &[self.next - 1])
-    }
-
-    pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[usize::try_from(self.next().below(from.len() as u64)).unwrap_or(0)]
-    }
-
-    pub(super) fn one_in(&mut self, count: u64) -> bool {
-        self.next().below(count) == 0
-    }
-
-    /// Returns a duration that is short, about one lease, or long.
-    pub(super) fn length_ms(&mut self) -> u64 {
-        let (low, high) = self.pick(&[(50, 1_500), (1_500, 8_000), (8_000, 60_000)]);
-        self.next().between(low, high)
-    }
-}
-
-/// The input for drawing faults: the members of a seed, and the period in which faults begin.
-pub(super) struct Stage {
-    pub(super) seed: u64,
-    pub(super) all: Vec<MemberId>,
-    /// The members with PostgreSQL.
-    pub(super) data: Vec<MemberId>,
-    pub(super) quiet_ms: u64,
-    pub(super) for_ms: u64,
-}
-
-impl Stage {
-    pub(super) fn at_ms(&self, dice: &mut Dice) -> u64 {
-        self.quiet_ms + dice.next().below(self.for_ms)
-    }
-
-    fn has_data(&self, member: MemberId) -> bool {
-        self.data.contains(&member)
-    }
-}
 
 pub fn swarm(seed: u64) -> Scenario {
     swarm_of(seed, None)

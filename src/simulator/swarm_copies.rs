@@ -1,8 +1,8 @@
 //! Draws clones and restored snapshots for some seeds. The draws have their own keys, so all other seeds stay as they are.
 
+use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{Fault, TimedFault};
-use super::swarm::{Dice, Stage};
 
 /// Returns a clone at another address. In half of these seeds, the clone boots while the original's daemon is down or cut off.
 pub(super) fn clones(stage: &Stage) -> Vec<TimedFault> {

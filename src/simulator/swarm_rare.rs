@@ -1,10 +1,10 @@
 //! Generates features that only a fraction of the seeds have. Each feature uses its own draws, so all other seeds run as they
 //! would without it.
 
+use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{Fault, PromotionFault, TimedFault, Unserving};
 use super::scenario::{ScenarioMember, Timings};
-use super::swarm::{Dice, Stage};
 use crate::events::MemberId;
 
 /// Lets some standbys stream from an earlier standby in the list, which cannot create a cycle.

@@ -1,25 +1,13 @@
 //! Decides which records contain no new information. It must never omit a vote, a flushed promise, or a record that stops or
 //! starts PostgreSQL. Every record that is not named here is shown.
 
-use super::memory::StoryMemory;
+use super::memory::{Noise, StoryMemory};
 use crate::events::rejoin::{News, RejoinReport};
 use crate::events::{
     Capabilities, Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection,
     Observation, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Unelectable,
 };
 use std::mem::discriminant;
-
-/// Why a record is omitted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Noise {
-    Heartbeat,
-    Renewal,
-    Probe,
-    /// An intermediate step whose result another record shows.
-    Step,
-    /// A repetition of an earlier line.
-    Repeat,
-}
 
 fn if_repeated(repeated: bool) -> Option<Noise> {
     repeated.then_some(Noise::Repeat)

@@ -1,7 +1,6 @@
 //! Remembers the lines that were already produced, so that records without new information can be omitted. The size is bounded
 //! by the number of members and event kinds.
 
-use super::dedup::{Noise, noise};
 use crate::events::{
     CandidacyKind, Decision, Event, MemberId, Message, Observation, ProbeReport, ProcessStart, Record,
     Settings, Term, Verdict,
@@ -27,6 +26,18 @@ pub struct StoryMemory {
     /// A digest of the last line, by event kind and by the member that the line was about.
     last_logged: BTreeMap<(&'static str, MemberId), u64>,
     folded: Folded,
+}
+
+/// Why a record is omitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Noise {
+    Heartbeat,
+    Renewal,
+    Probe,
+    /// An intermediate step whose result another record shows.
+    Step,
+    /// A repetition of an earlier line.
+    Repeat,
 }
 
 /// The number of omitted records, by kind.
@@ -139,9 +150,8 @@ impl StoryMemory {
         self.last_logged.insert((kind, member), digest) == Some(digest)
     }
 
-    /// Returns whether a record is omitted, and counts the record if so.
-    pub(super) fn take_in(&mut self, record: &Record) -> bool {
-        let Some(noise) = noise(record, self) else { return false };
+    /// Counts an omitted record.
+    pub(super) const fn count_omitted(&mut self, noise: Noise) {
         let count = match noise {
             Noise::Heartbeat => &mut self.folded.heartbeats,
             Noise::Renewal => &mut self.folded.renewals,
@@ -150,7 +160,6 @@ impl StoryMemory {
             Noise::Repeat => &mut self.folded.repeats,
         };
         *count += 1;
-        true
     }
 
     /// Stores the facts of a record that later lines refer to.

@@ -105,7 +105,11 @@ impl Scene<'_> {
 ///
 /// `settings` are the settings in force at the record. A process start is described with the settings that it contains.
 pub fn describe_record(record: &Record, settings: &Settings, memory: &mut StoryMemory) -> Option<Line> {
-    let folded = memory.take_in(record);
+    let noise = dedup::noise(record, memory);
+    if let Some(noise) = noise {
+        memory.count_omitted(noise);
+    }
+    let folded = noise.is_some();
     let line = (!folded || memory.keeps_all()).then(|| {
         let mut line = describe(record, settings, memory);
         if folded {

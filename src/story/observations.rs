@@ -1,14 +1,15 @@
 //! Describes observations: the facts that this member saw itself. `messages.rs` describes the messages from other members.
 
 use super::settings::{describe_settings_changes, fencing_word, mode};
+use super::standby::followed;
 use super::wording::{commands, identity, left, report, service};
 use super::{
     Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, standby, switchover,
 };
 use crate::events::{
-    Capabilities, Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound,
-    Observation, OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart,
-    PromotionOutcome, Service, StartOutcome, Term,
+    Capabilities, Deadline, FenceOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
+    OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome,
+    Service, StartOutcome, Term,
 };
 use pgfo_replay::Nanos;
 
@@ -416,30 +417,6 @@ fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) ->
                  requested{commands}"
             );
             description(Level::Warning, "promotion refused", text)
-        }
-    }
-}
-
-pub(super) fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Description {
-    match outcome {
-        FollowOutcome::Streaming { timeline, lsn } => {
-            let at = lsn.map_or(String::new(), |lsn| format!(" at {lsn}"));
-            let text =
-                format!("{me} was able to {what}: it is streaming on timeline {timeline}{at}{commands}");
-            description(Level::Info, "streaming", text)
-        }
-        FollowOutcome::Diverged { why } => {
-            let text = format!(
-                "{me} cannot {what} with its current data ({why}): it needs a rewind or a new base backup{commands}"
-            );
-            description(Level::Critical, "diverged", text)
-        }
-        FollowOutcome::Failed { why } => {
-            description(Level::Warning, "following failed", format!("{me} could not {what}: {why}{commands}"))
-        }
-        FollowOutcome::Unknown { why } => {
-            let text = format!("it is not known whether {me} was able to {what}: {why}{commands}");
-            description(Level::Warning, "following unknown", text)
         }
     }
 }

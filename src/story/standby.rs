@@ -1,8 +1,7 @@
 //! Describes what a daemon does on its own with its standby: automatic rejoins, counts of lost commits, and repointing.
 
-use super::observations::followed;
 use super::{Description, Level, Scene, description};
-use crate::events::{MemberId, RejoinCheck, RepointOutcome, StandbySettings};
+use crate::events::{FollowOutcome, MemberId, RejoinCheck, RepointOutcome, StandbySettings};
 
 pub(super) fn configured(scene: &Scene<'_>, standby: &StandbySettings) -> Description {
     let rejoins = match standby.rejoin {
@@ -79,4 +78,29 @@ pub(super) fn repointed(scene: &Scene<'_>, upstream: MemberId, outcome: &Repoint
         RepointOutcome::Skipped => format!("{me} cannot point its standby at {upstream} now, and will retry"),
     };
     description(Level::Debug, "standby not repointed", text)
+}
+
+/// Describes the outcome of an attempt to follow another server.
+pub(super) fn followed(me: &str, what: &str, outcome: &FollowOutcome, commands: &str) -> Description {
+    match outcome {
+        FollowOutcome::Streaming { timeline, lsn } => {
+            let at = lsn.map_or(String::new(), |lsn| format!(" at {lsn}"));
+            let text =
+                format!("{me} was able to {what}: it is streaming on timeline {timeline}{at}{commands}");
+            description(Level::Info, "streaming", text)
+        }
+        FollowOutcome::Diverged { why } => {
+            let text = format!(
+                "{me} cannot {what} with its current data ({why}): it needs a rewind or a new base backup{commands}"
+            );
+            description(Level::Critical, "diverged", text)
+        }
+        FollowOutcome::Failed { why } => {
+            description(Level::Warning, "following failed", format!("{me} could not {what}: {why}{commands}"))
+        }
+        FollowOutcome::Unknown { why } => {
+            let text = format!("it is not known whether {me} was able to {what}: {why}{commands}");
+            description(Level::Warning, "following unknown", text)
+        }
+    }
 }

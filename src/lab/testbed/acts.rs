@@ -1,15 +1,18 @@
 //! The demo. Each act builds a new cluster, injects a fault, waits for the takeover and audits the logs. The verdict is based
 //! on what the client, PostgreSQL and `pgfo` report, and never on the daemons' own reports alone.
 
+pub use super::act::{Act, DemoFault};
 use super::audience::{Audience, AudienceOutput};
-use super::client::{Client, ClientOptions};
+use super::client::Client;
+use super::client_shared::ClientOptions;
 use super::cluster::{Cluster, ReplayOutcome};
 use super::error::{DemoError, Result};
-use super::narrator::{BAD, BOLD, DIM, GOOD, Narrator};
+use super::narrator::Narrator;
 use super::node::Node;
 use super::postgres_bin::PostgresBin;
 use super::report::{ActReport, DemoReport, ReplayReport};
 use super::sandbox::SandboxOptions;
+use super::styles::{BAD, BOLD, DIM, GOOD};
 use super::summary;
 use super::takeover_page::TakeoverPage;
 use super::wait::Deadline;
@@ -44,47 +47,6 @@ pub struct DemoOptions {
     /// The program to run as the daemon. The default is the current executable.
     #[arg(skip)]
     pub pgfo: Option<PathBuf>,
-}
-
-/// The fault that is injected into the primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DemoFault {
-    /// SIGKILL to the postmaster only. The daemon keeps running.
-    PostmasterKilled,
-    /// SIGKILL to PostgreSQL, daemon and guard at once.
-    NodeKilled,
-}
-
-impl DemoFault {
-    /// Returns the fault's name in the JSON output.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::PostmasterKilled => "postmaster_killed",
-            Self::NodeKilled => "node_killed",
-        }
-    }
-
-    fn describe(self, node: &str) -> String {
-        match self {
-            Self::PostmasterKilled => format!("kill -9 of the postmaster of {node}"),
-            Self::NodeKilled => format!("kill -9 of everything on {node}: PostgreSQL, daemon, guard"),
-        }
-    }
-
-    fn inject(self, node: &Node) -> Result<()> {
-        match self {
-            Self::PostmasterKilled => node.signal_postmaster_kill().map(drop),
-            Self::NodeKilled => node.kill_node(),
-        }
-    }
-}
-
-/// One act: the layout of a cluster and the fault for its primary.
-#[derive(Clone, Copy, Debug)]
-pub struct Act {
-    pub data: u8,
-    pub witness: u8,
-    pub fault: DemoFault,
 }
 
 /// The demo's acts, in order.

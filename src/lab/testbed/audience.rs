@@ -1,6 +1,6 @@
 //! The receivers of the demo's output, including the terminal.
 
-use super::narrator::BAD;
+use super::styles::BAD;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::sync::{Arc, Once};

@@ -2,11 +2,11 @@
 //! the cluster and returns it. It injects no faults.
 
 use super::cluster::Cluster;
-use super::daemon::Pgfo;
 use super::error::{DemoError, Result};
 use super::locks;
 use super::networks::{NetworkLocation, Networks};
 use super::node::{Access, Node, Postgres};
+use super::program::Pgfo;
 use super::sandbox::{Sandbox, SandboxOptions};
 use super::template::{ROLE, Template, single_user};
 use super::wait::Deadline;
@@ -331,5 +331,12 @@ fn certify(cluster: &Cluster) -> Result<()> {
             status: output.status,
             output: super::sandbox::tail(&String::from_utf8_lossy(&output.stderr)).to_owned(),
         }),
+    }
+}
+
+impl Cluster {
+    /// Returns a builder for a cluster of three data members without daemons.
+    pub fn builder() -> Builder {
+        Builder::new()
     }
 }

@@ -1,7 +1,6 @@
 //! A running cluster: its nodes, and functions that wait until the nodes agree. This module infers nothing itself: the state
 //! comes from `pgfo status` and PostgreSQL.
 
-use super::builder::Builder;
 use super::daemon::{LogFollower, LogMark};
 use super::error::{DemoError, Result};
 use super::networks::Networks;
@@ -40,11 +39,6 @@ pub struct ReplayOutcome {
 }
 
 impl Cluster {
-    /// Returns a builder for a cluster of three data members without daemons.
-    pub fn builder() -> Builder {
-        Builder::new()
-    }
-
     pub(super) fn new(
         nodes: Vec<Node>,
         networks: Option<Networks>,

@@ -4,10 +4,12 @@
 //! [`Client`] writes to the cluster while faults are injected. The testbed evaluates the daemon only from the outside, and must
 //! never call the daemon's own code.
 
+mod act;
 pub mod acts;
 mod audience;
 mod builder;
 mod client;
+mod client_shared;
 mod cluster;
 mod daemon;
 mod error;
@@ -22,10 +24,12 @@ mod node;
 mod postgres_bin;
 mod prober;
 mod processes;
+mod program;
 pub mod report;
 mod sandbox;
 mod session;
 mod status;
+mod styles;
 mod summary;
 pub mod takeover;
 mod takeover_page;
@@ -35,7 +39,8 @@ mod wait;
 
 pub use audience::{Audience, Screen};
 pub use builder::{Auth, Builder};
-pub use client::{Client, ClientOptions, read_back};
+pub use client::{Client, read_back};
+pub use client_shared::ClientOptions;
 pub use cluster::{Cluster, ReplayOutcome};
 pub use daemon::LogMark;
 pub use error::{DemoError, Result};

@@ -4,7 +4,8 @@
 use super::audience::AudienceOutput;
 use super::cluster::Cluster;
 use super::daemon::LogFollower;
-use anstyle::{AnsiColor, Style};
+use super::styles::DIM;
+use anstyle::AnsiColor;
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +17,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The length of one terminal line. The log has the full message.
 const MESSAGE_CHARS_MAX: usize = 160;
 
-pub(super) const DIM: Style = Style::new().dimmed();
-pub(super) const BOLD: Style = Style::new().bold();
-pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
-pub(super) const GOOD: Style = AnsiColor::Green.on_default().bold();
 const NODES: [AnsiColor; 4] = [AnsiColor::Cyan, AnsiColor::Magenta, AnsiColor::Yellow, AnsiColor::Blue];
 
 /// Follows every daemon's log until dropped.

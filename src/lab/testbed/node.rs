@@ -1,10 +1,10 @@
 //! Starts, stops and queries the PostgreSQL instance of one node. The node's daemon is in `daemon.rs`, and faults are in
 //! `faults.rs`. This module evaluates nothing.
 
-use super::daemon::{Pgfo, RunningDaemon};
 use super::error::{DemoError, Result};
 use super::networks::NetworkLocation;
 use super::processes::{self, NODE_MARK, Process};
+use super::program::{Pgfo, RunningDaemon};
 use super::sandbox::{Sandbox, tail};
 use super::session::{Rows, Session};
 use super::template::ROLE;

@@ -1,7 +1,7 @@
 //! A prober holds one connection to one node, and writes as soon as that node accepts writes. This measures the service outage
 //! without the main client's time to reconnect.
 
-use super::client::ClientShared;
+use super::client_shared::ClientShared;
 use super::error::{DemoError, Result};
 use super::ledger::AckKey;
 use super::node::Access;

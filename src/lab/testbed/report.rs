@@ -1,8 +1,8 @@
 //! The results of the demo, as text and as JSON. This module is also the only place that defines success.
 
-use super::acts::Act;
+use super::act::Act;
 use super::cluster::ReplayOutcome;
-use super::narrator::{BAD, BOLD, DIM, GOOD};
+use super::styles::{BAD, BOLD, DIM, GOOD};
 use crate::cli::width::wrapped;
 use serde::Serialize;
 use std::collections::BTreeMap;

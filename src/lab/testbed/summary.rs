@@ -1,8 +1,8 @@
 //! Summarizes a takeover in four lines: the members that detected the fault, the voters, the new primary and the write outage.
 
 use super::error::Result;
-use super::narrator::{BOLD, DIM};
 use super::report::{ActReport, WIDTH};
+use super::styles::{BOLD, DIM};
 use super::takeover_page::TakeoverPage;
 use crate::cli::width::wrapped;
 use crate::story::listed;

@@ -2,10 +2,10 @@
 
 use super::{Run, stamp};
 use crate::events::rejoin::{News, Step};
-use crate::rejoin::comparison::Own;
 use crate::rejoin::discard::{self, Diverged};
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::names::learn;
+use crate::rejoin::own::Own;
 use crate::rejoin::removed::Removed;
 use crate::rejoin::room::{Room, data_in};
 use crate::rejoin::{copy, kept, settle};

@@ -3,12 +3,12 @@
 use super::{Done, Run, unused_stamp};
 use crate::events::rejoin::{Method, Step};
 use crate::rejoin::archive::Archive;
-use crate::rejoin::comparison::history_in;
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::histories;
+use crate::rejoin::own::history_in;
 use crate::rejoin::plan::{self, Comparison, allowed};
 use crate::rejoin::room::Room;
 use crate::rejoin::state::{Phase, State};

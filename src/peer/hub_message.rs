@@ -1,0 +1,31 @@
+//! The messages that the tasks of a link send to the hub, and the key that names a session in them.
+
+use crate::events::MemberId;
+use crate::peer::event::{DisconnectReason, RefusedReason};
+use crate::peer::handshake::Hello;
+use std::net::{IpAddr, SocketAddr};
+use tokio::sync::mpsc;
+
+/// Which side opened the connection. One connection in each direction is current, so that two members that dial each other
+/// simultaneously never close each other's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Dialled = 0,
+    Accepted = 1,
+}
+
+/// Identifies one session of this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SessionKey {
+    pub(crate) member: MemberId,
+    pub(crate) direction: Direction,
+    pub(crate) number: u64,
+}
+
+/// The messages that the sessions, the dialler and the listener send to the hub.
+pub(crate) enum HubMessage<M> {
+    Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
+    Received { key: SessionKey, message: M },
+    Down { key: SessionKey, why: DisconnectReason },
+    Refused { remote: SocketAddr, reason: RefusedReason },
+}

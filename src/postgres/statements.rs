@@ -1,0 +1,51 @@
+//! The statements of the failover operations, which a session prepares as soon as it opens.
+
+pub(super) const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
+
+/// The backend that signals its postmaster also reports which postmaster that is, so another cannot take its place in between.
+/// `pg_promote(true)` is not used, because it polls only every 100 ms.
+pub(super) const PROMOTE: &str = "SELECT p.started, CASE WHEN $1::bigint IS NULL OR $1::bigint = p.started \
+ THEN pg_promote(false) END \
+ FROM (SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started) p";
+
+pub(super) const WRITES: &str =
+    "SELECT pg_walfile_name(pg_current_wal_insert_lsn()), system_identifier FROM pg_control_system()";
+
+/// Finds the sessions that the startup process waits for: those that hold a lock on the same relation, or whose open
+/// transaction holds a snapshot, a pinned page or a temporary file. PostgreSQL identifies the holder of a lock. For the other
+/// conflicts it reports only that one exists.
+pub(super) const IN_THE_WAY: &str = "\
+SELECT b.pid FROM pg_stat_activity s JOIN pg_stat_activity b \
+ ON b.backend_type = 'client backend' AND b.pid <> pg_backend_pid() \
+WHERE s.backend_type = 'startup' AND CASE \
+ WHEN s.wait_event_type = 'Lock' THEN EXISTS (SELECT FROM pg_locks w JOIN pg_locks h \
+  ON h.locktype = w.locktype AND h.database = w.database AND h.relation = w.relation \
+  WHERE w.pid = s.pid AND NOT w.granted AND h.pid = b.pid AND h.granted) \
+ WHEN s.wait_event_type = 'BufferPin' OR s.wait_event = 'RecoveryConflictSnapshot' THEN b.backend_xmin IS NOT NULL \
+ ELSE s.wait_event = 'RecoveryConflictTablespace' AND b.xact_start IS NOT NULL END";
+
+/// The statements that a promotion runs.
+pub(super) const PROMOTION: [&str; 4] = [IN_RECOVERY, PROMOTE, WRITES, IN_THE_WAY];
+
+/// Reads the four settings that connect a standby to its upstream, and where they come from.
+pub(super) const UPSTREAM_SETTINGS: &str = "SELECT s.name, current_setting(s.name) AS value, \
+     coalesce(s.sourcefile LIKE '%/postgresql.auto.conf', false) AS automatic, w.received_tli \
+     FROM pg_settings s LEFT JOIN pg_stat_wal_receiver w ON true WHERE s.name IN \
+     ('primary_conninfo', 'restore_command', 'wal_retrieve_retry_interval', 'primary_slot_name')";
+
+/// The target at which this recovery ends. PostgreSQL reads the targets only at startup, and refuses to start with more than
+/// one.
+pub(super) const RECOVERY_TARGET: &str = "\
+SELECT pg_is_in_recovery() AS in_recovery, (SELECT t.name || ' = ''' || t.value || '''' FROM (VALUES \
+ ('recovery_target', current_setting('recovery_target')), \
+ ('recovery_target_lsn', current_setting('recovery_target_lsn')), \
+ ('recovery_target_name', current_setting('recovery_target_name')), \
+ ('recovery_target_time', current_setting('recovery_target_time')), \
+ ('recovery_target_xid', current_setting('recovery_target_xid'))) t(name, value) \
+ WHERE t.value <> '' LIMIT 1) AS target";
+
+/// The settings that must be at least as high on a standby as on its primary. Returns no rows unless replay is paused.
+pub(super) const WHILE_PAUSED: &str = "\
+SELECT s.name, s.setting::bigint FROM pg_settings s WHERE s.name IN ('max_connections', 'max_worker_processes', \
+ 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction') \
+ AND CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() = 'paused' ELSE false END";
