@@ -3,6 +3,7 @@
 //! decide what a deadline means.
 
 use super::observer::Observer;
+use super::periodic::{note_heartbeat, sleep_about};
 use super::prober::{Beat, HeartbeatProber};
 use crate::core::{DEADLINE_AGAIN, Nanos};
 use crate::events::{Deadline, Event, Observation};
@@ -14,10 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The longest single sleep. The boot-time clock advances while the host is suspended, but tokio's clock does not. After a
-/// suspend, a deadline is noticed at most this late. The guard's own timer is not late.
+/// suspend, a deadline is noticed about this late. The guard's own timer is not late.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// A heartbeat that is at most this late counts as punctual.
+const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// The handle through which the sequencer publishes the deadlines that the roles wait for.
 #[derive(Clone)]
@@ -86,9 +90,11 @@ impl Clock {
                 observer.report(Observation::DeadlinePassed(deadline)).await;
                 continue;
             }
+            let is_far = left > 2 * SLEEP_MAX;
             tokio::select! {
                 changed = self.waits.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(left.min(SLEEP_MAX)) => {}
+                () = sleep_about(SLEEP_MAX), if is_far => {}
+                () = tokio::time::sleep(left.min(SLEEP_MAX)), if !is_far => {}
             }
         }
     }
@@ -102,13 +108,17 @@ pub async fn beat(
     observer: Observer,
     prober: Addr<HeartbeatProber>,
 ) {
+    let mut due = Instant::now();
     loop {
-        let begun = tokio::time::Instant::now();
+        // A timer always fires slightly late. Ignoring that keeps the heartbeats from drifting away from the periodic checks.
+        let begun = if due.elapsed() < TIMER_SLACK { due } else { Instant::now() };
+        let period = Duration::from_nanos(interval.borrow().0);
+        note_heartbeat(begun, period);
         // A full mailbox means that the prober is behind. The prober reports that itself (D4).
         let _ = prober.try_send(Beat);
         observer.report(Observation::HeartbeatDue { flushed: log.flushed() }).await;
-        let period = Duration::from_nanos(interval.borrow().0);
-        tokio::time::sleep_until(begun + period).await;
+        due = begun + period;
+        tokio::time::sleep_until(due).await;
     }
 }
 

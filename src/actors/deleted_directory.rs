@@ -4,6 +4,7 @@
 //! election (I4).
 
 use super::held::Held;
+use super::periodic::sleep_about;
 use crate::guard::protocol::ProcessId;
 use crate::os;
 use rustix::process::Signal;
@@ -11,7 +12,6 @@ use slog::{Logger, warn};
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const CHECKS_BEFORE_KILL: u32 = 10;
 pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
     let mut reported = 0;
     loop {
-        sleep(POLL_INTERVAL).await;
+        sleep_about(POLL_INTERVAL).await;
         let Some(watched) = held.living() else { continue };
         let pid = watched.postmaster.pid;
         if !is_homeless(pid) || held.may_lead() {

@@ -8,6 +8,7 @@ pub use others::LOWER_SETTING;
 
 use super::controller::config::ControllerConfig;
 use super::observer::Observer;
+use super::periodic::sleep_about;
 use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
@@ -84,7 +85,7 @@ pub async fn run_readiness_checks(
                     everything = true;
                     sleep(ASKED.min(pause)).await;
                 }
-                () = sleep(pause) => {}
+                () = sleep_about(pause) => {}
             }
         }
     }

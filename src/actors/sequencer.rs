@@ -99,7 +99,11 @@ impl Sequencer {
         }
         for record in &batch {
             self.assert_allowed(record);
-            self.with.view.send_modify(|view| view.evolve(record));
+            // Readers borrow the view and never wait for it to change, so no notification is sent.
+            self.with.view.send_if_modified(|view| {
+                view.evolve(record);
+                false
+            });
             let view = self.with.view.borrow();
             let settings = &view.settings;
             (self.with.record_logger)(record, settings);

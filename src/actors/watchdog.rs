@@ -2,6 +2,7 @@
 //! restores its state from the event log. Correctness never depends on a clean shutdown.
 
 use super::emergency::end_at_once;
+use super::periodic::sleep_about;
 use super::prober::HeartbeatProber;
 use super::role_shell::{Ping, RoleShell};
 use super::sequencer::Sequencer;
@@ -31,7 +32,7 @@ impl Watchdog {
     pub async fn run(self) {
         let patience = patience(sd_notify::watchdog_enabled());
         loop {
-            tokio::time::sleep(PING_INTERVAL).await;
+            sleep_about(PING_INTERVAL).await;
             // All pings share one deadline, because systemd's watchdog waits for the whole round.
             let until = Instant::now() + patience;
             self.expect("sequencer", timeout_at(until, self.sequencer.send(Ping)).await, patience);

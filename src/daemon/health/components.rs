@@ -2,7 +2,7 @@
 //! roles that fail repeatedly. The findings are sent to all members together with the other readiness findings.
 
 use super::{command_checks, duplicates};
-use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch};
+use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::daemon::certificate;
@@ -68,7 +68,7 @@ impl OwnParts {
                     Ok(()) => tokio::time::sleep(GUARD_BACK).await,
                     Err(_) => has_guard = false,
                 },
-                () = tokio::time::sleep(pause) => {}
+                () = sleep_about(pause) => {}
             }
         }
     }
@@ -114,6 +114,9 @@ impl OwnParts {
         if let Ok(view) = self.sequencer.send(GetView).await {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
             found.extend(view.health.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
+        }
+        if config.commands().next().is_none() {
+            return found;
         }
         // If the check times out, nothing is reported.
         let check_task = tokio::task::spawn_blocking(move || command_checks::missing(&config));

@@ -127,7 +127,7 @@ pub(super) fn maintain_postgres(
     let history = HistoryWatch {
         config: configured.subscribe(),
         data_dir: postgres.data_directory.clone(),
-        sequencer: sequencer.clone(),
+        view: parts.view.clone(),
         controller: controller.clone(),
         observer: parts.observer(Actor::PostgresController),
         logger: logger.clone(),
@@ -137,7 +137,7 @@ pub(super) fn maintain_postgres(
     let gap = ArchiveGapWatch {
         config: configured.subscribe(),
         data_dir: postgres.data_directory.clone(),
-        sequencer: sequencer.clone(),
+        view: parts.view.clone(),
         recheck: parts.check_now.clone(),
         logger: logger.clone(),
     };

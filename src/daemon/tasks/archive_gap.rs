@@ -1,21 +1,20 @@
 //! Closes the gap that a failover leaves in the WAL archive (A1). As a standby, this member records how far the primary has
 //! archived. After its promotion it archives the segments from there to the fork. None of this is part of the promotion.
 
-use super::history::{in_thread, leading};
-use crate::actors::{GetView, Sequencer};
+use super::history::{copy_if, in_thread, leading};
+use crate::actors::sleep_about;
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::settings;
 use crate::events::{Answer, Lsn, MemberId};
 use crate::postgres::{ArchiveCommands, ArchiveGap, Link};
 use crate::restore_command::{is_pgfos, original};
-use actix::Addr;
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(2);
@@ -36,7 +35,7 @@ const PROGRESS: &str = "SELECT pg_current_wal_lsn() WHERE current_setting('archi
 pub(crate) struct ArchiveGapWatch {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) sequencer: Addr<Sequencer>,
+    pub(crate) view: watch::Receiver<MemberView>,
     /// Triggers the readiness checks, which report the gap.
     pub(crate) recheck: Arc<Notify>,
     pub(crate) logger: Logger,
@@ -79,16 +78,21 @@ impl Backoff {
 impl ArchiveGapWatch {
     /// Runs for as long as the daemon does.
     pub(crate) async fn run(self) {
-        let (mut run, mut failure) = (None, None);
-        // The watchdog ends the process if the sequencer is gone.
-        while let Ok(view) = self.sequencer.send(GetView).await {
-            if let Some(answer) = view.answer().filter(|_| !view.is_unidentified())
+        let (mut run, mut failure) = (None::<Run>, None);
+        loop {
+            let may_archive = |_: &MemberView, answer: &Answer| {
+                run.as_ref().is_none_or(|run| {
+                    run.postmaster_started != answer.postmaster_started || run.segment_bytes.is_some()
+                })
+            };
+            if let Some(view) = copy_if(&self.view, may_archive)
+                && let Some(answer) = view.answer()
                 && let Err(why) = self.tick(&view, answer, &mut run).await
                 && failure.replace(why.clone()).as_ref() != Some(&why)
             {
                 info!(self.logger, "could not check the state of the WAL archive"; "why" => why);
             }
-            sleep(TICK).await;
+            sleep_about(TICK).await;
         }
     }
 

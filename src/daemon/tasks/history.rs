@@ -1,7 +1,7 @@
 //! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
 //! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
 
-use crate::actors::{AdjustArchiveAccess, GetView, Observer, PostgresController, Sequencer};
+use crate::actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
@@ -11,7 +11,7 @@ use slog::{Logger, warn};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_secs(1);
 /// How often a standby is checked while nothing changes.
@@ -26,6 +26,17 @@ struct Situation {
     timeline: Option<Timeline>,
     streams: bool,
     term: Term,
+}
+
+impl Situation {
+    fn of(view: &MemberView, answer: &Answer) -> Self {
+        Self {
+            postmaster_started: answer.postmaster_started,
+            timeline: answer.timeline,
+            streams: answer.streaming,
+            term: view.announced_term(),
+        }
+    }
 }
 
 /// When a periodic check is due.
@@ -45,7 +56,7 @@ impl Schedule {
 pub(crate) struct HistoryWatch {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) sequencer: Addr<Sequencer>,
+    pub(crate) view: watch::Receiver<MemberView>,
     pub(crate) controller: Addr<PostgresController>,
     pub(crate) observer: Observer,
     pub(crate) logger: Logger,
@@ -62,13 +73,23 @@ struct Progress {
     failure: Option<(String, bool)>,
 }
 
+impl Progress {
+    /// Whether any check may be due.
+    fn is_due(&self, view: &MemberView, answer: &Answer) -> bool {
+        let situation = Situation::of(view, answer);
+        self.mark.is_due(situation)
+            || view.data.foreign_history.is_some()
+            || answer.in_recovery && (self.archive.is_due(situation) || self.comparison.is_due(situation))
+    }
+}
+
 impl HistoryWatch {
     /// Runs for as long as the daemon does.
     pub(crate) async fn run(self) {
         let mut progress = Progress::default();
-        // The watchdog ends the process if the sequencer is gone.
-        while let Ok(view) = self.sequencer.send(GetView).await {
-            if let Some(answer) = view.answer().filter(|_| !view.is_unidentified())
+        loop {
+            if let Some(view) = copy_if(&self.view, |view, answer| progress.is_due(view, answer))
+                && let Some(answer) = view.answer()
                 && let Err(why) = self.check(&view, answer, &mut progress).await
             {
                 // Single failures are normal while a server starts or stops.
@@ -79,17 +100,12 @@ impl HistoryWatch {
                 }
                 progress.failure = Some((why, logged.is_some()));
             }
-            sleep(TICK).await;
+            sleep_about(TICK).await;
         }
     }
 
     async fn check(&self, view: &MemberView, answer: &Answer, progress: &mut Progress) -> Result<(), String> {
-        let situation = Situation {
-            postmaster_started: answer.postmaster_started,
-            timeline: answer.timeline,
-            streams: answer.streaming,
-            term: view.announced_term(),
-        };
+        let situation = Situation::of(view, answer);
         if progress.mark.is_due(situation) || view.data.foreign_history.is_some() {
             self.report_mark(view, answer, progress).await?;
             progress.mark.done(situation, ROUND);
@@ -197,6 +213,15 @@ pub(crate) fn leading(view: &MemberView) -> Option<Announcement> {
     let leased = !view.leases() || view.heartbeat(winner.primary).is_some_and(|h| h.lease_left.is_some());
     (view.primary_status.verdict == Verdict::Reachable && (leased || view.pause_known().is_some()))
         .then_some(*winner)
+}
+
+/// Returns a copy of the view if the local instance is identified, has responded, and `is_needed` holds.
+pub(crate) fn copy_if(
+    view: &watch::Receiver<MemberView>,
+    is_needed: impl FnOnce(&MemberView, &Answer) -> bool,
+) -> Option<MemberView> {
+    let view = view.borrow();
+    view.answer().filter(|answer| !view.is_unidentified() && is_needed(&view, answer)).map(|_| view.clone())
 }
 
 /// Runs blocking work on a dedicated thread. The daemon's shutdown would have to wait for a thread of the runtime's pool.
