@@ -2,7 +2,7 @@
 
 use super::observer::Observer;
 use crate::events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
-use crate::peer::{DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
+use crate::peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
@@ -26,12 +26,13 @@ fn identity(hello: &Hello) -> ProcessIdentity {
     }
 }
 
-/// Reports the connections and messages of peers for as long as the link runs.
+/// Reports the connections and messages of peers for as long as the link runs. The frames of calls go to `on_call`.
 pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
     logger: Logger,
     names: Vec<String>,
+    on_call: impl Fn(MemberId, CallFrame),
 ) {
     let name = |m: MemberId| names.get(usize::from(m.0)).cloned().unwrap_or_default();
     while let Some(event) = events.recv().await {
@@ -55,6 +56,7 @@ pub async fn listen_to_peers(
                 let Envelope { sent_by, message } = message;
                 observer.report(Observation::MessageReceived { from: member, sent_by, message }).await;
             }
+            PeerEvent::Call { member, frame } => on_call(member, frame),
             PeerEvent::Refused { remote, reason, suppressed } => {
                 warn!(logger, "a connection was refused"; "remote" => %remote, "why" => %reason,
                     "untold" => suppressed);

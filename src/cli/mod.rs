@@ -2,6 +2,7 @@
 
 pub mod acknowledge;
 pub mod adopt;
+pub mod call;
 pub mod cert;
 pub mod clone;
 pub mod daemon;

@@ -85,6 +85,8 @@ pub enum Request {
     Submit { command: Command, timeout_ms: u64 },
     /// Awaits the outcome of a submitted command. Each item of the reply reports its progress, or is `null`.
     Outcome { id: RequestId },
+    /// Passes a call to the daemon of the named member. The reply is that daemon's reply, or the reason why there is none.
+    Call { member: String, name: String, body: Value, timeout_ms: u64 },
 }
 
 impl Request {

@@ -1,6 +1,7 @@
 //! The service. It starts the actors, answers requests and stops cleanly. The core decides about failover.
 
 pub mod api;
+mod calls;
 mod certificate;
 pub mod health;
 pub mod listen;

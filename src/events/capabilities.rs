@@ -25,6 +25,8 @@ pub enum Capability {
     DetailedReasons = 7,
     /// The envelope for the operator's requests, and the answer under a request's ID.
     Requests = 8,
+    /// Calls between daemons, which bypass the roles and the event log.
+    Calls = 9,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -44,7 +46,8 @@ impl Capabilities {
         .with(Capability::RosterNumbers)
         .with(Capability::ForcedAdoption)
         .with(Capability::DetailedReasons)
-        .with(Capability::Requests);
+        .with(Capability::Requests)
+        .with(Capability::Calls);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

@@ -1,6 +1,7 @@
 //! The events that the link reports to its owner. They are facts only; none is a verdict about a member.
 
 use crate::events::MemberId;
+use crate::peer::call_frame::CallFrame;
 use crate::peer::frame::FrameError;
 use crate::peer::handshake::{HandshakeError, Hello, Refusal};
 use crate::peer::tls_fault::TlsFault;
@@ -27,6 +28,8 @@ pub enum PeerEvent<M> {
         member: MemberId,
         message: M,
     },
+    /// A part of a call, or of the reply to one.
+    Call { member: MemberId, frame: CallFrame },
     /// This member refused a connection, or was refused by the other side. Rate limited.
     Refused {
         /// The address of the other side.

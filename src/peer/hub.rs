@@ -168,6 +168,10 @@ fn step<M>(
             });
             [(current == Some(true)).then_some(PeerEvent::Received { member: key.member, message }), None]
         }
+        HubMessage::Call { key, frame } => {
+            let is_current = shared.with_peer(key.member, |peer| peer.holds(key)) == Some(true);
+            [is_current.then_some(PeerEvent::Call { member: key.member, frame }), None]
+        }
         HubMessage::Down { key, why } => {
             [shared.with_peer(key.member, |peer| down(peer, key, why)).flatten(), None]
         }

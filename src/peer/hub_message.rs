@@ -1,6 +1,7 @@
 //! The messages that the tasks of a link send to the hub, and the key that names a session in them.
 
 use crate::events::MemberId;
+use crate::peer::call_frame::CallFrame;
 use crate::peer::event::{DisconnectReason, RefusedReason};
 use crate::peer::handshake::Hello;
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,7 @@ pub(crate) struct SessionKey {
 pub(crate) enum HubMessage<M> {
     Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
     Received { key: SessionKey, message: M },
+    Call { key: SessionKey, frame: CallFrame },
     Down { key: SessionKey, why: DisconnectReason },
     Refused { remote: SocketAddr, reason: RefusedReason },
 }

@@ -5,12 +5,13 @@
 //! does not preserve order across reconnections, and does not guarantee delivery.
 
 use crate::events::{Capabilities, MemberId};
+use crate::peer::call_frame::CallFrame;
 use crate::peer::claimant::Duplicate;
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
 use crate::peer::handshake::{Hello, Local};
-use crate::peer::hub::{self, HubShared};
+use crate::peer::hub::{self, HubShared, Slot};
 use crate::peer::tls::{TlsFileError, TlsMaterial};
 use crate::peer::{accept, origins, session};
 use serde::Serialize;
@@ -31,6 +32,9 @@ const EVENTS_MAX: usize = 1024;
 
 /// The capacity of the queue between the sessions and the hub. It is small, because the event queue above is the buffer.
 const HUB_MESSAGES_MAX: usize = 64;
+
+/// A call's frame is queued only behind fewer frames than this, so that calls never displace messages.
+const QUEUED_BEFORE_CALL_MAX: usize = 8;
 
 /// The link could not be started, or its certificates could not be reloaded.
 #[derive(Debug, thiserror::Error)]
@@ -225,6 +229,19 @@ impl<M: Serialize> PeerHandle<M> {
 }
 
 impl<M> PeerHandle<M> {
+    /// Queues a part of a call for `to`, whose release must support calls. Never waits.
+    pub fn send_call(&self, to: MemberId, call: &CallFrame) -> SendOutcome {
+        let Ok(frame) = session::encode_call(call) else { return SendOutcome::NotEncodable };
+        let peers = self.owner.shared.peers();
+        let Some(peer) = peers.get(usize::from(to.0)) else { return SendOutcome::NoSuchMember };
+        let Some(Slot { sender, .. }) = peer.slots.iter().flatten().find(|slot| !slot.sender.is_closed())
+        else {
+            return SendOutcome::NotConnected;
+        };
+        let has_room = sender.max_capacity() - sender.capacity() < QUEUED_BEFORE_CALL_MAX;
+        if has_room && sender.try_send(frame).is_ok() { SendOutcome::Queued } else { SendOutcome::QueueFull }
+    }
+
     /// Returns whether the hello of the process that is connected as `member` satisfies `that`. Returns false without a
     /// connection.
     pub fn says(&self, member: MemberId, that: impl FnOnce(&Hello) -> bool) -> bool {

@@ -3,6 +3,7 @@
 
 mod accept;
 mod backoff;
+mod call_frame;
 mod claimant;
 mod config;
 mod dial;
@@ -21,6 +22,7 @@ mod stream;
 pub mod tls;
 mod tls_fault;
 
+pub use call_frame::{CALL_FRAME_BYTES, CallFrame};
 pub use claimant::Duplicate;
 pub use config::{ConfigError, LinkConfig, LinkTiming, PeerMember, Security};
 pub use event::{DisconnectReason, PeerEvent, RefusedReason};

@@ -5,6 +5,7 @@
 //! application can detect either.
 
 use crate::events::MemberId;
+use crate::peer::call_frame::CallFrame;
 use crate::peer::event::DisconnectReason;
 use crate::peer::frame::{self, FRAME_BYTES_MAX, FrameError};
 use crate::peer::handshake::Hello;
@@ -49,17 +50,24 @@ pub(crate) struct Session {
 enum Inbound<M> {
     Alive,
     Message(M),
+    Call(CallFrame),
 }
 
 #[derive(Serialize)]
 enum Outbound<'a, M> {
     Alive,
     Message(&'a M),
+    Call(&'a CallFrame),
 }
 
 /// Encodes a message as a whole frame.
 pub(crate) fn encode<M: Serialize>(message: &M) -> Result<Vec<u8>, FrameError> {
     frame::encode(&Outbound::Message(message), FRAME_BYTES_MAX)
+}
+
+/// Encodes a part of a call as a whole frame.
+pub(crate) fn encode_call(call: &CallFrame) -> Result<Vec<u8>, FrameError> {
+    frame::encode(&Outbound::<()>::Call(call), FRAME_BYTES_MAX)
 }
 
 /// Runs a session until it ends.
@@ -103,6 +111,11 @@ async fn read_all<M: DeserializeOwned>(
         match frame::decode::<Inbound<M>>(&body) {
             Err(e) => return DisconnectReason::Frame(e),
             Ok(Inbound::Alive) => {}
+            Ok(Inbound::Call(frame)) => {
+                if hub.send(HubMessage::Call { key, frame }).await.is_err() {
+                    return DisconnectReason::Replaced;
+                }
+            }
             Ok(Inbound::Message(message)) => {
                 heard.notify_one();
                 if hub.send(HubMessage::Received { key, message }).await.is_err() {

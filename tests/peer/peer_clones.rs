@@ -56,7 +56,7 @@ async fn is_still_connected(a: &mut Node, b: &Node) {
     b.handle.send(A, &text("from the original"));
     let received = a.wait(|event| match event {
         PeerEvent::Received { message, .. } => Some(message),
-        PeerEvent::Refused { .. } => None,
+        PeerEvent::Refused { .. } | PeerEvent::Call { .. } => None,
         other => panic!("the original was disturbed: {other:?}"),
     });
     assert_eq!(received.await, text("from the original"));

@@ -45,6 +45,7 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
                 Ok(())
             }
             Request::Version
+            | Request::Call { .. }
             | Request::Switchover { .. }
             | Request::Pause { .. }
             | Request::Resume { .. }

@@ -2,6 +2,7 @@
 
 pub mod adoption;
 pub(crate) mod awaited;
+pub mod call;
 pub(super) mod handle;
 pub mod membership;
 pub mod rejoin;

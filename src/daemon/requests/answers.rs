@@ -11,19 +11,22 @@ use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::handle::Daemon;
+use crate::daemon::calls::Calls;
 use crate::daemon::health::losses;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::Observation;
 use crate::events::rejoin::RejoinReport;
 use actix::Addr;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// What the handlers of the requests need.
 pub(crate) struct Around {
     pub(crate) api: Daemon,
+    pub(crate) calls: Calls,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
 }
@@ -32,6 +35,19 @@ impl Around {
     /// Returns the current configuration.
     fn config(&self) -> Config {
         self.config.borrow().clone()
+    }
+
+    async fn relay(
+        &self,
+        member: &str,
+        name: String,
+        body: Value,
+        within: Duration,
+    ) -> Result<Value, ControlError> {
+        let id = self.config.borrow().membership.id_of(member).ok_or_else(|| {
+            ControlError::new("no-such-member", format!("{member} is not a member"), "see `pgfo member list`")
+        })?;
+        Ok(json!(self.calls.relay(id, name, body, within).await))
     }
 }
 
@@ -139,6 +155,12 @@ pub(crate) async fn answer(
                 // The verdict waits for a flush of the event log.
                 actix::spawn(async move {
                     end(reply, losses::judge(found, limit, around.api.records(), &daemon).await)
+                });
+            }
+            Request::Call { member, name, body, timeout_ms } => {
+                let around = around.clone();
+                actix::spawn(async move {
+                    end(reply, around.relay(&member, name, body, Duration::from_millis(timeout_ms)).await);
                 });
             }
             Request::Members => {

@@ -47,6 +47,7 @@ pub(crate) async fn serve(
     let keeper = start_keeper(&config, recovery.log.clone(), logger.clone())?;
     let (parts, mut inputs) = Parts::start(&config, path, &listening, recovery, &logger).await?;
 
+    super::handlers::register(&parts);
     make_run_directory(&config.node.run_directory)?;
     background::watch_postgres(&parts, &config, inputs.postgres).await?;
     background::observe(&parts, &config, inputs.events);
@@ -123,6 +124,7 @@ fn serve_control_socket(
     link_to_control(&config.log.directory, path, &parts.logger);
     let around = answers::Around {
         api,
+        calls: parts.calls.clone(),
         config: parts.configured.subscribe(),
         start_checks: parts.start_checks.clone(),
     };

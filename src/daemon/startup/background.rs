@@ -51,7 +51,9 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("heartbeat", logger, beating);
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     let heard = parts.observer(Actor::PeerLink);
-    spawn_vital("peer link", logger, listen_to_peers(sources.peers, heard, logger.clone(), names));
+    let calls = parts.calls.clone();
+    let on_call = move |member, frame| calls.receive(member, frame);
+    spawn_vital("peer link", logger, listen_to_peers(sources.peers, heard, logger.clone(), names, on_call));
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod assemble;
 mod background;
+mod handlers;
 mod link;
 mod parts;
 pub mod preflight;

@@ -9,6 +9,7 @@ use crate::actors::{
 };
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob};
+use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
@@ -47,6 +48,7 @@ pub(super) struct Parts {
     /// The controller of the local PostgreSQL instance; `None` on a witness.
     pub(super) operator: Option<Addr<PostgresController>>,
     pub(super) peers: Peers,
+    pub(super) calls: Calls,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) notes: Notes,
     pub(super) poolers: Poolers,
@@ -188,6 +190,7 @@ impl Parts {
             roles,
             prober,
             operator,
+            calls: Calls::new(config.membership.me(), peers.clone()),
             peers,
             guard,
             notes,

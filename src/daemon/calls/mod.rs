@@ -1,0 +1,184 @@
+//! Sends calls to the daemons of the members, including this one, and serves their calls.
+
+mod assembly;
+
+use crate::actors::Envelope;
+use crate::control::ControlError;
+use crate::daemon::api::call::{Call, CallError};
+use crate::events::{Capability, MemberId};
+use crate::peer::{CallFrame, PeerHandle, SendOutcome};
+use assembly::{Assembly, BODY_BYTES_MAX, split};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{sleep, timeout};
+
+/// How many calls of other members are served at once.
+const SERVED_MAX: usize = 64;
+/// How long a reply may wait for room in the queue of its connection, and how often it checks for room.
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+type Replied = Result<Value, CallError>;
+type Handler = Rc<dyn Fn(MemberId, Value) -> Pin<Box<dyn Future<Output = Replied>>>>;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    name: String,
+    body: Value,
+}
+
+/// A handle for calls. It is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Calls(Rc<Shared>);
+
+struct Shared {
+    me: MemberId,
+    peers: PeerHandle<Envelope>,
+    handlers: RefCell<BTreeMap<&'static str, Handler>>,
+    awaited: RefCell<BTreeMap<(MemberId, u64), oneshot::Sender<Replied>>>,
+    assembly: RefCell<Assembly>,
+    serving: Arc<Semaphore>,
+}
+
+impl Calls {
+    pub(crate) fn new(me: MemberId, peers: PeerHandle<Envelope>) -> Self {
+        Self(Rc::new(Shared {
+            me,
+            peers,
+            handlers: RefCell::default(),
+            awaited: RefCell::default(),
+            assembly: RefCell::default(),
+            serving: Arc::new(Semaphore::new(SERVED_MAX)),
+        }))
+    }
+
+    /// Registers the handler of a call. It receives the calling member, and runs on the actors' thread, so it must not block.
+    pub(crate) fn serve<C: Call, F: Future<Output = Result<C::Reply, ControlError>> + 'static>(
+        &self,
+        handler: impl Fn(MemberId, C) -> F + 'static,
+    ) {
+        let untyped: Handler = Rc::new(move |from, body| {
+            let replying = serde_json::from_value(body).map(|call| handler(from, call));
+            Box::pin(async move {
+                let reply = replying.map_err(malformed)?.await.map_err(CallError::Refused)?;
+                serde_json::to_value(reply).map_err(malformed)
+            })
+        });
+        self.0.handlers.borrow_mut().insert(C::NAME, untyped);
+    }
+
+    /// Calls a member, and waits at most `within` for its reply.
+    #[allow(dead_code)]
+    pub(crate) async fn ask<C: Call>(
+        &self,
+        member: MemberId,
+        call: &C,
+        within: Duration,
+    ) -> Result<C::Reply, CallError> {
+        let body = serde_json::to_value(call).map_err(malformed)?;
+        serde_json::from_value(self.relay(member, C::NAME.to_owned(), body, within).await?).map_err(malformed)
+    }
+
+    /// Like [`Self::ask`], for a call whose type only the client and the called member know.
+    pub(crate) async fn relay(
+        &self,
+        member: MemberId,
+        name: String,
+        body: Value,
+        within: Duration,
+    ) -> Replied {
+        let request = Request { name, body };
+        let (sender, reply) = oneshot::channel();
+        let replying = async {
+            if member == self.0.me {
+                // Like a remote handler, the local one runs to its end even if the caller stops waiting.
+                let this = self.clone();
+                actix::spawn(async move { _ = sender.send(this.perform(member, request).await) });
+            } else {
+                let id = rand::random();
+                self.0.awaited.borrow_mut().retain(|_, sender| !sender.is_closed());
+                self.0.awaited.borrow_mut().insert((member, id), sender);
+                self.send(member, id, false, &encode(&request)?).await?;
+            }
+            reply.await.unwrap_or(Err(CallError::TimedOut))
+        };
+        timeout(within, replying).await.unwrap_or(Err(CallError::TimedOut))
+    }
+
+    /// Takes a frame from another member.
+    pub(crate) fn receive(&self, from: MemberId, frame: CallFrame) {
+        let (id, is_reply) = (frame.id, frame.is_reply);
+        let Some(body) = self.0.assembly.borrow_mut().add(from, frame) else { return };
+        if is_reply {
+            if let Some(caller) = self.0.awaited.borrow_mut().remove(&(from, id)) {
+                // The caller may have stopped waiting.
+                _ = caller.send(serde_json::from_slice(&body).unwrap_or_else(|why| Err(malformed(why))));
+            }
+            return;
+        }
+        let (this, permit) = (self.clone(), Arc::clone(&self.0.serving).try_acquire_owned());
+        actix::spawn(async move {
+            let replied = match (&permit, serde_json::from_slice(&body)) {
+                (Err(_), _) => Err(refused("busy", "its daemon is serving too many requests", "try again")),
+                (_, Err(why)) => Err(malformed(why)),
+                (_, Ok(request)) => this.perform(from, request).await,
+            };
+            if let Ok(body) = encode(&replied).or_else(|why| encode(&Replied::Err(why))) {
+                // If the reply cannot be sent, the caller times out.
+                _ = timeout(REPLY_WAIT_MAX, this.send(from, id, true, &body)).await;
+            }
+        });
+    }
+
+    async fn perform(&self, from: MemberId, request: Request) -> Replied {
+        let handler = self.0.handlers.borrow().get(request.name.as_str()).cloned();
+        handler.ok_or(CallError::Unsupported)?(from, request.body).await
+    }
+
+    async fn send(&self, to: MemberId, id: u64, is_reply: bool, body: &[u8]) -> Result<(), CallError> {
+        for frame in split(id, is_reply, body) {
+            loop {
+                if !self.0.peers.capabilities(to).has(Capability::Calls) {
+                    return Err(CallError::Unsupported);
+                }
+                match self.0.peers.send_call(to, &frame) {
+                    SendOutcome::Queued => break,
+                    SendOutcome::QueueFull => sleep(QUEUE_POLL_INTERVAL).await,
+                    SendOutcome::NotConnected | SendOutcome::NotEncodable | SendOutcome::NoSuchMember => {
+                        return Err(CallError::Unreachable);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, CallError> {
+    let body = serde_json::to_vec(value).map_err(malformed)?;
+    if body.len() > BODY_BYTES_MAX {
+        let why = format!(
+            "the data has {} bytes, but members exchange at most {BODY_BYTES_MAX} at once",
+            body.len()
+        );
+        return Err(refused("too-large", &why, "copy the files with another tool"));
+    }
+    Ok(body)
+}
+
+#[allow(clippy::needless_pass_by_value)]
+fn malformed(why: serde_json::Error) -> CallError {
+    let why = format!("the request or its reply is malformed: {why}");
+    refused("malformed", &why, "run the same release of pgfo on all members")
+}
+
+fn refused(code: &str, message: &str, remedy: &str) -> CallError {
+    CallError::Refused(ControlError::new(code, message, remedy))
+}
