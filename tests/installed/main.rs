@@ -1,0 +1,9 @@
+//! Tests of the packages and of the documented setup commands, on hosts with systemd.
+
+#[path = "../hosts/mod.rs"]
+mod hosts;
+mod joining;
+mod packages;
+mod quick_start;
+mod support;
+mod units;

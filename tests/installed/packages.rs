@@ -1,0 +1,137 @@
+//! Installation, upgrade and removal of the packages while PostgreSQL runs.
+
+use crate::hosts::{self, Hosts, package};
+use crate::support::{CONFIG, HEALTHY_WITHIN};
+use std::process::Command;
+
+#[test]
+fn the_package_never_stops_a_running_postgresql() {
+    if !hosts::possible() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let deb = package(dir.path(), None);
+    // The tests' package is not compressed, for speed.
+    let speed = "uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball";
+    let lintian =
+        Command::new("lintian").args(["--fail-on", "error", "--suppress-tags", speed]).arg(&deb).output();
+    let lintian = lintian.expect("run `make setup`");
+    assert!(lintian.status.success(), "{}", String::from_utf8_lossy(&lintian.stdout));
+    let hosts = Hosts::boot(&["node1"], &deb);
+    hosts.run("node1", "pg_createcluster --start 15 other");
+    let pids = || hosts.run("node1", "head -qn 1 /var/lib/postgresql/15/*/postmaster.pid");
+    let before = pids();
+    let drop_ins = "ls /etc/systemd/system/*.service.d/pgfo.conf 2>/dev/null | cat";
+
+    // Installed, and not configured: nothing starts, and nothing fails.
+    hosts.run("node1", "apt install ./pgfo_*.deb && systemctl start pgfo");
+    assert_eq!(
+        hosts.run("node1", "systemctl --failed --no-legend; systemctl is-active pgfo pgfo-guard || true"),
+        "inactive\ninactive"
+    );
+
+    // This host is the only member of its cluster. The lease is longer because other tests load the machine, which can delay a
+    // daemon restart.
+    let config = "[cluster]\nname = \"one\"\n[lease]\nduration = \"10s\"\n[node]\nname = \"node1\"\n[postgres]\n\
+        conninfo = \"host=/var/run/postgresql user=postgres dbname=postgres\"\n\
+        data_directory = \"/var/lib/postgresql/15/main\"\nbin_directory = \"/usr/lib/postgresql/15/bin\"\n[tls]\n\
+        ca = \"/etc/pgfo/tls/ca.crt\"\ncertificate = \"/etc/pgfo/tls/node1.crt\"\nkey = \"/etc/pgfo/tls/node1.key\"\n\
+        [[member]]\nname = \"node1\"\naddress = \"10.0.0.1:7654\"\n\
+        conninfo = \"host=/var/run/postgresql user=postgres dbname=postgres\"\n";
+    hosts.run("node1", &format!("cat > {CONFIG} <<'END'\n{config}END"));
+    hosts.run(
+        "node1",
+        "cd /etc/pgfo/tls; runuser -u postgres -- pgfo cert ca --cluster one --out . ; \
+        runuser -u postgres -- pgfo cert member node1 --ca . --out .",
+    );
+    hosts.run("node1", "systemctl daemon-reload && systemctl enable --now pgfo");
+    let leads = "systemctl show -P StatusText pgfo; test -e /var/lib/postgresql/15/main/pgfo.guarded";
+    hosts.await_run("node1", "guarded", leads, HEALTHY_WITHIN);
+    assert_eq!(hosts.run("node1", drop_ins), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
+    // The guard also runs on a host whose kernel refuses real-time scheduling.
+    let policies =
+        "chrt --all-tasks --pid $(systemctl show -P MainPID pgfo-guard); chrt --rr 10 true || echo refused";
+    let policies = hosts.run("node1", policies);
+    assert!(policies.ends_with("refused") || !policies.contains("SCHED_OTHER"), "{policies}");
+
+    // The guard is killed and then stopped, and systemd reloads its units while the guard is stopped.
+    hosts.run("node1", "systemctl kill --signal=KILL pgfo-guard");
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
+    // Both units are stopped before the guard has restarted. systemd then does not start the guard, and the daemon exits
+    // without it.
+    let stop = "systemctl kill --signal=KILL pgfo-guard; time timeout 15 systemctl stop pgfo pgfo-guard";
+    hosts.run("node1", &format!("{stop} && systemctl daemon-reload"));
+    assert_eq!(hosts.run("node1", "pgrep -u postgres -f '[p]gfo guard' || true"), "");
+    assert_eq!(pids(), before);
+    hosts.run("node1", "systemctl start pgfo");
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
+
+    hosts.run("node1", "apt install --reinstall ./pgfo_*.deb");
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
+
+    // A daemon that does not shut down cleanly is killed while the guard is armed. The package is not removed, and the daemon
+    // restarts in time.
+    let deaf = "/run/systemd/system/pgfo.service.d";
+    let text = "[Service]\\nKillSignal=SIGWINCH\\nTimeoutStopSec=2\\n";
+    hosts.run(
+        "node1",
+        &format!("mkdir -p {deaf}; printf '{text}' > {deaf}/deaf.conf; systemctl daemon-reload"),
+    );
+    let refused = hosts.run("node1", "if apt remove -y pgfo 2>&1; then exit 1; fi");
+    assert!(refused.contains("pgfo is not removed"), "{refused}");
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
+    assert_eq!(pids(), before);
+    assert_ne!(hosts.run("node1", drop_ins), "");
+    assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("f"));
+    hosts.run("node1", &format!("rm -r {deaf}; systemctl daemon-reload"));
+
+    // Switch to shadow mode and back. In shadow mode, PostgreSQL's unit has no pgfo drop-in.
+    let mode = "pgfo status --json | grep -o '\"mode\": *\"[a-z]*\"'";
+    hosts.run("node1", "pgfo pause --for 1m && systemctl start pgfo-shadow");
+    hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), HEALTHY_WITHIN);
+    let units = "systemctl is-active pgfo pgfo-guard || true";
+    assert_eq!(hosts.run("node1", &format!("{units}; {drop_ins}")), "inactive\ninactive");
+    assert_eq!(pids(), before);
+    hosts.run("node1", "systemctl start pgfo");
+    hosts.await_run(
+        "node1",
+        "guarded again",
+        &format!("{mode} | grep automatic && pgfo resume"),
+        HEALTHY_WITHIN,
+    );
+    hosts.await_run(
+        "node1",
+        "in force again",
+        "systemctl is-active pgfo-guard && pgfo status",
+        HEALTHY_WITHIN,
+    );
+    assert_eq!(hosts.run("node1", "systemctl is-active pgfo-shadow || true"), "inactive");
+
+    hosts.run("node1", "apt remove -y pgfo");
+    assert_eq!((pids(), hosts.run("node1", drop_ins)), (before.clone(), String::new()));
+    hosts.run("node1", "apt install ./pgfo_*.deb && apt purge -y pgfo");
+    assert_eq!(pids(), before);
+    assert_eq!(hosts.run("node1", "systemctl --failed --no-legend"), "");
+    // After the package is purged, PostgreSQL restarts without pgfo.
+    hosts.run("node1", "systemctl restart postgresql@15-main");
+}

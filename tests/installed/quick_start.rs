@@ -1,0 +1,230 @@
+//! The commands of docs/quick-start.md, and the failures and maintenance that the resulting cluster must survive.
+
+use crate::hosts::{self, Hosts, package};
+use crate::support::{CONFIG, HEALTHY_WITHIN, NODES, await_healthy, carry, invite};
+
+const QUICK_START: &str = include_str!("../../docs/quick-start.md");
+/// The hosts of the quick start.
+const MADE: [&str; 3] = ["node1", "node2", "witness1"];
+const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
+                  passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
+
+/// Returns the setup steps of the quick start, each with its hosts and its commands.
+fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
+    let section = QUICK_START.split("\n## ").find(|section| section.starts_with("Set up a cluster")).unwrap();
+    let mut steps = Vec::new();
+    for step in section.split("\n**On ").skip(1) {
+        let (place, rest) = step.split_once("**").unwrap();
+        let on = match place {
+            "every host" => MADE.to_vec(),
+            named => MADE.into_iter().filter(|node| *node == named).collect(),
+        };
+        assert!(!on.is_empty(), "nobody is meant by {place}");
+        let (_, block) = rest.split_once("\n```sh\n").expect("each step has a block");
+        steps.push((on, block.split_once("\n```").unwrap().0));
+    }
+    steps
+}
+
+/// Runs the commands of the quick start.
+fn set_up(hosts: &Hosts) {
+    for (on, block) in steps() {
+        for host in on {
+            for line in block.lines() {
+                // `pgfo init` asks for confirmation on a terminal.
+                match line.strip_prefix("pgfo init ") {
+                    Some(_) => hosts.run(host, &format!("echo y | script -qec '{line}' /dev/null")),
+                    None => hosts.run(host, line),
+                };
+                if let Some((_, file)) = line.split_once("> ") {
+                    carry(hosts, host, file.trim_end_matches(".invite"));
+                }
+            }
+        }
+    }
+}
+
+fn primary(hosts: &Hosts, among: &[&'static str]) -> &'static str {
+    let leads = |host: &&&str| hosts.sql(host, "select pg_is_in_recovery()").as_deref() == Some("f");
+    let leaders: Vec<_> = among.iter().filter(leads).collect();
+    assert_eq!(leaders.len(), 1, "{leaders:?}");
+    leaders[0]
+}
+
+fn postmaster(hosts: &Hosts, host: &str) -> String {
+    hosts.run(host, "head -n 1 /var/lib/postgresql/15/main/postmaster.pid")
+}
+
+/// Makes the primary write WAL that no standby receives, and then kills it. Returns another host.
+fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
+    let left: Vec<_> = NODES.into_iter().filter(|node| *node != past).collect();
+    for standby in &left {
+        hosts.sql(standby, "alter system set primary_conninfo = ''").unwrap();
+        hosts.sql(standby, "select pg_reload_conf()").unwrap();
+    }
+    let alone = "runuser -u postgres -- psql -c 'select 1/(count(*) = 0)::int from pg_stat_replication'";
+    hosts.await_run(past, "alone", alone, HEALTHY_WITHIN);
+    hosts.sql(past, "create table lost as select 1").unwrap();
+    hosts.run(past, "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
+    left[0]
+}
+
+/// Checks the form of every journal entry of pgfo on a host, and returns the priorities and texts of the entries.
+fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
+    let entries = hosts.run(host, "journalctl --sync; journalctl --identifier pgfo --all --output json");
+    let check = |entry: &str| {
+        let entry: serde_json::Value = serde_json::from_str(entry).unwrap();
+        let priority: u8 = entry["PRIORITY"].as_str().unwrap().parse().unwrap();
+        let text = entry["MESSAGE"].as_str().unwrap();
+        let first = text.split(' ').next().unwrap();
+        assert!(humantime::parse_rfc3339(first).is_err(), "{host}: a second timestamp: {text}");
+        let levels = [("CRIT", 2), ("ERRO", 3), ("WARN", 4), ("INFO", 6)];
+        let is_right = levels.iter().all(|(level, number)| *level != first || *number == priority);
+        assert!(is_right, "{host}: priority {priority}: {text}");
+        let is_tuple = |word: &str| word.starts_with(char::is_uppercase) && word.contains('(');
+        let is_debug = text.contains(" { ") || text.contains(": None") || text.split(' ').any(is_tuple);
+        assert!(!is_debug, "{host}: debug output: {text}");
+        assert!(!text.contains(": ,") && !text.ends_with(':'), "{host}: an empty field: {text}");
+        (priority, text.to_owned())
+    };
+    entries.lines().map(check).collect()
+}
+
+#[test]
+fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
+    if !hosts::possible() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut hosts = Hosts::boot(&["node1", "node2", "witness1", "node3"], &package(dir.path(), None));
+    set_up(&hosts);
+    for host in MADE {
+        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
+    }
+    hosts.kill("node1");
+    hosts.await_run("node2", "writable", WRITES, HEALTHY_WITHIN);
+    hosts.boot_one("node1");
+    for host in MADE {
+        hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
+    }
+
+    // A third data member replaces the witness.
+    hosts.run("node3", "apt install ./pgfo_*.deb");
+    // Another tool can provide the base backup.
+    let copy = "--copy-command 'PGPASSFILE=/etc/pgfo/pgpass pg_basebackup -h 10.0.0.1 -U pgfo -c fast -D %d'";
+    invite(&hosts, "node3", copy);
+    hosts.run("node2", "pgfo member remove witness1");
+    await_healthy(&hosts, "the members changed");
+    assert_eq!(primary(&hosts, &NODES), "node2");
+    hosts.run("node1", "pgfo switchover --to node1");
+    await_healthy(&hosts, "node1 took over again");
+    hosts.sql("node1", "create table kept (what text)").unwrap();
+
+    hosts.run("node1", "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
+    hosts.await_run(
+        "node1",
+        "a standby",
+        "runuser -u postgres -- psql -c 'select 1/pg_is_in_recovery()::int'",
+        HEALTHY_WITHIN,
+    );
+    await_healthy(&hosts, "the postmaster was killed");
+    let second = primary(&hosts, &NODES);
+    assert_ne!(second, "node1");
+    let logged = NODES.map(|host| journal(&hosts, host)).concat();
+    for (priority, start) in
+        [(6, "INFO running"), (6, "guard: armed for term"), (2, "guard: fencing"), (2, "CRIT node1")]
+    {
+        let found = logged.iter().any(|entry| entry.0 == priority && entry.1.starts_with(start));
+        assert!(found, "no entry {start:?} has priority {priority}: {logged:#?}");
+    }
+    let warnings = hosts.run(second, "journalctl -u pgfo -p warning");
+    assert!(warnings.contains(": WARN ") && !warnings.contains(": INFO "), "{warnings}");
+
+    hosts.kill(second);
+    let left: Vec<_> = NODES.into_iter().filter(|node| *node != second).collect();
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
+    hosts.boot_one(second);
+    await_healthy(&hosts, "a host lost its power");
+
+    let third = primary(&hosts, &NODES);
+    let left: Vec<_> = NODES.into_iter().filter(|node| *node != third).collect();
+    hosts.cut(third);
+    hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
+    hosts.join(third);
+    await_healthy(&hosts, "the network was gone");
+
+    // A primary fails with WAL that no standby received.
+    let past = primary(&hosts, &NODES);
+    past_the_fork(&hosts, past);
+    // The `[rejoin]` section that `pgfo join` writes makes it rejoin automatically.
+    await_healthy(&hosts, "an old primary rejoined");
+    let reported = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
+    assert!(reported.contains("public.lost"), "{reported}");
+
+    // In manual mode, the command from the runbook rejoins it from another host.
+    let past = primary(&hosts, &NODES);
+    hosts.run(
+        past,
+        &format!(r#"sed -i 's/^mode = "rewind"/mode = "manual"/' {CONFIG} && systemctl reload pgfo"#),
+    );
+    let other = past_the_fork(&hosts, past);
+    let named = format!("pgfo status | tr -s ' \\n' ' ' | grep 'pgfo rejoin {past}'");
+    hosts.await_run(other, "told the remedy", &named, HEALTHY_WITHIN);
+    let reported = hosts.run(other, &format!("pgfo rejoin {past}"));
+    assert!(
+        reported.contains("public.lost") && reported.contains(&format!("{past} streams from")),
+        "{reported}"
+    );
+    hosts.run(
+        past,
+        &format!(r#"sed -i 's/^mode = "manual"/mode = "rewind"/' {CONFIG} && systemctl reload pgfo"#),
+    );
+    await_healthy(&hosts, "an old primary was rejoined");
+
+    // Planned maintenance: a standby becomes the primary, and the former primary follows it.
+    let gives = primary(&hosts, &NODES);
+    let reported = hosts.run(gives, "pgfo switchover");
+    assert!(reported.contains("is the primary of term"), "{reported}");
+    await_healthy(&hosts, "a switchover");
+    assert_ne!(primary(&hosts, &NODES), gives);
+    hosts.run(gives, "pgfo restart --all");
+    await_healthy(&hosts, "all were restarted");
+    let stays = primary(&hosts, &NODES);
+    let unit = "postgresql@15-main";
+    hosts.run(
+        stays,
+        &format!("pgfo pause --for 10m --reason \"new kernel\" && systemctl restart {unit} && pgfo resume"),
+    );
+    await_healthy(&hosts, "PostgreSQL was restarted within a pause");
+    assert_eq!(primary(&hosts, &NODES), stays);
+
+    // Run the commands that Debian's package scripts run when `apt` upgrades PostgreSQL.
+    let fourth = primary(&hosts, &NODES);
+    hosts.run(fourth, "deb-systemd-invoke stop 'postgresql@15-*'");
+    hosts.run(fourth, "systemctl daemon-reload; invoke-rc.d postgresql start");
+    await_healthy(&hosts, "PostgreSQL was upgraded");
+
+    // Upgrade pgfo member by member. PostgreSQL keeps running, and the primary stays the same.
+    let newer = package(dir.path(), Some("99"));
+    let leads = primary(&hosts, &NODES);
+    for host in NODES {
+        let (before, daemon) = (postmaster(&hosts, host), hosts.run(host, "systemctl show -P MainPID pgfo"));
+        hosts.copy(&newer, host, "/root/newer.deb");
+        let said = hosts.run(host, "apt install ./newer.deb 2>&1");
+        await_healthy(&hosts, &format!("pgfo was upgraded on {host}"));
+        assert_eq!(postmaster(&hosts, host), before);
+        assert_ne!(hosts.run(host, "systemctl show -P MainPID pgfo"), daemon, "{said}");
+    }
+    assert_eq!(primary(&hosts, &NODES), leads);
+
+    // An operator who wants to start over deletes all of pgfo's state. The configuration file of node1 lists only node1, so
+    // node1 could become the primary of a second cluster.
+    if leads != "node1" {
+        hosts.run(leads, "pgfo switchover --to node1");
+        await_healthy(&hosts, "node1 leads");
+    }
+    hosts.run("node1", "systemctl stop pgfo && rm -r /var/lib/pgfo/* && systemctl start pgfo");
+    await_healthy(&hosts, "node1 forgot all");
+    primary(&hosts, &NODES);
+}
