@@ -9,4 +9,5 @@ use pgfo_daemon::{allocator, daemon, exit, peer};
 use pgfo_log::{analysis, detection, log, retention};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, journal, os, runbook, text};
+#[allow(unused_imports)]
+use pgfo_system::{control, control_file, journal, limited, os, runbook, text};

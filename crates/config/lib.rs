@@ -9,4 +9,5 @@ pub mod set_up;
 
 use pgfo_core::{core, events};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
-use pgfo_system::{os, runbook, text};
+#[allow(unused_imports)]
+use pgfo_system::{limited, os, runbook, text};

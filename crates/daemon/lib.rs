@@ -16,4 +16,5 @@ use pgfo_core::{core, events};
 use pgfo_log::{analysis, log, retention};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, journal, names, os, restore_command, runbook, tcp, text};
+#[allow(unused_imports)]
+use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, runbook, tcp, text};

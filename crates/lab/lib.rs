@@ -11,4 +11,5 @@ use pgfo_log::{analysis, detection, log};
 use pgfo_postgres::postgres;
 use pgfo_simulator::simulator;
 use pgfo_story::story;
-use pgfo_system::{os, text};
+#[allow(unused_imports)]
+use pgfo_system::{limited, os, text};

@@ -11,4 +11,5 @@ pub mod rejoin;
 
 use pgfo_core::{core, events};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, journal, names, os, restore_command, tcp, text};
+#[allow(unused_imports)]
+use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, tcp, text};

@@ -6,6 +6,8 @@ pub mod control;
 pub mod control_file;
 #[path = "../../src/journal.rs"]
 pub mod journal;
+#[path = "../../src/limited.rs"]
+pub mod limited;
 #[path = "../../src/names.rs"]
 pub mod names;
 #[path = "../../src/os.rs"]
