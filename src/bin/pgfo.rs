@@ -52,6 +52,8 @@ enum Command {
     Resume(cli::pause::ResumeArgs),
     /// Restarts PostgreSQL on one member or on all members, to apply settings that require a restart.
     Restart(cli::restart::RestartArgs),
+    /// Compares and changes PostgreSQL's configuration on all members.
+    Config(cli::config::ConfigArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
     /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
@@ -114,6 +116,7 @@ fn main() -> ExitCode {
         Command::Pause(args) => cli::pause::pause(args),
         Command::Restart(args) => cli::restart::run(args),
         Command::Resume(args) => cli::pause::resume(args),
+        Command::Config(args) => cli::config::run(args),
         Command::Member(args) => cli::member::run(args),
         Command::Guard(args) => cli::guard::run(args),
         Command::Postgres(args) => cli::postgres::run(args),

@@ -5,6 +5,7 @@ pub mod adopt;
 pub mod call;
 pub mod cert;
 pub mod clone;
+pub mod config;
 pub mod daemon;
 pub mod explain;
 pub mod first_process;

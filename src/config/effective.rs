@@ -138,6 +138,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
         Entries { section: "", prefix: String::new(), applies: Applies::NeedsRestart, list: Vec::new() };
     place(config, &mut out);
     pace(config, &mut out);
+    sharing(config, &mut out);
     membership(config, &mut out);
     poolers(config, &mut out);
     out.list
@@ -221,6 +222,17 @@ fn pace(config: &Config, out: &mut Entries) {
     out.duration("reserve", config.fencing.reserve);
     out.section("[replication]", Applies::NeedsRestart);
     out.text("mode", word_of(config.replication.mode));
+}
+
+/// The defaults are left out, so that earlier releases can read the recorded text of a file that lacks this section.
+fn sharing(config: &Config, out: &mut Entries) {
+    out.section("[config]", Applies::Live);
+    if config.sharing.accept_changes {
+        out.raw("accept_changes", &true);
+    }
+    if !config.sharing.may_differ.is_empty() {
+        out.raw("may_differ", &toml::Value::from(config.sharing.may_differ.clone()));
+    }
 }
 
 fn membership(config: &Config, out: &mut Entries) {

@@ -17,6 +17,7 @@ mod reader;
 mod resolve;
 mod schema;
 mod shadow;
+mod sharing;
 mod units;
 mod validate;
 mod validate_times;
@@ -38,6 +39,7 @@ pub use schema::{
     Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, LOG_AGE_MIN, LOG_SIZE_MIN, Lease,
     Log, Node, Postgres, Rejoin, Replication, Tls,
 };
+pub use sharing::Sharing;
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;

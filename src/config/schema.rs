@@ -6,6 +6,7 @@ use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
 use super::membership::Membership;
 use super::pooler::Pooler;
+use super::sharing::Sharing;
 use super::units::ByteCount;
 use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode, ReplicationMode};
 use crate::core::Nanos;
@@ -45,6 +46,8 @@ pub struct Config {
     pub membership: Membership,
     /// `[[pooler]]`: the connection poolers that pgfo points at the primary, in file order.
     pub poolers: Vec<Pooler>,
+    /// `[config]`: the intended differences between the members, and the permission for `pgfo config`.
+    pub sharing: Sharing,
     /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.
     pub shadow: bool,
 }

@@ -16,6 +16,7 @@ log = { directory = "/l", level = "debug", format = "json", age_max = "36h", siz
 fencing = { mode = "daemon", reserve = "700ms" }
 lease = { duration = "1m 7s" }
 replication = { mode = "asynchronous" }
+config = { accept_changes = true, may_differ = ["log_*"] }
 tls = { ca = "/t/ca", certificate = "/t/c", key = "/t/k" }
 [postgres]
 conninfo = "host=/tmp password='it\\'s secret1'"

@@ -1,6 +1,7 @@
 //! Sends calls to the daemons of the members, including this one, and serves their calls.
 
 mod assembly;
+pub(crate) mod permission;
 
 use crate::actors::Envelope;
 use crate::control::ControlError;
