@@ -6,6 +6,7 @@ use crate::analysis::Verdict;
 use crate::control::ClientError;
 use crate::journal::{self, Priority};
 use crate::rejoin::RejoinError;
+use crate::set_up::instance::NoLogin;
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 
@@ -132,7 +133,8 @@ impl From<&ClientError> for Refusal {
 /// Converts the error of a command that failed.
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
-        Self { exit: Exit::Internal, why: format!("{error:#}") }
+        let exit = if error.is::<NoLogin>() { Exit::Refused } else { Exit::Internal };
+        Self { exit, why: format!("{error:#}") }
     }
 }
 

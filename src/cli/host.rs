@@ -8,6 +8,7 @@ use crate::events::ListedMember;
 use crate::exit::Refusal;
 use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
 use crate::set_up::{role, systemd};
+use anyhow::Context as _;
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -127,6 +128,17 @@ pub(super) fn config_text(
         file.member(member);
     }
     file.finish()
+}
+
+/// Replaces a connection string in the configuration file, and keeps the rest of the file.
+pub(super) fn replace_conninfo(before: &str, after: &str) -> anyhow::Result<()> {
+    let line = |conninfo: &str| {
+        let mut file = ConfigWriter::default();
+        file.key("conninfo", conninfo);
+        file.finish().trim().to_owned()
+    };
+    let text = crate::limited::read_to_string(CONFIG).with_context(|| format!("could not read {CONFIG}"))?;
+    files::write(Path::new(CONFIG), &text.replace(&line(before), &line(after)), 0o644, Owner::ROOT)
 }
 
 /// Writes the member's certificate and key, and the CA certificate.

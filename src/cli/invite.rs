@@ -2,17 +2,20 @@
 
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
+use super::report::Report;
 use super::{Target, cert, host, load, pipe};
 use crate::config::{Config, PeerAddress, read_duration, read_members};
 use crate::core::Nanos;
 use crate::events::{ListedMember, MemberList};
 use crate::exit::{Exit, Refusal};
+use crate::set_up::access::Access;
 use crate::set_up::files::AUTHORITY;
 use crate::set_up::invitation::Invitation;
+use crate::set_up::network::{self, Reach};
 use crate::set_up::{instance, marked, settings};
 use anyhow::Context as _;
 use rustix::fs::{FileType, Mode, fchmod, fstat};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -34,7 +37,8 @@ pub struct InviteArgs {
     /// Invites a witness, which has no PostgreSQL and only votes.
     #[arg(long)]
     witness: bool,
-    /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL.
+    /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL. `pgfo join`
+    /// corrects it.
     #[arg(long, value_name = "PORT", conflicts_with = "witness")]
     postgres_port: Option<u16>,
     /// Location of the new member, such as a data center. `failover.locations` refers to this name.
@@ -46,28 +50,43 @@ pub struct InviteArgs {
     /// Directory of the certificate authority that `pgfo init` created.
     #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
     authority: PathBuf,
+    /// Does not test whether this host can connect to the new member's ports.
+    #[arg(long)]
+    skip_network_test: bool,
+    /// Checks everything and shows the change, but adds no member and prints no invitation.
+    #[arg(long)]
+    dry_run: bool,
+    /// Prints JSON. The document is also the invitation.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     target: Target,
 }
 
 /// Runs the command.
 pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
-    let invited = host::only_root("pgfo invite").and_then(|()| invite(args));
-    Ok(match invited {
-        Ok(text) => {
-            pipe::stdout().write_all(text.as_bytes()).context("could not write the invitation")?;
-            let host = args.address.rsplit_once(':').map_or(args.address.as_str(), |(host, _)| host);
-            anstream::eprintln!(
-                "Copy the file to {host}, and run `pgfo join FILE` there. The file contains a private key."
-            );
-            Exit::Ok
-        }
-        Err(refusal) => refusal.report(),
-    })
+    let mut report = Report::new(args.json, args.dry_run);
+    let invitation = match host::only_root("pgfo invite").and_then(|()| invite(args, &mut report)) {
+        Ok(Some(invitation)) => invitation,
+        other => return report.finish(other.map(drop)),
+    };
+    let text = if args.json { invitation.text(&report) } else { invitation.text(&()) };
+    pipe::print_document(&text?).context("could not write the invitation")?;
+    if !invitation.key.is_empty() {
+        let address = with_port(&args.address);
+        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+        anstream::eprintln!(
+            "Copy the file to {host}, and run `pgfo join FILE` there. The file contains a private key."
+        );
+    }
+    Ok(Exit::Ok)
 }
 
-fn invite(args: &InviteArgs) -> Result<String, Refusal> {
-    keep_for_owner(&args.name)?;
+/// Returns the invitation, unless this is a dry run.
+fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, Refusal> {
+    if !args.dry_run {
+        keep_for_owner(&args.name)?;
+    }
     let config = load(&args.target.config)?;
     let name = &args.name;
     let address = with_port(&args.address);
@@ -89,9 +108,22 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
     })?;
     let before = member::members(&config).map_err(|why| Refusal::from(&why))?;
     let known = before.find(name);
-    if known.is_some_and(|known| known.heard || known.registered) {
+    let valid_for = Duration::from_nanos(args.valid_for.0);
+    if let Some(known) = known.filter(|known| known.heard || known.registered) {
         let remedy = format!("to replace its host, run `pgfo member remove {name}` first");
-        return Err(Refusal::refused(format!("{name} is already a member; {remedy}")));
+        if known.member.address != address.to_string() || known.member.conninfo.is_none() != args.witness {
+            return Err(Refusal::refused(format!("{name} is already a member; {remedy}")));
+        }
+        anstream::eprintln!("{name} is already a member: nothing to do; {remedy}");
+        if args.dry_run {
+            return Ok(None);
+        }
+        // A script that repeats `pgfo join` needs a file, but another key must not be issued.
+        let list = written_list(&config, before.edition)?;
+        let about =
+            format!("{name} has already joined, so this file contains no key and admits no other host.");
+        let used = Invitation { about, ..Invitation::new(&config.cluster.name, name, list, valid_for) };
+        return Ok(Some(with_configuration(&config, used)?));
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
     let wanted = ListedMember {
@@ -107,9 +139,34 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
     };
     // Sign before changing anything, because the name may be invalid in a certificate.
     let signed = cert::signed(name, &args.authority, &[], CERTIFICATE_DAYS).map_err(|e| format!("{e:#}"))?;
+    if let Some(other) = before
+        .members
+        .iter()
+        .map(|m| &m.member)
+        .find(|m| !m.removed && m.name != *name && m.address == wanted.address)
+    {
+        return Err(Refusal::refused(format!(
+            "{address} is the address of {}: give each member its own address",
+            other.name
+        )));
+    }
+    if !args.skip_network_test {
+        test_network(&wanted, report)?;
+    }
+    if known.is_none_or(|known| known.member != wanted) {
+        report.add(format!(
+            "Add {name} at {address} to the members of {}, without a vote.",
+            config.cluster.name
+        ));
+    }
+    if args.dry_run {
+        report.print_changes();
+        pipe::say(&format!("{name} can be invited; nothing was changed"));
+        return Ok(None);
+    }
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
+    report.changed = after.edition != before.edition;
     let list = written_list(&config, after.edition)?;
-    let valid_for = Duration::from_nanos(args.valid_for.0);
     let invitation = Invitation {
         ca: std::fs::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
@@ -118,9 +175,26 @@ fn invite(args: &InviteArgs) -> Result<String, Refusal> {
         password,
         ..Invitation::new(&config.cluster.name, name, list, valid_for)
     };
-    let invitation = with_configuration(&config, invitation)?;
-    let text = serde_json::to_string_pretty(&invitation).context("could not write the invitation")?;
-    Ok(text + "\n")
+    Ok(Some(with_configuration(&config, invitation)?))
+}
+
+/// Tests the paths to the new member's host. Nothing has to listen there yet, so a refused connection shows an open path.
+/// `pgfo join` tests pgfo's port again, but only this test can find a blocked PostgreSQL port before the data is copied.
+fn test_network(member: &ListedMember, report: &mut Report) -> Result<(), Refusal> {
+    let ports = network::ports_of(member);
+    let (blocked, responding): (Vec<_>, Vec<_>) =
+        ports.iter().partition(|port| matches!(port.reach, Reach::Blocked(_)));
+    for port in blocked {
+        let problem = port.problem(&member.name).unwrap_or_default();
+        if port.is_postgres && !responding.is_empty() {
+            return Err(Refusal::refused(format!(
+                "{problem}; open that port in the firewalls, or specify the right one with --postgres-port; --skip-network-test \
+                 invites without this test"
+            )));
+        }
+        report.warn(format!("{problem}; start that host and open the port before you run `pgfo join`"));
+    }
+    Ok(())
 }
 
 /// Adds the local PostgreSQL's pg_hba.conf rules and the settings from its configuration files to the invitation.
@@ -133,13 +207,11 @@ fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitat
     let hba_file = settings::inspect(&instance)?.hba_file;
     let clients =
         std::fs::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
-    let own = marked::lines(&clients).into_iter();
-    let networks: Vec<String> =
-        own.filter_map(|line| line.split_whitespace().nth(3).map(str::to_owned)).collect();
-    let networks = if networks.is_empty() { invitation.networks.clone() } else { networks };
+    let mut access = Access::written(&clients).unwrap_or_default();
+    access.local_role |= !instance.admits_owner()?;
     let clients =
         String::from_utf8_lossy(&marked::renewed(&clients, &[], marked::BlockPosition::Top)).into_owned();
-    Ok(Invitation { clients, networks, settings: settings::set_in_files(&instance)?, ..invitation })
+    Ok(Invitation { clients, access, settings: settings::set_in_files(&instance)?, ..invitation })
 }
 
 /// Restricts the output file to its owner, because the shell created it world-readable. Refuses to write to a terminal.
@@ -160,8 +232,8 @@ fn keep_for_owner(name: &str) -> Result<(), Refusal> {
 }
 
 fn own_port(config: &Config) -> Option<u16> {
-    let conninfo = config.this_member().conninfo.as_ref()?.without_secrets();
-    conninfo.split(' ').find_map(|pair| pair.strip_prefix("port=")?.parse().ok())
+    let (_, port) = network::server_of(config.this_member().conninfo.as_ref()?.expose())?;
+    Some(port)
 }
 
 /// Waits until the daemon has written the given edition of the member list to its file.

@@ -25,6 +25,7 @@ pub mod pipe;
 pub mod postgres;
 pub mod rejoin;
 pub mod replay;
+mod report;
 mod request;
 pub mod restart;
 pub mod status;

@@ -2,13 +2,37 @@
 //! remaining work is output.
 
 use std::io::{self, Write};
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether standard output is reserved for one document.
+static RESERVED: AtomicBool = AtomicBool::new(false);
 
 /// Standard output, with colours if it is a terminal.
 type Stdout = anstream::AutoStream<Box<dyn Write>>;
 
 /// Returns standard output.
 pub fn stdout() -> Pipe<Stdout> {
-    Pipe::new(coloured(io::stdout()))
+    match RESERVED.load(Ordering::Relaxed) {
+        true => Pipe::new(Stdout::new(Box::new(io::stderr()), anstream::AutoStream::choice(&io::stderr()))),
+        false => Pipe::new(coloured(io::stdout())),
+    }
+}
+
+/// Reserves standard output for [`print_document`]. From now on, [`stdout`] writes to standard error.
+pub(crate) fn reserve_stdout() {
+    RESERVED.store(true, Ordering::Relaxed);
+}
+
+/// Prints to standard output even if that is reserved.
+pub(crate) fn print_document(text: &str) -> io::Result<()> {
+    let mut out = Pipe::new(io::stdout());
+    writeln!(out, "{text}").and_then(|()| out.flush())
+}
+
+/// Returns the standard output for a child process, which is where [`stdout`] writes.
+pub(crate) fn for_child() -> Stdio {
+    if RESERVED.load(Ordering::Relaxed) { io::stderr().into() } else { Stdio::inherit() }
 }
 
 /// Prints a line and ignores errors. Neither a closed pipe nor a full disk may abort the command's work.

@@ -84,6 +84,13 @@ pub fn make_dirs(path: &Path, owner: Owner) -> anyhow::Result<()> {
     make_dir(path, 0o700, owner)
 }
 
+/// Makes an existing directory private to `owner`, as PostgreSQL requires. A new mount point belongs to root.
+pub fn hand_over(path: &Path, owner: Owner) -> anyhow::Result<()> {
+    std::os::unix::fs::chown(path, Some(owner.uid), Some(owner.gid))
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
+        .with_context(|| format!("could not change the owner of {}", path.display()))
+}
+
 /// Removes a file, or a directory and its contents, if it exists.
 pub fn remove(path: &Path) -> anyhow::Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };

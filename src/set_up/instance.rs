@@ -1,7 +1,8 @@
-//! Finds the PostgreSQL instances on this host by their processes, and queries them as their operating system user, which needs
-//! no password.
+//! Finds the PostgreSQL instances on this host by their processes, and queries them as a superuser.
 
-use super::files::Owner;
+use super::files::{Owner, PASSWORDS, USER};
+use super::login::{self, Login};
+use super::role;
 use crate::os::{cwd_inode, names_postgres};
 use crate::postgres::{ConnInfo, unit_of};
 use anyhow::{Context as _, bail};
@@ -10,10 +11,20 @@ use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 /// The field and record separators for `psql`. No name contains them.
 const VALUE_ENDS: char = '\x1f';
 const ROW_ENDS: char = '\x1e';
+const READY_WITHIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The login that worked last, so that the operator types a password only once.
+static LAST_LOGIN: Mutex<Option<(PathBuf, Login)>> = Mutex::new(None);
+
+/// The rows of a query, or the reason why the login failed.
+type Attempt = Result<Vec<Vec<String>>, String>;
 
 /// A running PostgreSQL instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +33,7 @@ pub struct Instance {
     pub data_dir: PathBuf,
     /// The directory that contains `pg_ctl` and the other programs.
     pub bin_dir: PathBuf,
-    /// The directory of the instance's Unix socket.
+    /// The directory of the instance's Unix socket. It is empty if there is none.
     pub socket_dir: PathBuf,
     pub port: u16,
     pub owner: Owner,
@@ -40,6 +51,23 @@ pub fn running() -> anyhow::Result<Vec<Instance>> {
     }
     found.sort_by(|one, other| one.data_dir.cmp(&other.data_dir));
     Ok(found)
+}
+
+/// Waits until the instance that was just started in `data_dir` accepts connections.
+pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
+    let until = Instant::now() + READY_WITHIN;
+    loop {
+        let found = chosen(&running()?, Some(data_dir)).map_err(anyhow::Error::msg)?;
+        if let Some(instance) = found.filter(Instance::has_socket)
+            && instance.accepts_connections()?
+        {
+            return Ok(instance);
+        }
+        if Instant::now() >= until {
+            bail!("the PostgreSQL instance in {} accepts no connections: see its log", data_dir.display());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 fn postmaster(pid: i32) -> Option<Instance> {
@@ -62,7 +90,10 @@ fn postmaster(pid: i32) -> Option<Instance> {
         pid,
         bin_dir: program.parent()?.to_path_buf(),
         port: lines.get(3)?.parse().ok()?,
-        socket_dir: PathBuf::from(lines.get(4)?),
+        socket_dir: match *lines.get(4)? {
+            dir if dir.is_empty() || dir.starts_with('@') => PathBuf::from(dir),
+            dir => data_dir.join(dir),
+        },
         owner: Owner { uid: meta.uid(), gid: meta.gid() },
         unit: unit_of(pid).ok().flatten(),
         data_dir,
@@ -73,31 +104,98 @@ impl Instance {
     /// Runs SQL as the instance's superuser, and returns the rows of the one statement that returns any. The SQL is passed on
     /// standard input, because command-line arguments are visible to all users.
     pub fn ask(&self, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
+        let mut last = LAST_LOGIN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, login)) = last.as_ref().filter(|(dir, _)| *dir == self.data_dir)
+            && let Ok(rows) = self.attempt(login, sql)?
+        {
+            return Ok(rows);
+        }
+        let (_, login) = last.insert((self.data_dir.clone(), self.find_login()?));
+        self.attempt(login, sql)?.map_err(|why| anyhow::anyhow!("could not log in to {}: {why}", self.says()))
+    }
+
+    pub fn has_socket(&self) -> bool {
+        !self.socket_dir.as_os_str().is_empty()
+    }
+
+    /// Returns whether the instance's owner can log in as a superuser without a password.
+    pub fn admits_owner(&self) -> anyhow::Result<bool> {
+        Ok(self.refusal_of(&Login::Owner)?.is_none())
+    }
+
+    /// Returns why a login does not give the rights of a superuser, if it does not.
+    fn refusal_of(&self, login: &Login) -> anyhow::Result<Option<String>> {
+        Ok(match self.attempt(login, "SHOW is_superuser")? {
+            Ok(rows) => (rows != [["on"]]).then(|| "the role is not a superuser".to_owned()),
+            Err(why) => Some(why),
+        })
+    }
+
+    fn find_login(&self) -> anyhow::Result<Login> {
+        let (instance, name) = (self.says(), login::superuser());
+        if !self.has_socket() {
+            bail!(
+                "the PostgreSQL instance in {instance} has no Unix socket: set unix_socket_directories, and restart it"
+            );
+        }
+        let Some(mut why) = self.refusal_of(&Login::Owner)? else { return Ok(Login::Owner) };
+        // Another user's process must not get a password, and no password helps while the instance starts or stops.
+        if self.owner != Owner::named(USER)? || !self.accepts_connections()? {
+            bail!("could not log in to the PostgreSQL instance in {instance}: {why}");
+        }
+        for login in Login::stored(&self.conninfo(&name))? {
+            match self.refusal_of(&login)? {
+                None => return Ok(login),
+                Some(refusal) if matches!(login, Login::Superuser(Some(_))) => why = refusal,
+                Some(_) => {}
+            }
+        }
+        if let Some(login) = Login::prompt(&instance)? {
+            let Some(refusal) = self.refusal_of(&login)? else { return Ok(login) };
+            why = refusal;
+        }
+        Err(NoLogin(format!(
+            "could not log in to the PostgreSQL instance in {instance} as the superuser {name}: {why}. If local logins need a \
+             password, run this command on a terminal to type it, or provide it in PGPASSWORD, in the file that PGPASSFILE names, \
+             or in ~/.pgpass. PGUSER selects another superuser. pgfo does not store this password."
+        ))
+        .into())
+    }
+
+    fn accepts_connections(&self) -> anyhow::Result<bool> {
+        let mut command = self.owner.command(&self.bin_dir.join("pg_isready"));
+        command.args(["-q", "-d", &self.conninfo(USER)]).current_dir("/");
+        Ok(command.status().context("could not run pg_isready")?.success())
+    }
+
+    fn attempt(&self, login: &Login, sql: &str) -> anyhow::Result<Attempt> {
         let psql = self.bin_dir.join("psql");
         let mut command = self.owner.command(&psql);
         command.args(["-X", "-A", "-t", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-d", "postgres", "-f", "-"]);
         command.args(["-F", &VALUE_ENDS.to_string(), "-R", &ROW_ENDS.to_string()]);
         command.arg("-p").arg(self.port.to_string()).arg("-h").arg(&self.socket_dir);
-        for of_root in ["PGUSER", "PGPASSWORD", "PGSERVICE", "PGOPTIONS", "PGSSLMODE"] {
-            command.env_remove(of_root);
-        }
+        login.apply(&mut command);
         command.env("PGAPPNAME", "pgfo").env("PGCONNECT_TIMEOUT", "10").env("LC_ALL", "C").current_dir("/");
         command.env("PGCLIENTENCODING", "UTF8");
         let asking = || format!("could not query the PostgreSQL instance in {}", self.data_dir.display());
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = piped.spawn().with_context(asking)?;
-        if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(sql.as_bytes()).with_context(asking)?;
-        }
+        let written = child.stdin.take().map(|mut stdin| stdin.write_all(sql.as_bytes()));
         let output = child.wait_with_output().with_context(asking)?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        if let Some((_, server)) = said.split_once("psql: error: connection to server") {
+            let why = server.split_once("failed: ").map_or(server, |(_, why)| why);
+            let why = why.trim_start_matches("FATAL:").trim().lines().next().unwrap_or_default();
+            return Ok(Err(why.replace("fe_sendauth: no password supplied", "it requires a password")));
+        }
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
             bail!("{}: {}", asking(), said.trim().replace("psql:<stdin>:", "line "));
         }
-        Ok(rows(&String::from_utf8_lossy(&output.stdout)))
+        written.transpose().with_context(asking)?;
+        Ok(Ok(rows(&String::from_utf8_lossy(&output.stdout))))
     }
 
-    /// Returns the connection string for the daemon, which runs as the instance's owner.
+    /// Returns the connection string for the instance's Unix socket.
     pub fn conninfo(&self, user: &str) -> String {
         let port = self.port.to_string();
         let socket = self.socket_dir.to_string_lossy();
@@ -108,6 +206,19 @@ impl Instance {
     pub fn says(&self) -> String {
         format!("{} (port {})", self.data_dir.display(), self.port)
     }
+}
+
+/// The error of a query for which the operator has to provide a password.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NoLogin(String);
+
+/// Returns the connection string for the daemon, which logs in as pgfo's role or else as its operating system user.
+pub fn daemon_conninfo(socket_dir: &Path, port: u16, as_role: bool) -> String {
+    let (socket, port) = (socket_dir.to_string_lossy(), port.to_string());
+    let user = if as_role { role::ROLE } else { USER };
+    let parameters = [("host", &*socket), ("port", &port), ("user", user), ("dbname", "postgres")];
+    ConnInfo::of_parameters(parameters.into_iter().chain(as_role.then_some(("passfile", PASSWORDS))))
 }
 
 /// Selects the instance with the given data directory, or the only running instance if no directory is given.

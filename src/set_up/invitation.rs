@@ -1,15 +1,22 @@
 //! The invitation for one new member: a single file with everything that its host needs. The file contains a private key, so
 //! only its owner may read it.
 
+use super::access::Access;
 use crate::events::MemberList;
 use crate::text::decode;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The version of the file format. A reader rejects a newer version with an error.
-const VERSION: u32 = 1;
+/// The version of the file format. A reader rejects a newer version with an error. Version 2 splits long strings.
+const VERSION: u32 = 2;
+/// A terminal cuts a pasted line after 1,023 bytes on some systems, and mail allows 998. A string that needs more bytes than
+/// this is written as an object with the key [`PARTS`].
+const STRING_BYTES_MAX: usize = 900;
+const PARTS: &str = "pgfo_parts";
+const PART_CHARS: usize = 72;
 /// Maximum file size. It is larger than an invitation for 250 members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -24,7 +31,8 @@ pub struct Invitation {
     pub expires: String,
     /// The current member list, including the new member.
     pub members: MemberList,
-    /// The CA certificate, the member's certificate and the member's key, in PEM format.
+    /// The CA certificate, the member's certificate and the member's key, in PEM format. They are empty, as is the
+    /// password, if the member had already joined.
     pub ca: String,
     pub certificate: String,
     pub key: String,
@@ -33,8 +41,8 @@ pub struct Invitation {
     /// The `pg_hba.conf` of the inviting host, because a new standby must accept the same clients. It is empty if that host has
     /// none.
     pub clients: String,
-    /// The networks from which members may connect to PostgreSQL.
-    pub networks: Vec<String>,
+    #[serde(flatten)]
+    pub access: Access,
     /// The settings in the inviting host's PostgreSQL configuration files.
     pub settings: BTreeMap<String, String>,
 }
@@ -64,25 +72,44 @@ impl Invitation {
             key: String::new(),
             password: String::new(),
             clients: String::new(),
-            networks: vec!["all".to_owned()],
+            access: Access::default(),
             settings: BTreeMap::new(),
         }
     }
 
-    /// Reads an invitation and checks that it is still valid.
+    /// Returns the text of the file, with `more` as additional keys. No line is too long to be pasted into a terminal.
+    pub fn text(&self, more: &impl Serialize) -> serde_json::Result<String> {
+        let mut value = serde_json::to_value(self)?;
+        if let (Value::Object(keys), Value::Object(more)) = (&mut value, serde_json::to_value(more)?) {
+            keys.extend(more);
+        }
+        split_strings(&mut value);
+        serde_json::to_string_pretty(&value)
+    }
+
+    /// Checks that the invitation has not expired.
+    ///
+    /// # Errors
+    /// Returns a message that includes the remedy.
+    pub fn require_current(&self) -> Result<(), String> {
+        let Self { member, expires, .. } = self;
+        let again = format!("create a new one with `pgfo invite {member}`");
+        let end = humantime::parse_rfc3339_weak(expires)
+            .map_err(|e| format!("the invitation has the invalid expiry time {expires:?}: {e}; {again}"))?;
+        match SystemTime::now() < end {
+            true => Ok(()),
+            false => Err(format!("the invitation for {member} expired at {expires}: {again}")),
+        }
+    }
+
+    /// Reads an invitation, which may have expired.
     ///
     /// # Errors
     /// Returns a message that includes the remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
         let again = "create a new invitation with `pgfo invite`, and copy the whole file";
-        let size = std::fs::metadata(path)
-            .map_err(|e| format!("could not read {file}: {e}; specify the file that `pgfo invite` printed"))?
-            .len();
-        if size > FILE_BYTES_MAX {
-            return Err(format!("{file} is not an invitation: the file is too large"));
-        }
-        let bytes = std::fs::read(path).map_err(|e| {
+        let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX).map_err(|e| {
             format!("could not read {file}: {e}; specify the file that `pgfo invite` printed")
         })?;
         if bytes.trim_ascii().is_empty() {
@@ -91,10 +118,12 @@ impl Invitation {
             ));
         }
         let text = decode(&bytes).map_err(|why| format!("{file} is not an invitation: {why}"))?;
-        let value: serde_json::Value = serde_json::from_str(&text)
+        // Mail and chat programs also indent with spaces that JSON does not allow.
+        let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+        let mut value: Value = serde_json::from_str(&text)
             .map_err(|e| format!("{file} is not a complete invitation: {e}; {again}"))?;
         match value["pgfo_invitation"].as_u64() {
-            Some(version) if version == u64::from(VERSION) => {}
+            Some(version) if (1..=u64::from(VERSION)).contains(&version) => join_strings(&mut value),
             Some(_) => {
                 return Err(format!(
                     "{file} was created by a newer release of pgfo: install that release on this host"
@@ -104,14 +133,6 @@ impl Invitation {
         }
         let invitation: Self = serde_json::from_value(value)
             .map_err(|e| format!("{file} is not a complete invitation: {e}; {again}"))?;
-        let expires = humantime::parse_rfc3339_weak(&invitation.expires)
-            .map_err(|e| format!("{file}: invalid expiry time {:?}: {e}; {again}", invitation.expires))?;
-        if SystemTime::now() >= expires {
-            let Self { member, expires, .. } = &invitation;
-            return Err(format!(
-                "the invitation for {member} expired at {expires}: create a new one with `pgfo invite {member}`"
-            ));
-        }
         if !invitation.members.members.iter().any(|m| m.name == invitation.member && !m.removed) {
             return Err(format!(
                 "{file}: {} is not in the invitation's member list; {again}",
@@ -119,6 +140,33 @@ impl Invitation {
             ));
         }
         Ok(invitation)
+    }
+}
+
+fn split_strings(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(split_strings),
+        Value::Object(keys) => keys.values_mut().for_each(split_strings),
+        Value::String(text) if Value::from(text.as_str()).to_string().len() > STRING_BYTES_MAX => {
+            let lines: Vec<Vec<char>> =
+                text.split_inclusive('\n').map(|line| line.chars().collect()).collect();
+            let parts: Vec<String> =
+                lines.iter().flat_map(|line| line.chunks(PART_CHARS)).map(String::from_iter).collect();
+            *value = serde_json::json!({ PARTS: parts });
+        }
+        _ => {}
+    }
+}
+
+fn join_strings(value: &mut Value) {
+    let parts = value.get(PARTS).and_then(Value::as_array);
+    if let Some(text) = parts.and_then(|parts| parts.iter().map(Value::as_str).collect::<Option<String>>()) {
+        *value = text.into();
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(join_strings),
+        Value::Object(keys) => keys.values_mut().for_each(join_strings),
+        _ => {}
     }
 }
 
@@ -145,7 +193,20 @@ mod tests {
             members: vec![node],
             voters_before: Vec::new(),
         };
-        Invitation { key: "s3cret".to_owned(), ..Invitation::new("main", "node2", list, valid_for) }
+        let clients = format!("# {}\r\n{}", "é\t\"".repeat(2000), "host all all ::1/128 md5\n".repeat(200));
+        Invitation { key: "s3cret".to_owned(), clients, ..Invitation::new("main", "node2", list, valid_for) }
+    }
+
+    /// Both files are the output of `pgfo invite`, with placeholders for the key and the password.
+    #[test]
+    fn recorded_invitations_of_every_format_are_read() {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/invitations");
+        for version in 1..=VERSION {
+            let read = Invitation::read(&dir.join(format!("format-{version}.invite"))).unwrap();
+            assert_eq!((read.pgfo_invitation, read.cluster.as_str()), (version, "main"));
+            assert_eq!(read.access, Access::default());
+            assert!(read.ca.starts_with("-----BEGIN CERTIFICATE-----\n") && read.password == "PASSWORD");
+        }
     }
 
     #[test]
@@ -154,23 +215,28 @@ mod tests {
         let path = dir.path().join("node2.invite");
         let valid = invitation(Duration::from_secs(60));
         assert!(!format!("{valid:?}").contains("s3cret"));
-        let text = serde_json::to_string_pretty(&valid).unwrap();
+        let text = valid.text(&()).unwrap();
+        assert!(text.lines().all(|line| line.len() < 998));
+        let indented = text.replace('\n', " \n\t\u{a0} ").into_bytes();
         let utf16: Vec<u8> =
             std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-        for saved in
-            [text.clone().into_bytes(), utf16, format!("\u{feff}{}", text.replace('\n', "\r\n")).into()]
-        {
+        for saved in [
+            text.clone().into_bytes(),
+            indented,
+            utf16,
+            format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
+        ] {
             std::fs::write(&path, saved).unwrap();
             assert_eq!(Invitation::read(&path).unwrap(), valid);
         }
-        let expired = serde_json::to_string(&invitation(Duration::ZERO)).unwrap();
-        let half = &text[..text.len() / 2];
+        assert_eq!(valid.require_current(), Ok(()));
+        assert!(invitation(Duration::ZERO).require_current().unwrap_err().contains("expired at"));
+        let half = &text[..text.find("\"member\"").unwrap()];
         let cases = [
-            (expired.as_str(), "expired at"),
             (half, "not a complete invitation"),
             ("{}", "is not an invitation"),
             ("", "is empty"),
-            ("{\"pgfo_invitation\": 2}", "newer release"),
+            ("{\"pgfo_invitation\": 3}", "newer release"),
             ("{\"pgfo_invitation\": 1}", "missing field"),
         ];
         for (saved, says) in cases {

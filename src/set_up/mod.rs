@@ -2,10 +2,14 @@
 //! pgfo's, and manages pgfo's own files. It also asks systemd which units start that instance. This module makes no failover
 //! decisions.
 
+pub mod access;
 pub mod files;
 pub mod instance;
 pub mod invitation;
+pub mod layout;
+mod login;
 pub mod marked;
+pub mod network;
 pub mod role;
 pub mod service;
 pub mod settings;

@@ -7,6 +7,8 @@ const PAGE: &str = include_str!("../../docs/privileges.md");
 pub const ROLE: &str = "pgfo";
 /// The comment on the role. An undo drops the role only if it has this comment.
 pub const COMMENT: &str = "made by pgfo init";
+/// The statement for a cluster whose daemons log in to their local instance as the role.
+pub const SUPERUSER: &str = "ALTER ROLE pgfo SUPERUSER;";
 const LETTERS: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 /// The password length, which gives 185 bits of entropy.
 const LENGTH: usize = 32;

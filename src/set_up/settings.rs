@@ -1,9 +1,10 @@
 //! Finds the settings that members need and that PostgreSQL's configuration lacks, and generates the lines for its
 //! configuration files.
 
+use super::access::Access;
+use super::files;
 use super::instance::Instance;
 use super::marked::{self, BlockPosition};
-use super::{files, role};
 use crate::events::StartCheck;
 use crate::postgres::check_start;
 use anyhow::{Context as _, bail};
@@ -160,11 +161,11 @@ pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
     answer.parse().context("could not determine how much WAL the replication slots retain")
 }
 
-/// Determines the changes, including those that allow the role to connect from `networks`.
+/// Determines the changes, including those that allow the role to log in.
 ///
 /// # Errors
 /// Returns an error if a setting must change but the configuration files cannot override it.
-pub fn changes(server: &Server, options: &SetupOptions, networks: &[String]) -> anyhow::Result<Changes> {
+pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyhow::Result<Changes> {
     let settings = wanted(&server.settings, options);
     let fixed = settings.iter().filter_map(|wanted| {
         let by = &server.settings.get(wanted.name)?.fixed_by;
@@ -185,7 +186,7 @@ pub fn changes(server: &Server, options: &SetupOptions, networks: &[String]) -> 
     if !fixed.is_empty() {
         bail!("{}", fixed.join("\n"));
     }
-    let clients = clients(networks);
+    let clients = access.rules();
     let there = std::fs::read(&server.hba_file).unwrap_or_default();
     Ok(Changes {
         config_file: server.config_file.clone(),
@@ -193,13 +194,6 @@ pub fn changes(server: &Server, options: &SetupOptions, networks: &[String]) -> 
         hba_file: server.hba_file.clone(),
         clients: if marked::lines(&there) == clients { Vec::new() } else { clients },
     })
-}
-
-fn clients(networks: &[String]) -> Vec<String> {
-    let line = |network: &String| {
-        format!("{:<8}{:<22}{:<8}{network:<22}scram-sha-256", "host", "postgres,replication", role::ROLE)
-    };
-    networks.iter().map(line).collect()
 }
 
 impl Changes {
@@ -345,9 +339,7 @@ mod tests {
             |name, value: &str| Wanted { name, value: value.into(), was: "x".into(), restart: false };
         let write = |settings| {
             let (config_file, hba_file) = (config_file.clone(), hba_file.clone());
-            Changes { config_file, settings, hba_file, clients: clients(&["all".to_owned()]) }
-                .write()
-                .unwrap();
+            Changes { config_file, settings, hba_file, clients: Access::default().rules() }.write().unwrap();
         };
         write(vec![wanted("a", "1"), wanted("b", "1")]);
         write(vec![wanted("b", "2")]);

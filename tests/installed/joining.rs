@@ -85,7 +85,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
                    pkill -KILL 'pgfo|pg_basebackup'";
     hosts.run("node2", copying);
     hosts.run("node2", "pgfo join node2.invite");
-    refused(&hosts, "node2", "pgfo join node2.invite", 5, "has already joined main");
+    assert!(hosts.run("node2", "pgfo join node2.invite").contains("has already joined main: nothing to do"));
     assert_eq!(hosts.sql("node2", "select count(*) from t").as_deref(), Some("1000"));
     assert_eq!(hosts.run("node2", "ls /srv/fast | wc -l"), "1", "what the killed one left is gone");
     hosts.run("node2", "grep ' app ' /etc/postgresql/15/main/pg_hba.conf");

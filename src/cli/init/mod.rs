@@ -6,21 +6,23 @@ mod undo;
 use super::host::{self, Beside, config_text, own_address};
 use super::member::with_port;
 use super::pipe::say;
-use super::{cert, load, pipe};
-use crate::config::{copy_members, is_name};
+use super::report::{Change, Report};
+use super::{cert, load};
+use crate::config::{PeerAddress, copy_members, is_name};
 use crate::daemon::unit::Units;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::MAJOR_MIN;
 use crate::rejoin::free_bytes;
+use crate::set_up::access::Access;
 use crate::set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
 use crate::set_up::instance::{self, Instance};
+use crate::set_up::network::{self, Reach};
 use crate::set_up::settings::{self, Changes, Server, SetupOptions};
 use crate::set_up::{role, systemd};
 use anyhow::Context as _;
-use serde::Serialize;
-use std::io::{self, IsTerminal as _, Write as _};
-use std::net::{IpAddr, TcpListener};
+use std::io::{self, IsTerminal as _};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -61,23 +63,20 @@ pub struct InitArgs {
     /// from the cluster.
     #[arg(long)]
     undo: bool,
+    /// With --undo: continues although this host cannot confirm that it was removed from the cluster.
+    #[arg(long, requires = "undo")]
+    force: bool,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
 }
 
 /// The planned changes, for text and JSON output.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default)]
 struct Plan {
     changes: Vec<Change>,
     /// Whether PostgreSQL is restarted.
     restart: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct Change {
-    what: String,
-    lines: Vec<String>,
 }
 
 impl Plan {
@@ -85,18 +84,16 @@ impl Plan {
         self.changes.push(Change { what: what.into(), lines });
     }
 
-    fn print(&self, json: bool) -> io::Result<()> {
-        let mut out = pipe::stdout();
-        if json {
-            return writeln!(out, "{}", serde_json::to_string(self)?);
+    /// Shows the plan, and returns whether to carry it out.
+    fn confirm(self, args: &InitArgs, report: &mut Report) -> Result<bool, Refusal> {
+        report.changes = self.changes;
+        report.more.insert("restart".to_owned(), self.restart.into());
+        report.print_changes();
+        if !args.dry_run {
+            agreed(args.yes)?;
+            report.changed = true;
         }
-        for Change { what, lines } in &self.changes {
-            writeln!(out, "{what}")?;
-            for line in lines {
-                writeln!(out, "    {line}")?;
-            }
-        }
-        Ok(())
+        Ok(report.changed)
     }
 }
 
@@ -109,6 +106,9 @@ struct HostState {
     changes: Changes,
     /// Whether the database role exists.
     role: bool,
+    /// Whether the role has to become a superuser, because the daemon logs in with it instead of as `postgres`.
+    lacks_superuser: bool,
+    access: Access,
     password: Option<String>,
     has_authority: bool,
     has_config: bool,
@@ -120,23 +120,24 @@ struct HostState {
 
 /// Runs the command.
 pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
-    let done =
-        host::only_root("pgfo init").and_then(|()| if args.undo { undo::undo(args) } else { init(args) });
-    Ok(done.unwrap_or_else(|refusal| refusal.report()))
+    let mut report = Report::new(args.json, args.dry_run);
+    report.more.insert("restart".to_owned(), false.into());
+    let command = if args.undo { undo::undo } else { init };
+    let done = host::only_root("pgfo init").and_then(|()| command(args, &mut report));
+    report.finish(done)
 }
 
-fn init(args: &InitArgs) -> Result<Exit, Refusal> {
+fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     let found = inspect(args)?;
-    let plan = found.plan();
+    // After a failover, the settings of this member are the concern of the running cluster.
+    let plan = if found.server.in_recovery { Plan::default() } else { found.plan() };
     if plan.changes.is_empty() {
         say(&format!("{} is already set up: nothing to do", found.member.name));
-        return Ok(Exit::Ok);
+        return Ok(());
     }
-    plan.print(args.json).context("could not write to standard output")?;
-    if args.dry_run {
-        return Ok(Exit::Ok);
+    if !plan.confirm(args, report)? {
+        return Ok(());
     }
-    agreed(args.yes)?;
     found.apply()?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
@@ -149,7 +150,7 @@ fn init(args: &InitArgs) -> Result<Exit, Refusal> {
     say(&format!("{me} is the primary of {}. Next, for each other host:", found.cluster));
     say("    pgfo invite node2 --address 10.0.0.2 > node2.invite");
     say(&format!("Keep a copy of {AUTHORITY} in a safe place: it is needed to add members."));
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 /// Asks for confirmation, unless `yes` is set.
@@ -208,12 +209,14 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         let remedy = format!("change it with `pgfo member set {name} address={address}`");
         return Err(Refusal::refused(format!("{name} is set up with the address {now}: {remedy}")));
     }
-    let instance = instance::chosen(&instance::running()?, args.data_directory.as_deref())?;
-    let instance = instance.ok_or_else(|| match &args.data_directory {
+    let configured = before.as_ref().and_then(|before| before.postgres.as_ref());
+    let data_dir = args.data_directory.as_ref().or(configured.map(|postgres| &postgres.data_directory));
+    let instance = instance::chosen(&instance::running()?, data_dir.map(PathBuf::as_path))?;
+    let instance = instance.ok_or_else(|| match data_dir {
         Some(dir) => format!("PostgreSQL is not running in {}: start it first", dir.display()),
         None => "PostgreSQL is not running on this host: start it first".to_owned(),
     })?;
-    let is_taken = before.is_none() && TcpListener::bind((address.host(), address.port())).is_err();
+    let is_taken = before.is_none() && network::listen(&address).is_err();
     if is_taken || address.port() == instance.port {
         let why = format!("port {} is already in use on this host", address.port());
         return Err(Refusal::refused(format!("{why}: pgfo needs its own port, separate from PostgreSQL's")));
@@ -228,7 +231,8 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
     units.require_owner()?;
     let server = settings::inspect(&instance)?;
-    if server.in_recovery {
+    let runs = systemd::run(&["is-active", "pgfo.service"]).is_ok();
+    if server.in_recovery && !(before.is_some() && runs) {
         let why = format!("the PostgreSQL instance in {} is a standby", instance.data_dir.display());
         return Err(Refusal::refused(format!(
             "{why}: run `pgfo init` on its primary, and invite this host from there"
@@ -242,11 +246,16 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     let options = SetupOptions {
         host: address.host().to_owned(),
         free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
-        held_bytes: settings::held_bytes(&instance)?,
+        held_bytes: if server.in_recovery { 0 } else { settings::held_bytes(&instance)? },
         ..SetupOptions::default()
     };
+    let hba = crate::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;
+    let access = match Access::written(&hba) {
+        Some(written) if before.is_some() => Access { networks: args.networks.clone(), ..written },
+        _ => Access::for_instance(&instance, &args.networks)?,
+    };
     let changes =
-        settings::changes(&server, &options, &args.networks).map_err(|e| Refusal::refused(e.to_string()))?;
+        settings::changes(&server, &options, &access).map_err(|e| Refusal::refused(e.to_string()))?;
     if !changes.is_empty() {
         require_valid_files(&instance)?;
     }
@@ -260,13 +269,21 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         upstream: None,
         removed: false,
     };
+    if before.is_none() {
+        test_own_ports(&member, &address)?;
+    }
+    let is_superuser =
+        instance.ask(&format!("SELECT rolsuper FROM pg_roles WHERE rolname = '{}'", role::ROLE))?;
     Ok(HostState {
         cluster: args.cluster.clone(),
-        role: !instance.ask(&format!("SELECT 1 FROM pg_roles WHERE rolname = '{}'", role::ROLE))?.is_empty(),
+        role: !is_superuser.is_empty(),
+        lacks_superuser: access.local_role && is_superuser != [["t"]],
+        access,
         password: host::password(),
-        has_authority: has_authority(&args.cluster)?,
+        // The operator may keep the authority of a running cluster elsewhere.
+        has_authority: has_authority(&args.cluster)? || before.is_some(),
         has_config: before.is_some(),
-        runs: systemd::run(&["is-active", "pgfo.service"]).is_ok(),
+        runs,
         unguarded: units.unguarded()?,
         units,
         member,
@@ -274,6 +291,22 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         server,
         changes,
     })
+}
+
+/// Refuses if this host's firewall blocks one of its own ports. There is no other member to test from yet. PostgreSQL may not
+/// listen on the address before its restart.
+fn test_own_ports(member: &ListedMember, address: &PeerAddress) -> Result<(), Refusal> {
+    let _listener = network::listen(address).with_context(|| format!("could not listen on {address}"))?;
+    let blocked =
+        network::ports_of(member).into_iter().filter(|port| matches!(port.reach, Reach::Blocked(_)));
+    let problems: Vec<String> = blocked.filter_map(|port| port.problem("itself")).collect();
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(Refusal::refused(format!(
+            "{}; open the port in the firewall, and run this command again",
+            problems.join("; ")
+        ))),
+    }
 }
 
 /// Returns whether the certificate and the key of the cluster's authority both exist.
@@ -316,6 +349,12 @@ impl HostState {
                 role::statements(self.server.major, self.role),
             );
         }
+        if self.lacks_superuser {
+            let what = format!(
+                "Let the daemon use that role instead of {USER}, which cannot log in locally without a password:"
+            );
+            plan.add(what, vec![role::SUPERUSER.to_owned()]);
+        }
         if !self.has_authority {
             let files = vec![
                 format!("{AUTHORITY}  the certificate authority"),
@@ -354,6 +393,9 @@ impl HostState {
             host::write_password(&password)?;
             instance.ask(&role::script(self.server.major, self.role, Some(&password)))?;
         }
+        if self.lacks_superuser {
+            instance.ask(&format!("SET synchronous_commit = local; {}", role::SUPERUSER))?;
+        }
         changes.write()?;
         if !self.has_authority {
             let out = PathBuf::from(AUTHORITY);
@@ -373,7 +415,11 @@ impl HostState {
                 .context("could not read the CA certificate")?;
             host::write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
             let beside = Beside {
-                conninfo: instance.conninfo(&self.server.superuser),
+                conninfo: instance::daemon_conninfo(
+                    &instance.socket_dir,
+                    instance.port,
+                    self.access.local_role,
+                ),
                 data_dir: instance.data_dir.clone(),
                 bin_dir: instance.bin_dir.clone(),
                 delayed: false,

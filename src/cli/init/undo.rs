@@ -1,31 +1,46 @@
 //! `pgfo init --undo`: restores this host to its state before pgfo. Event logs are kept as evidence.
 
-use super::{InitArgs, Plan, agreed};
+use super::{InitArgs, Plan};
 use crate::cli::pipe::say;
+use crate::cli::report::Report;
 use crate::cli::{host, member};
-use crate::config::{Config, copy_members, keep_members, read_members};
+use crate::config::{Config, Postgres, copy_members, keep_members, read_members};
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
 use crate::set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use crate::set_up::instance::{self, Instance};
-use crate::set_up::{role, settings, systemd};
+use crate::set_up::layout::Programs;
+use crate::set_up::settings::{self, Server};
+use crate::set_up::{role, systemd};
 use anyhow::Context as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-pub(super) fn undo(args: &InitArgs) -> Result<Exit, Refusal> {
+/// These slots would retain WAL for standbys that have left.
+const DROP_SLOTS: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND slot_name LIKE 'pgfo\\_%'";
+
+pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     let Some(config) = host::configured()? else {
-        return Err(Refusal::refused(format!("{CONFIG} does not exist: this host is not a member")));
+        say(&format!("{CONFIG} does not exist, so this host is not a member: nothing to do"));
+        return Ok(());
     };
-    alone(&config)?;
+    alone(&config, args.force)?;
     let data_dir = config.postgres.as_ref().map(|postgres| postgres.data_directory.clone());
-    let running = instance::running()?;
-    let found = running.iter().find(|instance| Some(&instance.data_dir) == data_dir.as_ref());
+    let found = match &data_dir {
+        Some(dir) => instance::chosen(&instance::running()?, Some(dir))?,
+        None => None,
+    };
+    // The login must work before anything is stopped.
+    let server = match (&found, &config.postgres) {
+        (Some(instance), _) => Some(settings::inspect(instance)?),
+        (None, Some(postgres)) => stopped_server(postgres)?,
+        (None, None) => None,
+    };
     let log = &config.log.directory;
     let aside = aside(log);
     let mut plan = Plan::default();
-    plan.add("Stop pgfo. PostgreSQL keeps running, but is no longer guarded.", Vec::new());
+    plan.add("Stop pgfo. PostgreSQL is not stopped, but is no longer guarded.", Vec::new());
     // Without the certificate authority, the remaining members could not invite new ones.
     let listed = read_members(log).context("could not read the member list")?;
     let others =
@@ -43,30 +58,34 @@ pub(super) fn undo(args: &InitArgs) -> Result<Exit, Refusal> {
     removed.push(CONFIG);
     plan.add("Remove:", removed.iter().map(|path| (*path).to_owned()).collect());
     plan.add("Keep the event log as:", vec![aside.display().to_string()]);
-    match found {
-        Some(_) => plan.add(
-            "Remove pgfo's lines from PostgreSQL's configuration files, and on a primary also the database role.",
-            Vec::new(),
-        ),
-        None if data_dir.is_some() => {
-            return Err(Refusal::refused("PostgreSQL is not running: start it, so that pgfo can locate its configuration files"));
+    if let Some(server) = &server {
+        let files = [&server.config_file, &server.hba_file].map(|file| file.display().to_string());
+        plan.add("Remove pgfo's lines from:", files.into());
+        match (server.in_recovery, &found) {
+            (true, _) => {}
+            (false, Some(_)) => plan.add("Drop pgfo's database role and its idle replication slots.", Vec::new()),
+            (false, None) => plan.add(
+                "PostgreSQL is not running, so pgfo's database role and slots remain. To remove them later, run:",
+                vec![format!("{DROP_SLOTS};"), format!("DROP OWNED BY {0}; DROP ROLE {0};", role::ROLE)],
+            ),
         }
-        None => {}
     }
-    plan.print(args.json).context("could not write to standard output")?;
-    if args.dry_run {
-        return Ok(Exit::Ok);
+    if !plan.confirm(args, report)? {
+        return Ok(());
     }
-    agreed(args.yes)?;
     stop()?;
-    if let Some(instance) = found {
-        clean(instance)?;
+    if let Some(server) = &server {
+        settings::take_back(server)?;
+        if let Some(instance) = &found {
+            clean(instance, server)?;
+        }
     }
     if log.exists() {
         std::fs::rename(log, &aside).with_context(|| format!("could not move {}", log.display()))?;
     }
     keep_members(log, None).context("could not remove the member list")?;
     if let Some(data) = &data_dir {
+        files::remove(&data.join(seal::MARK_FILE))?;
         copy_members(data, None).context("could not remove the member list")?;
     }
     for path in removed {
@@ -75,23 +94,40 @@ pub(super) fn undo(args: &InitArgs) -> Result<Exit, Refusal> {
     say(
         "pgfo's setup was removed from this host; settings that require a restart revert at the next restart of PostgreSQL",
     );
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 /// Refuses while this member belongs to a cluster with other members, which depend on it.
-fn alone(config: &Config) -> Result<(), Refusal> {
-    // An unreachable daemon may be the very reason for the undo.
-    let Ok(members) = member::members(config) else { return Ok(()) };
+fn alone(config: &Config, force: bool) -> Result<(), Refusal> {
     let me = &config.node.name;
+    let Ok(members) = member::members(config) else {
+        // An unreachable daemon may be the very reason for the undo. The configuration has the list that it stored last.
+        let others = config.membership.members().iter().filter(|m| !m.removed && m.name != *me);
+        let others: Vec<&str> = others.map(|m| m.name.as_str()).collect();
+        if others.is_empty() || config.this_member().removed || force {
+            return Ok(());
+        }
+        return Err(Refusal::refused(format!(
+            "the daemon is unreachable, and {me} was last in a cluster with {}: run `pgfo member remove {me}` on one of those \
+             members first; if you have done that, or if they no longer exist, repeat this command with --force",
+            others.join(", ")
+        )));
+    };
     let left = members.find(me).is_none();
     // A member that was invited but never joined does not depend on this member.
     let others = members.members.iter().filter(|m| !m.member.removed && m.member.name != *me && m.registered);
     let others: Vec<&str> = others.map(|m| m.member.name.as_str()).collect();
-    match others.is_empty() || left {
+    let hears_none = !members.members.iter().any(|m| m.heard && m.member.name != *me);
+    match others.is_empty() || left || force && hears_none {
         true => Ok(()),
         false => Err(Refusal::refused(format!(
-            "{me} is still in a cluster with {}: run `pgfo member remove {me}` on one of those members first",
-            others.join(", ")
+            "{me} is still in a cluster with {}: run `pgfo member remove {me}` on one of those members first{}",
+            others.join(", "),
+            if hears_none {
+                "; if you have done that, or if they no longer exist, repeat this command with --force"
+            } else {
+                ""
+            }
         ))),
     }
 }
@@ -111,13 +147,27 @@ fn stop() -> Result<(), Refusal> {
     Ok(())
 }
 
-fn clean(instance: &Instance) -> Result<(), Refusal> {
-    let server = settings::inspect(instance)?;
-    settings::take_back(&server)?;
+/// Locates the configuration files of a stopped instance. Returns `None` if they were removed.
+fn stopped_server(postgres: &Postgres) -> anyhow::Result<Option<Server>> {
+    let (programs, data_dir) = (Programs::at(&postgres.bin_directory)?, &postgres.data_directory);
+    let Some(dir) = programs.config_dir(data_dir) else {
+        say(&format!(
+            "no valid postgresql.conf was found for {}: if one exists, remove pgfo's marked lines from it and from pg_hba.conf",
+            data_dir.display()
+        ));
+        return Ok(None);
+    };
+    Ok(Some(Server {
+        in_recovery: data_dir.join(seal::SEAL_FILE).exists(),
+        config_file: programs.setting(&dir, "config_file")?.into(),
+        hba_file: programs.setting(&dir, "hba_file")?.into(),
+        ..Server::default()
+    }))
+}
+
+fn clean(instance: &Instance, server: &Server) -> Result<(), Refusal> {
     if !server.in_recovery {
-        // These slots would retain WAL for standbys that have left.
-        let idle = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND slot_name LIKE 'pgfo\\_%'";
-        instance.ask(idle)?;
+        instance.ask(DROP_SLOTS)?;
     } else {
         say(
             "PostgreSQL on this host is read-only: to use it as a standalone server, run SELECT pg_promote()",
@@ -129,11 +179,16 @@ fn clean(instance: &Instance) -> Result<(), Refusal> {
         role::COMMENT
     );
     // A standby replicates its roles from the primary.
-    if !server.in_recovery && !instance.ask(&made)?.is_empty() {
-        instance.ask(&format!("BEGIN; DROP OWNED BY {0}; DROP ROLE {0}; COMMIT;", role::ROLE))?;
-    }
-    instance.ask("SELECT pg_reload_conf()")?;
-    files::remove(&instance.data_dir.join(seal::MARK_FILE))?;
+    let drop_role = match !server.in_recovery && !instance.ask(&made)?.is_empty() {
+        // The session may have logged in as that role, and a role cannot drop itself. OID 10 is the first superuser.
+        true => format!(
+            "SELECT set_config('session_authorization', rolname, false) FROM pg_roles WHERE oid = 10; \
+             BEGIN; SET LOCAL synchronous_commit = local; DROP OWNED BY {0}; DROP ROLE {0}; COMMIT;",
+            role::ROLE
+        ),
+        false => String::new(),
+    };
+    instance.ask(&format!("{drop_role} SELECT pg_reload_conf();"))?;
     Ok(())
 }
 

@@ -1,12 +1,15 @@
 //! `pgfo join`: makes this host the member that an invitation names. It writes the member's files, copies the data, starts
 //! PostgreSQL and pgfo, and finally gives the member its vote. After any interruption, the next run continues.
 
+mod paths;
 mod place;
+mod port;
 
 use super::clone::CopyArgs;
 use super::host::{self, Beside, config_text, own_address};
 use super::init::renew;
-use super::pipe::say;
+use super::pipe::{self, say};
+use super::report::Report;
 use super::{load, member};
 use crate::config::{Config, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
@@ -15,15 +18,17 @@ use crate::daemon::api::status::{State, StatusReport};
 use crate::daemon::unit::Units;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
+use crate::postgres::ConnInfo;
 use crate::rejoin::free_bytes;
+use crate::set_up::access::Access;
 use crate::set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::invitation::Invitation;
 use crate::set_up::settings::{self, SetupOptions};
 use crate::set_up::sources::{self, Sources};
-use crate::set_up::systemd;
+use crate::set_up::{network, systemd};
 use anyhow::Context as _;
-use place::{Data, LocalInstallation};
+use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -47,9 +52,15 @@ pub struct JoinArgs {
     /// Data directory to use, if pgfo cannot determine it.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
-    /// Shows what would be done without joining.
+    /// Checks everything and shows what would be done, but changes nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Does not test the network paths to and from the other members.
+    #[arg(long)]
+    skip_network_test: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
     /// How long to wait for replication to start after the copy.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
@@ -57,11 +68,12 @@ pub struct JoinArgs {
 
 /// Runs the command.
 pub fn run(args: &JoinArgs) -> anyhow::Result<Exit> {
-    let joined = host::only_root("pgfo join").and_then(|()| join(args));
-    Ok(joined.map_or_else(|refusal| refusal.report(), |()| Exit::Ok))
+    let mut report = Report::new(args.json, args.dry_run);
+    let joined = host::only_root("pgfo join").and_then(|()| join(args, &mut report));
+    report.finish(joined)
 }
 
-fn join(args: &JoinArgs) -> Result<(), Refusal> {
+fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     let invitation = Invitation::read(&args.file)?;
     let Invitation { cluster, member, .. } = &invitation;
     let listed = invitation.members.members.iter().find(|m| m.name == *member);
@@ -75,39 +87,58 @@ fn join(args: &JoinArgs) -> Result<(), Refusal> {
             return Err(Refusal::refused(why));
         }
         if member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes)) {
-            let why = format!("{member} has already joined {cluster}: this invitation has been used");
-            return Err(Refusal::refused(why));
+            say(&format!("{member} has already joined {cluster}: nothing to do"));
+            return Ok(());
         }
+    } else if invitation.key.is_empty() {
+        return Err(Refusal::refused(format!(
+            "{member} had already joined {cluster} when this file was written: to replace its host, run `pgfo member remove \
+             {member}` on a member, and invite it again"
+        )));
     }
-    own_address(&listed.address)?;
+    invitation.require_current()?;
+    let address = own_address(&listed.address)?;
     host::only_with_systemd()?;
-    // The password is needed to query the other members' PostgreSQL.
-    files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
-    host::write_password(&invitation.password)?;
+    if !args.skip_network_test {
+        paths::require_open(&invitation, &address, report)?;
+    }
     let place = match &listed.conninfo {
-        Some(_) => Some(data_member(args, &invitation, listed)?),
+        Some(_) => data_member(args, &invitation, listed, configured.as_ref(), report)?,
         None => None,
     };
+    if configured.is_none() {
+        report.add(format!("Write the configuration, certificate and password of {member} to /etc/pgfo."));
+    }
+    report.add(format!("Start pgfo, and give {member} its vote."));
     if args.dry_run {
-        say(&format!("{member} can join {cluster}"));
-        place.iter().for_each(|place| say(&place.says()));
+        report.print_changes();
+        say(&format!("{member} can join {cluster}; nothing was changed"));
         return Ok(());
+    }
+    report.changed = true;
+    files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
+    if !invitation.password.is_empty() {
+        host::write_password(&invitation.password)?;
     }
     if configured.is_none() {
         write_config(args, &invitation, place.as_ref())?;
     }
-    let config = load(Path::new(CONFIG))?;
+    let mut config = load(Path::new(CONFIG))?;
     if let Some(place) = &place {
         // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;
         bring_data(args, place)?;
     }
     host::start_pgfo()?;
-    if let Some(unit) = place.as_ref().map(|place| &place.unit) {
-        systemd::run(&["start", unit])?;
+    let mut postgres_port = None;
+    if let Some(place) = &place {
+        systemd::run(&["start", &place.unit])?;
+        let instance = port::started(place)?;
+        config = port::record_locally(config, &instance)?;
+        postgres_port = Some(instance.port);
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
-    become_member(args, &config, listed, was_here)
+    become_member(args, &config, listed, was_here, postgres_port)
 }
 
 /// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other
@@ -140,17 +171,29 @@ fn write_config(
     Ok(files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?)
 }
 
-/// Finds the existing or future data directory, and adjusts PostgreSQL's configuration to match the primary's.
+/// Finds the existing or future data directory, and adjusts PostgreSQL's configuration to match the primary's. A dry run
+/// returns `None` if it would have to create or start an instance first.
 fn data_member(
     args: &JoinArgs,
     invitation: &Invitation,
     listed: &ListedMember,
-) -> Result<LocalInstallation, Refusal> {
+    configured: Option<&Config>,
+    report: &mut Report,
+) -> Result<Option<LocalInstallation>, Refusal> {
     let sources = sources(invitation)?;
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
     let primary = sources.primary().map_err(unreachable)?;
     sources.copied(args.copy.from.as_deref()).map_err(unreachable)?;
-    let place = place::find(primary, args.data_directory.as_deref())?;
+    let before =
+        configured.and_then(|config| config.postgres.as_ref()).map(|postgres| &postgres.data_directory);
+    let search = Search {
+        primary,
+        data_dir: before.or(args.data_directory.as_ref()).map(PathBuf::as_path),
+        port: listed.conninfo.as_deref().and_then(network::server_of).map_or(5432, |(_, port)| port),
+        local_role: invitation.access.local_role,
+        resumes: configured.is_some(),
+    };
+    let Some(place) = place::prepared(&search, args.dry_run, report)? else { return Ok(None) };
     if let Some(other) = &primary.namesake
         && !matches!(place.data, Data::Streams(_))
     {
@@ -161,6 +204,7 @@ fn data_member(
     }
     if !args.dry_run {
         place.units().try_drop_in()?;
+        report.changed = true;
     }
     if let (Data::Streams(instance) | Data::Empty(Some(instance)), false) = (&place.data, args.dry_run) {
         let options = SetupOptions {
@@ -176,7 +220,8 @@ fn data_member(
             let_the_same_in(invitation, instance, &server.hba_file)?;
         }
         print_differing_settings(invitation, instance)?;
-        let changes = settings::changes(&server, &options, &invitation.networks);
+        let access = Access { local_role: place.local_role, ..invitation.access.clone() };
+        let changes = settings::changes(&server, &options, &access);
         let changes = changes.map_err(|why| Refusal::refused(why.to_string()))?;
         changes.write()?;
         if matches!(place.data, Data::Streams(_)) && !changes.is_empty() {
@@ -187,7 +232,7 @@ fn data_member(
             instance.ask("SELECT pg_reload_conf()")?;
         }
     }
-    Ok(place)
+    Ok(Some(place))
 }
 
 /// Gives an unused PostgreSQL instance the pg_hba.conf of the inviting host, because clients connect to this host after a
@@ -233,8 +278,17 @@ fn print_differing_settings(invitation: &Invitation, instance: &Instance) -> Res
 
 fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
     let members = invitation.members.members.iter().filter(|m| !m.removed);
-    let with_postgres = members.filter_map(|m| Some((m.name.clone(), m.conninfo.clone()?)));
-    sources::inspect(&with_postgres.collect::<Vec<_>>(), &invitation.member)
+    let mut with_postgres = Vec::new();
+    for (name, conninfo) in members.filter_map(|m| Some((m.name.clone(), m.conninfo.as_ref()?))) {
+        // The password file is written only after all checks have passed.
+        let mut parameters =
+            ConnInfo::parameters_of(conninfo).with_context(|| format!("conninfo of {name}"))?;
+        if !invitation.password.is_empty() {
+            parameters.insert("password".to_owned(), invitation.password.clone());
+        }
+        with_postgres.push((name, ConnInfo::of_parameters(&parameters)));
+    }
+    sources::inspect(&with_postgres, &invitation.member)
 }
 
 /// Copies the data, unless it is already present.
@@ -274,7 +328,7 @@ fn bring_data(args: &JoinArgs, place: &LocalInstallation) -> Result<(), Refusal>
     }
     let mut command =
         Command::new(std::env::current_exe().context("could not determine the path of this program")?);
-    command.arg("clone").args(args.copy.words());
+    command.arg("clone").args(args.copy.words()).stdout(pipe::for_child());
     let status = command.status().context("could not run `pgfo clone`")?;
     let exits = [Exit::Refused, Exit::Unreachable];
     match status.code() {
@@ -318,6 +372,7 @@ fn become_member(
     config: &Config,
     listed: &ListedMember,
     was_here: bool,
+    postgres_port: Option<u16>,
 ) -> Result<(), Refusal> {
     let me = &listed.name;
     let within = Duration::from_nanos(args.timeout.0);
@@ -339,6 +394,7 @@ fn become_member(
         let program = std::env::current_exe().context("could not determine the path of this program")?;
         let rejoined = Command::new(program)
             .args(["rejoin", "--implicit"])
+            .stdout(pipe::for_child())
             .status()
             .context("could not run `pgfo rejoin`")?;
         if !rejoined.success() {
@@ -350,7 +406,10 @@ fn become_member(
         // L11: PostgreSQL runs now, so systemd knows which unit owns it.
         Units::of(postgres, Path::new(CONFIG)).install_or_refuse()?;
     }
-    let now = registered(config, me)?;
+    let mut now = registered(config, me)?;
+    if let Some(port) = postgres_port {
+        now = port::record_in_list(config, now, port)?;
+    }
     let own = now
         .find(me)
         .ok_or_else(|| Refusal::refused(format!("{me} was removed from the cluster in the meantime")))?;

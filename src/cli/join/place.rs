@@ -1,17 +1,19 @@
 //! Finds the existing or future data directory of a new standby. It never takes over a directory whose PostgreSQL instance
 //! contains user data.
 
+use crate::cli::report::Report;
 use crate::control_file::ControlFile;
 use crate::daemon::unit::Units;
 use crate::exit::Refusal;
+use crate::guard::seal;
 use crate::postgres::program_major;
 use crate::set_up::files::{Owner, USER};
 use crate::set_up::instance::{self, Instance};
-use crate::set_up::settings;
+use crate::set_up::layout::{self, Programs};
 use crate::set_up::sources::Source;
+use crate::set_up::{settings, systemd};
 use anyhow::Context as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// The contents of the data directory.
 pub(super) enum Data {
@@ -27,8 +29,10 @@ pub(super) struct LocalInstallation {
     pub(super) data: Data,
     pub(super) data_dir: PathBuf,
     pub(super) bin_dir: PathBuf,
-    /// The connection string for the instance on this host.
+    /// The daemon's connection string for the instance on this host.
     pub(super) conninfo: String,
+    /// Whether that connection string logs in as pgfo's role.
+    pub(super) local_role: bool,
     pub(super) unit: String,
     /// The primary's tablespace directories. The standby uses the same paths.
     pub(super) tablespaces: Vec<PathBuf>,
@@ -42,74 +46,184 @@ impl LocalInstallation {
     pub(super) fn says(&self) -> String {
         let dir = self.data_dir.display();
         match &self.data {
-            Data::Streams(_) => format!("the standby in {dir} would be kept unchanged"),
-            Data::Copied => format!("the data in {dir} was already copied"),
-            Data::Empty(None) => format!("the data would be copied to {dir}"),
+            Data::Streams(_) => format!("Keep the data of the standby in {dir}."),
+            Data::Copied => format!("Keep the data in {dir}, which was already copied."),
+            Data::Empty(None) => format!("Copy the data to {dir}."),
             Data::Empty(Some(_)) => {
-                format!(
-                    "the empty PostgreSQL instance in {dir} would be moved aside, and the data copied there"
-                )
+                format!("Move the empty PostgreSQL instance in {dir} aside, and copy the data there.")
             }
         }
     }
 }
 
-/// Finds the data directory for a standby of `primary`.
-pub(super) fn find(primary: &Source, data_dir: Option<&Path>) -> Result<LocalInstallation, Refusal> {
+/// What [`prepared`] looks for.
+pub(super) struct Search<'a> {
+    pub(super) primary: &'a Source,
+    pub(super) data_dir: Option<&'a Path>,
+    /// The port for a new instance.
+    pub(super) port: u16,
+    /// Whether the daemon logs in as pgfo's role.
+    pub(super) local_role: bool,
+    /// Whether an earlier run has already configured this host.
+    pub(super) resumes: bool,
+}
+
+enum Found {
+    Ready(Box<LocalInstallation>),
+    /// An instance has to run before pgfo can examine and configure it.
+    Unprepared(Preparation),
+}
+
+/// The steps that result in a running instance.
+struct Preparation {
+    programs: Programs,
+    data_dir: PathBuf,
+    /// The unit of the instance. Without one, Debian's tools create the instance and its unit.
+    unit: Option<String>,
+}
+
+impl Preparation {
+    fn has_instance(&self) -> bool {
+        self.data_dir.join("PG_VERSION").exists()
+    }
+
+    fn says(&self) -> String {
+        let dir = self.data_dir.display();
+        match (&self.unit, self.has_instance()) {
+            (Some(unit), true) => {
+                format!("Start the PostgreSQL instance in {dir} ({unit}), and make it a standby.")
+            }
+            _ => format!("Create a PostgreSQL instance in {dir}, and copy the data there."),
+        }
+    }
+
+    fn run(&self, search: &Search<'_>) -> anyhow::Result<()> {
+        let Some(unit) = &self.unit else {
+            return self.programs.create_debian_cluster(search.primary.major, &self.data_dir, search.port);
+        };
+        if !self.has_instance() {
+            self.programs.initdb(&self.data_dir, search.port)?;
+        }
+        // The RPM packages leave their unit disabled. Debian's instance units are enabled by a generator.
+        if !unit.starts_with("postgresql@")
+            && systemd::run(&["show", "-P", "UnitFileState", unit])? == "disabled"
+        {
+            systemd::run(&["enable", unit])?;
+        }
+        systemd::run(&["start", unit]).map(drop)
+    }
+}
+
+/// Finds the data directory for a standby, and creates or starts its instance if necessary. A dry run returns `None` instead.
+pub(super) fn prepared(
+    search: &Search<'_>,
+    dry_run: bool,
+    report: &mut Report,
+) -> Result<Option<LocalInstallation>, Refusal> {
+    let preparation = match find(search)? {
+        Found::Ready(place) => {
+            report.add(place.says());
+            return Ok(Some(*place));
+        }
+        Found::Unprepared(preparation) => preparation,
+    };
+    report.add(preparation.says());
+    if dry_run {
+        return Ok(None);
+    }
+    report.changed = true;
+    preparation.run(search)?;
+    let instance = instance::await_ready(&preparation.data_dir)?;
+    of_running(search, instance).map(Some)
+}
+
+/// Examines this host without changing anything.
+fn find(search: &Search<'_>) -> Result<Found, Refusal> {
+    let Search { primary, data_dir, .. } = *search;
     let major = primary.major;
     let mut running = instance::running()?;
     // Run the program as the instance's owner, because it is not yet known who controls that program.
     let postgres = |instance: &Instance| instance.owner.command(&instance.bin_dir.join("postgres"));
     running.retain(|instance| data_dir.is_some() || program_major(&mut postgres(instance)) == Some(major));
     if let Some(instance) = instance::chosen(&running, data_dir)? {
-        return of_running(primary, instance);
+        return Ok(Found::Ready(Box::new(of_running(search, instance)?)));
     }
-    let (version, debian) = (major.to_string(), Path::new("/etc/postgresql").join(major.to_string()));
-    let bin_dir = [format!("/usr/lib/postgresql/{version}/bin"), format!("/usr/pgsql-{version}/bin")];
-    let bin_dir = bin_dir.into_iter().map(PathBuf::from).find(|dir| dir.join("pg_ctl").exists());
-    let bin_dir = bin_dir.ok_or_else(|| {
+    let programs = Programs::installed(major)?.ok_or_else(|| {
         let why = format!("{} runs PostgreSQL {major}, which is not installed on this host", primary.name);
-        Refusal::refused(format!("{why}: run `apt install postgresql-{major}`"))
+        Refusal::refused(format!("{why}: run `{}`", layout::install_command(major)))
     })?;
-    if !debian.exists() && data_dir.is_none() && Path::new("/usr/bin/pg_createcluster").exists() {
-        let made = Command::new("pg_createcluster").args(["--start", &version, "main"]).output();
-        let made = made.context("could not run pg_createcluster")?;
-        if !made.status.success() {
-            let said = String::from_utf8_lossy(&made.stderr).trim().to_owned();
-            return Err(Refusal::refused(format!("pg_createcluster {version} main: {said}")));
-        }
-        return find(primary, None);
-    }
-    let usual = [format!("/var/lib/postgresql/{version}/main"), format!("/var/lib/pgsql/{version}/data")];
-    let usual = usual.into_iter().map(PathBuf::from).find(|dir| dir.parent().is_some_and(Path::exists));
-    let data_dir = data_dir.map(Path::to_path_buf).or(usual);
-    let data_dir = data_dir.ok_or("specify the data directory with --data-directory".to_owned())?;
-    let units = Units::packaged(&data_dir, &bin_dir);
-    let found = units.discover().context("could not find PostgreSQL's systemd unit")?;
-    let unit = found.into_iter().next().ok_or_else(|| units.no_unit())?.name;
-    let data = match ControlFile::read(&data_dir).map(|control| control.system_id().0.to_string()) {
-        Ok(id) if id == primary.system_id => Data::Copied,
-        _ if data_dir.join("PG_VERSION").exists() => {
-            let why = format!("{} contains a PostgreSQL instance that is not running", data_dir.display());
-            let remedy =
-                format!("start it (`systemctl start {unit}`) so that pgfo can inspect it, or move it away");
-            return Err(Refusal::refused(format!("{why}: {remedy}")));
-        }
-        _ => Data::Empty(None),
+    let data_dir = match data_dir {
+        Some(dir) => std::path::absolute(dir).context("could not resolve --data-directory")?,
+        None => usual_directory(&programs, major)?,
     };
-    let conninfo = format!("host=/var/run/postgresql user={USER} dbname=postgres");
-    let tablespaces = primary.tablespaces.clone();
-    Ok(LocalInstallation { data, data_dir, bin_dir, conninfo, unit, tablespaces })
+    let units = Units::packaged(&data_dir, &programs.bin_dir);
+    let found = units.discover().context("could not find PostgreSQL's systemd unit")?;
+    let unit = found.into_iter().next().map(|service| service.name);
+    let has_instance = data_dir.join("PG_VERSION").exists();
+    let Some(unit) = unit else {
+        return match layout::has_debian_tools() && !has_instance {
+            true => Ok(Found::Unprepared(Preparation { programs, data_dir, unit: None })),
+            false => Err(Refusal::refused(format!(
+                "no systemd unit is known to start a PostgreSQL in {0}: set `Environment=PGDATA={0}` with `systemctl edit` in \
+                 PostgreSQL's unit, or start PostgreSQL there with its own unit, and run this command again",
+                data_dir.display()
+            ))),
+        };
+    };
+    let is_ours = ControlFile::read(&data_dir)
+        .is_ok_and(|control| control.system_id().0.to_string() == primary.system_id);
+    if has_instance && !is_ours && !programs.is_unused(&data_dir)? {
+        let why = format!("{} contains a PostgreSQL instance that is not running", data_dir.display());
+        let remedy =
+            format!("start it (`systemctl start {unit}`) so that pgfo can inspect it, or move it away");
+        return Err(Refusal::refused(format!("{why}: {remedy}")));
+    }
+    // A former primary must not start before its unit runs `pgfo guard`.
+    let prepares = match is_ours {
+        true => !search.resumes && data_dir.join(seal::SEAL_FILE).exists(),
+        false => !search.resumes || has_instance,
+    };
+    if prepares {
+        return Ok(Found::Unprepared(Preparation { programs, data_dir, unit: Some(unit) }));
+    }
+    Ok(Found::Ready(Box::new(LocalInstallation {
+        data: if is_ours { Data::Copied } else { Data::Empty(None) },
+        data_dir,
+        bin_dir: programs.bin_dir,
+        // The socket is corrected once PostgreSQL runs.
+        conninfo: instance::daemon_conninfo(Path::new("/var/run/postgresql"), search.port, search.local_role),
+        local_role: search.local_role,
+        unit,
+        tablespaces: primary.tablespaces.clone(),
+    })))
 }
 
-fn of_running(primary: &Source, instance: Instance) -> Result<LocalInstallation, Refusal> {
-    let server = settings::inspect(&instance)?;
+/// Returns the data directory that this host's packages or units provide for.
+fn usual_directory(programs: &Programs, major: u32) -> Result<PathBuf, Refusal> {
+    match programs.data_directories(major)?.as_slice() {
+        [only] => Ok(only.clone()),
+        [] if layout::has_debian_tools() => Ok(format!("/var/lib/postgresql/{major}/main").into()),
+        [] => Err("specify the data directory with --data-directory".to_owned().into()),
+        several => {
+            let all: Vec<String> = several.iter().map(|dir| dir.display().to_string()).collect();
+            Err(format!(
+                "this host has several data directories; choose one with --data-directory: {}",
+                all.join(", ")
+            )
+            .into())
+        }
+    }
+}
+
+fn of_running(search: &Search<'_>, instance: Instance) -> Result<LocalInstallation, Refusal> {
+    let primary = search.primary;
     let dir = instance.data_dir.display();
     if instance.owner != Owner::named(USER)? {
         return Err(Refusal::refused(format!(
             "{dir} is not owned by {USER}, the user that pgfo's units run as"
         )));
     }
+    let server = settings::inspect(&instance)?;
     let unit = Units::packaged(&instance.data_dir, &instance.bin_dir).require_owner()?;
     let ours = server.system_id == primary.system_id;
     if ours && !server.in_recovery {
@@ -134,10 +248,13 @@ fn of_running(primary: &Source, instance: Instance) -> Result<LocalInstallation,
         );
         return Err(Refusal::refused(why));
     }
+    // An existing standby keeps its own pg_hba.conf.
+    let local_role = search.local_role || ours && !instance.admits_owner()?;
     Ok(LocalInstallation {
+        local_role,
         data_dir: instance.data_dir.clone(),
         bin_dir: instance.bin_dir.clone(),
-        conninfo: instance.conninfo(&server.superuser),
+        conninfo: instance::daemon_conninfo(&instance.socket_dir, instance.port, local_role),
         unit,
         tablespaces: primary.tablespaces.clone(),
         data: if ours { Data::Streams(instance) } else { Data::Empty(Some(instance)) },

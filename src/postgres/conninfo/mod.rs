@@ -241,7 +241,7 @@ impl ConnInfo {
     }
 
     /// Returns the password for `host`: the explicit password, or else the first matching line of the password file.
-    pub(super) fn password_for(&self, host: &Host) -> Result<Option<String>, ConnInfoError> {
+    pub fn password_for(&self, host: &Host) -> Result<Option<String>, ConnInfoError> {
         if self.password.is_some() {
             return Ok(self.password.clone());
         }

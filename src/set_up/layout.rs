@@ -1,0 +1,200 @@
+//! Finds PostgreSQL's programs and directories while no instance runs, in the layouts of Debian's packages and of the RPM
+//! packages, and creates an empty instance there.
+
+use super::files::{self, Owner, USER};
+use super::service::same_file;
+use super::{starters, systemd};
+use crate::postgres::program_major;
+use anyhow::{Context as _, ensure};
+use std::fs;
+use std::io::Write as _;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
+const CREATE_CLUSTER: &str = "/usr/bin/pg_createcluster";
+/// PostgreSQL assigns this OID to the first object that is created after `initdb`.
+const FIRST_USER_OID: u64 = 16384;
+
+/// Runs a program, and returns its output. An error includes its message.
+fn output(name: &str, command: &mut Command) -> anyhow::Result<String> {
+    let output = command.current_dir("/").output().with_context(|| format!("could not run {name}"))?;
+    ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned())
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    // Each layout lacks the directories of the other one.
+    let mut found: Vec<PathBuf> =
+        fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    found.sort();
+    found
+}
+
+/// Returns whether this host has Debian's tool that creates an instance together with its unit.
+pub fn has_debian_tools() -> bool {
+    Path::new(CREATE_CLUSTER).exists()
+}
+
+/// Returns the command that installs a PostgreSQL server on this host.
+pub fn install_command(major: u32) -> String {
+    let has_pgdg_rpm = entries(Path::new("/usr")).iter().any(|dir| dir.to_string_lossy().contains("/pgsql-"));
+    match Path::new("/etc/debian_version").exists() && !has_pgdg_rpm {
+        true => format!("apt install postgresql-{major}"),
+        false => format!("dnf install postgresql{major}-server"),
+    }
+}
+
+/// The programs of one major version of PostgreSQL.
+#[derive(Clone, Debug)]
+pub struct Programs {
+    pub bin_dir: PathBuf,
+    owner: Owner,
+}
+
+impl Programs {
+    pub fn at(bin_dir: &Path) -> anyhow::Result<Self> {
+        Ok(Self { bin_dir: bin_dir.to_owned(), owner: Owner::named(USER)? })
+    }
+
+    /// Finds the programs that a package installed.
+    pub fn installed(major: u32) -> anyhow::Result<Option<Self>> {
+        let dirs = [
+            format!("/usr/lib/postgresql/{major}/bin"),
+            format!("/usr/pgsql-{major}/bin"),
+            "/usr/bin".to_owned(),
+        ];
+        let has_server =
+            |dir: &PathBuf| program_major(&mut Command::new(dir.join("postgres"))) == Some(major);
+        dirs.into_iter().map(PathBuf::from).find(has_server).map(|dir| Self::at(&dir)).transpose()
+    }
+
+    fn command(&self, program: &str) -> Command {
+        self.owner.command(&self.bin_dir.join(program))
+    }
+
+    /// Returns a setting of the configuration in `config_dir`. The data directory need not exist.
+    pub fn setting(&self, config_dir: &Path, name: &str) -> anyhow::Result<String> {
+        output("postgres", self.command("postgres").args(["-C", name, "-D"]).arg(config_dir))
+    }
+
+    /// Returns the directory with the `postgresql.conf` of a data directory, if there is one.
+    pub fn config_dir(&self, data_dir: &Path) -> Option<PathBuf> {
+        // The options of the last start are in double quotes.
+        let options = crate::limited::read_to_string(data_dir.join("postmaster.opts")).unwrap_or_default();
+        let last = options.split('"').filter_map(|word| match word.split_once("config_file=") {
+            Some((_, file)) => Path::new(file).parent().map(Path::to_owned),
+            None => word.starts_with('/').then(|| PathBuf::from(word)),
+        });
+        let mut last: Vec<PathBuf> = last.collect();
+        last.reverse();
+        let debian = entries(Path::new(DEBIAN_CLUSTERS)).into_iter().flat_map(|version| entries(&version));
+        let names_data = |dir: &PathBuf| {
+            dir.join("postgresql.conf").exists()
+                && self.setting(dir, "data_directory").is_ok_and(|named| {
+                    same_file(Path::new(&named), data_dir) || Path::new(&named) == data_dir
+                })
+        };
+        last.into_iter().chain(debian).chain([data_dir.to_owned()]).find(names_data)
+    }
+
+    /// Returns the data directories of Debian's clusters and of the units that run these programs. They need not exist.
+    pub fn data_directories(&self, major: u32) -> anyhow::Result<Vec<PathBuf>> {
+        let mut dirs = entries(&Path::new(DEBIAN_CLUSTERS).join(major.to_string()));
+        dirs.retain(|dir| dir.join("postgresql.conf").exists());
+        for service in starters::candidates(&[])? {
+            let commands = service.commands("ExecStart");
+            let mut programs =
+                commands.iter().filter_map(|command| Path::new(command.words.first()?).parent());
+            if programs.any(|dir| same_file(dir, &self.bin_dir)) {
+                dirs.extend(service.variable("PGDATA").map(|dir| Path::new(dir).components().collect()));
+            }
+        }
+        let data_dir = |dir: PathBuf| match dir.join("postgresql.conf").exists() {
+            true => self.setting(&dir, "data_directory").map(PathBuf::from),
+            false => Ok(dir),
+        };
+        let mut dirs = dirs.into_iter().map(data_dir).collect::<anyhow::Result<Vec<_>>>()?;
+        dirs.sort();
+        dirs.dedup();
+        Ok(dirs)
+    }
+
+    /// Returns whether no object was ever created in a stopped instance.
+    pub fn is_unused(&self, data_dir: &Path) -> anyhow::Result<bool> {
+        let control =
+            output("pg_controldata", self.command("pg_controldata").env("LC_ALL", "C").arg(data_dir))?;
+        let value = |key: &str| control.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
+        let next_oid = value("Latest checkpoint's NextOID:").and_then(|oid| oid.parse::<u64>().ok());
+        Ok(value("Database cluster state:") == Some("shut down")
+            && next_oid.is_some_and(|oid| oid < FIRST_USER_OID))
+    }
+
+    /// Creates an empty instance, on `port` if that is free. An existing configuration is kept. `initdb` refuses a directory
+    /// with any entry, such as the `lost+found` of a mount point, so it runs in a subdirectory.
+    pub fn initdb(&self, data_dir: &Path, port: u16) -> anyhow::Result<()> {
+        let has_config = self.config_dir(data_dir).is_some();
+        files::make_dirs(data_dir, self.owner)?;
+        files::hand_over(data_dir, self.owner)?;
+        let new = data_dir.join("pgsql_tmp.initdb");
+        files::remove(&new)?;
+        let options =
+            ["--no-sync", "--no-locale", "--encoding=UTF8", "--auth-local=peer", "--auth-host=scram-sha-256"];
+        output("initdb", self.command("initdb").args(options).arg(&new))?;
+        let move_up = || -> std::io::Result<()> {
+            let mut config = fs::OpenOptions::new().append(true).open(new.join("postgresql.conf"))?;
+            writeln!(config, "port = {}", free_port(port))?;
+            let mut made = entries(&new);
+            // This file marks the instance as complete.
+            made.sort_by_key(|path| path.ends_with("PG_VERSION"));
+            for from in made {
+                let to = data_dir.join(from.file_name().unwrap_or_default());
+                let is_config = from.extension().is_some_and(|end| end == "conf")
+                    && !from.ends_with("postgresql.auto.conf");
+                if to.is_dir() && entries(&to).iter().all(|entry| entry.ends_with("lost+found")) {
+                    // The directory is a mount point or a link, such as a `pg_wal` on its own volume.
+                    let moved = self.owner.command(Path::new("cp")).arg("-aT").args([&from, &to]).status()?;
+                    moved.success().then_some(()).ok_or_else(|| std::io::Error::other("cp failed"))?;
+                } else if !(to.exists() || is_config && has_config) {
+                    fs::rename(from, to)?;
+                }
+            }
+            fs::remove_dir_all(&new)
+        };
+        move_up().with_context(|| format!("could not create an instance in {}", data_dir.display()))
+    }
+
+    /// Creates and starts one of Debian's clusters, on `port` if that is free.
+    pub fn create_debian_cluster(&self, major: u32, data_dir: &Path, port: u16) -> anyhow::Result<()> {
+        let version = major.to_string();
+        let is_free = |name: &&str| !Path::new(DEBIAN_CLUSTERS).join(&version).join(name).exists();
+        let name = ["main", "pgfo"]
+            .into_iter()
+            .find(is_free)
+            .context("Debian's clusters main and pgfo both exist")?;
+        // `pg_createcluster` adopts an existing instance.
+        if !entries(data_dir).is_empty() && !data_dir.join("PG_VERSION").exists() {
+            self.initdb(data_dir, port)?;
+        }
+        let mut create = Command::new(CREATE_CLUSTER);
+        create
+            .args(["--port", &free_port(port).to_string(), "--datadir"])
+            .arg(data_dir)
+            .args([&version, name]);
+        output("pg_createcluster", &mut create)?;
+        systemd::run(&["start", &format!("postgresql@{version}-{name}.service")]).map(drop)
+    }
+}
+
+/// Returns the first port from `wanted` on that no process listens on and that none of Debian's clusters is configured for.
+fn free_port(wanted: u16) -> u16 {
+    // Other distributions have no such program.
+    let listed =
+        output("pg_lsclusters", Command::new("pg_lsclusters").arg("--no-header")).unwrap_or_default();
+    let taken: Vec<u16> =
+        listed.lines().filter_map(|line| line.split_whitespace().nth(2)?.parse().ok()).collect();
+    let is_free =
+        |port: &u16| !taken.contains(port) && TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok();
+    (wanted..=u16::MAX).find(is_free).unwrap_or(wanted)
+}
