@@ -1,21 +1,25 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
 use super::request::submit;
-use super::{ask, load, pipe};
+use super::{ask, host, load, pipe};
 use crate::config::{Config, PRIORITY_MAX, read_duration};
 use crate::control::{ClientError, Command, Request};
 use crate::core::Nanos;
 use crate::daemon::api::membership::{Listed, Members};
 use crate::daemon::api::requests::WithdrawalReceipt;
+use crate::daemon::api::status::{SETTLING, State, StatusReport};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::text::closest;
 use serde::de::IgnoredAny;
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The default port on which members listen.
 pub(crate) const PORT: u16 = 7654;
+const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
+/// A daemon that is not part of the quorum may restart this much later than the others.
+const QUIET_FOR: Duration = Duration::from_millis(400);
 
 /// Arguments of `pgfo member`.
 #[derive(clap::Args, Debug)]
@@ -113,7 +117,11 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
             wanted
         }
     };
-    change(config, &members, wanted, Duration::from_nanos(args.timeout.0))
+    let timeout = Duration::from_nanos(args.timeout.0);
+    let now = change(config, &members, wanted, timeout)?;
+    // The operator's next command may need the votes.
+    await_status(config, timeout, |report| !report.hints.iter().any(|hint| hint == SETTLING));
+    Ok(now)
 }
 
 /// Queries the configured daemon for the member list.
@@ -134,7 +142,37 @@ pub(crate) fn change(
     }
     let command = Command::ChangeMember { member: Box::new(wanted), edition: seen.edition };
     let (IgnoredAny, submission) = submit(config, command, timeout)?;
-    submission.outcome()
+    let now: Members = submission.outcome()?;
+    await_reconnected(config, seen, &now);
+    Ok(now)
+}
+
+/// Waits until the daemons that were connected before a change are connected again, because a change may restart them all.
+fn await_reconnected(config: &Config, before: &Members, now: &Members) {
+    let links = |members: &Members| -> Vec<_> {
+        members
+            .members
+            .iter()
+            .map(|m| (m.member.address.clone(), m.member.conninfo.clone(), m.member.removed))
+            .collect()
+    };
+    if links(before) == links(now) || now.find(&config.node.name).is_none() {
+        return;
+    }
+    let mut quiet_since = Instant::now();
+    await_status(config, RECONNECTS_WITHIN, |report| {
+        let mut expected = report.members.iter().filter(|m| before.find(&m.name).is_some_and(|m| m.heard));
+        if expected.any(|m| matches!(m.state, State::NoHeartbeat | State::NoAnswerYet)) {
+            quiet_since = Instant::now();
+        }
+        quiet_since.elapsed() >= QUIET_FOR
+    });
+}
+
+/// Waits at most `within` for a status. The change is committed even if that status does not come.
+fn await_status(config: &Config, within: Duration, mut is_done: impl FnMut(&StatusReport) -> bool) {
+    let _shown_by_status =
+        host::await_report(config, within, |report| is_done(report).then_some(()).ok_or_else(String::new));
 }
 
 /// Withdraws the pending change, and waits until the primary has replaced its proposal.

@@ -8,6 +8,7 @@ use crate::events::{ListedMember, MemberList};
 use crate::os::write_whole;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// Returns the possible locations of the file. The preferred one is next to the log directory, because operators move that
 /// directory away, and a member without its log still needs to know the other members. If that location is not writable, the
@@ -37,6 +38,11 @@ pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
         }
     }
     Ok(None)
+}
+
+/// Returns when the list of the log in this directory was last stored, if that is known.
+pub fn members_stored_at(directory: &Path) -> Option<SystemTime> {
+    places(directory).iter().filter_map(|path| path.metadata().and_then(|meta| meta.modified()).ok()).max()
 }
 
 /// Stores the list and returns its path. Removes the stored list if `list` is `None`.

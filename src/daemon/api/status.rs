@@ -7,6 +7,10 @@ use crate::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The hint while voters wait out the lease after a change of the member list.
+pub const SETTLING: &str =
+    "the member list has just changed: the restarted daemons can vote again within one lease duration";
+
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$about])*

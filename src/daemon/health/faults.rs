@@ -248,7 +248,7 @@ fn of_member(
         found.push(HealthFault::new(heading, what));
     }
     // A pause is reported once, not for each member.
-    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() {
+    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() && !beside.is_settling(view, id) {
         let why = m.unable_because.as_deref().unwrap_or("unknown");
         found.push(HealthFault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }

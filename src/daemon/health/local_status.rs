@@ -2,11 +2,16 @@
 
 use super::rejoin::RejoinsSeen;
 use crate::actors::PoolersSeen;
+use crate::core::MemberView;
 use crate::daemon::listen::Listening;
-use crate::events::{MemberId, ReadinessFinding};
+use crate::events::{MemberId, ReadinessFinding, Refusal};
 use crate::postgres::Obstacle;
 use crate::rejoin::RejoinState;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long after a change of the member list the last daemon may restart.
+const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
 
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
@@ -33,8 +38,22 @@ pub(crate) struct Beside {
     pub(crate) start_failures: BTreeMap<MemberId, String>,
     /// A membership change that is proposed and not committed, with the remedy.
     pub(crate) pending_change: Option<String>,
+    /// The time since the member list last changed.
+    pub(crate) members_changed: Option<Duration>,
     /// A stale local `postmaster.pid` that prevents PostgreSQL from starting.
     pub(crate) stale_lock: Option<String>,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: PoolersSeen,
+}
+
+impl Beside {
+    /// Returns whether a member only waits out the lease (L4) after the restart that a new member list requires. That is no
+    /// fault: it ends by itself, and a failover has to wait for the same lease.
+    pub(crate) fn is_settling(&self, view: &MemberView, member: MemberId) -> bool {
+        let ability =
+            if member == view.me() { Some(view.ability()) } else { view.heartbeat(member).map(|h| h.able) };
+        let window = Duration::from_nanos(view.settings.lease_duration.0) + RESTARTS_WITHIN;
+        matches!(ability, Some(Err(Refusal::SilentAfterRestart { .. })))
+            && self.members_changed.is_some_and(|age| age < window)
+    }
 }

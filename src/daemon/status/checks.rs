@@ -1,6 +1,7 @@
 //! The checks that query PostgreSQL or read a disk for the status. They run only when a client asks for a refresh. A check that
 //! fails or times out reports nothing.
 
+use crate::config::members_stored_at;
 use crate::core::MemberView;
 use crate::daemon::health::ahead;
 use crate::daemon::health::obstacles::Obstacles;
@@ -10,7 +11,7 @@ use crate::postgres::Obstacle;
 use crate::rejoin::{RejoinState, rejoin_state};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 
 /// Timeout for all queries. Each query also has a shorter timeout of its own.
@@ -25,6 +26,7 @@ pub(super) struct Checked {
     pub(super) ahead: BTreeMap<MemberId, u64>,
     pub(super) stale_lock: Option<String>,
     pub(super) rejoin: Option<RejoinState>,
+    pub(super) list_stored: Option<SystemTime>,
 }
 
 /// Runs the checks. `data_dir` is `None` on a witness.
@@ -40,12 +42,19 @@ pub(super) async fn run(
     );
     // The disks are read last, so that a slow query does not make their results out of date.
     let stopped = data_dir.filter(|_| view.local.runs == Some(false));
-    let (stale_lock, rejoin) = tokio::join!(
+    let (list_stored, stale_lock, rejoin) = tokio::join!(
+        read_disk(log_dir.clone(), |dir| members_stored_at(&dir)),
         async { read_disk(stopped?, |dir| stale_lock(&dir)).await },
         // If the state of a rejoin cannot be read, the next start of PostgreSQL reports the problem.
         read_disk(log_dir, |dir| rejoin_state(&dir).ok().filter(|state| *state != RejoinState::Free)),
     );
-    Checked { obstacles: obstacles.unwrap_or_default(), ahead: ahead.unwrap_or_default(), stale_lock, rejoin }
+    Checked {
+        obstacles: obstacles.unwrap_or_default(),
+        ahead: ahead.unwrap_or_default(),
+        stale_lock,
+        rejoin,
+        list_stored,
+    }
 }
 
 /// Reads from a directory on another thread, because its disk may hang.

@@ -70,7 +70,7 @@ impl Status {
 
     fn beside(&self, view: &MemberView, config: &Config) -> Beside {
         let now = Instant::now();
-        let Checked { obstacles, ahead, stale_lock, rejoin } = self.last_refresh.results(now);
+        let Checked { obstacles, ahead, stale_lock, rejoin, list_stored } = self.last_refresh.results(now);
         let unconnected = |m| Some((m, self.peers.status(m)?.last_error?));
         Beside {
             certificate: certificate::complaint(&self.peers),
@@ -82,6 +82,7 @@ impl Status {
             listening: Some(self.listening.clone()),
             stale_lock: stale_lock.filter(|_| view.local.runs == Some(false)),
             pending_change: members(view, config).pending_with_remedy(),
+            members_changed: list_stored.and_then(|at| at.elapsed().ok()),
             start_failures: self.start_checks.failures(),
             rejoin,
             rejoins: self.rejoins.seen(now),

@@ -5,7 +5,7 @@ use crate::actors::postgres_of;
 use crate::config::{Config, MemberRole};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::status::{
-    FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
+    FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SETTLING, SeesPrimary, State, StatusReport,
 };
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;
@@ -43,6 +43,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         (view.settings.ids(), readiness::hints(view).into_iter().chain(members_hints(view, config)));
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
+    let settling = view.settings.ids().any(|m| beside.is_settling(view, m)).then(|| SETTLING.to_owned());
     let sites = sites(config, &members, view.quorum().needed());
     StatusReport {
         cluster: view.settings.cluster_title(),
@@ -56,7 +57,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         complaints: faults.iter().map(ToString::to_string).collect(),
         faults,
         failover_loss,
-        hints: small_loss.into_iter().chain(hints).chain(words(&sites)).collect(),
+        hints: small_loss.into_iter().chain(settling).chain(hints).chain(words(&sites)).collect(),
         sites,
         findings: readiness::details(view),
         paused: view.pauses.paused.map(|p| name(p.primary)),
