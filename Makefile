@@ -2,12 +2,12 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb check lint test upgrade-test model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm check lint test upgrade-test model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, shellcheck, a C compiler and iproute2.
+setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, the packaging tools, shellcheck, a C compiler and iproute2.
 	@scripts/setup tests
 
 demo: ## Demonstrates failovers on temporary clusters on this machine.
@@ -16,6 +16,9 @@ demo: ## Demonstrates failovers on temporary clusters on this machine.
 
 deb: ## Builds the Debian package and prints its path. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/deb
+
+rpm: ## Builds the RPM package and prints its path. This takes several minutes.
+	@CARGO="$(CARGO)" scripts/rpm
 
 check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 	@CARGO="$(CARGO)" scripts/test --without-postgres

@@ -1,0 +1,42 @@
+#!/bin/sh
+# Runs once the files of a new release are in place. It never stops or restarts PostgreSQL, and starts no service that was not
+# running. The package's script defines `invoke`, which starts and stops units, and passes `abort-remove` after a failed removal.
+finish_installation() {
+  config=/etc/pgfo/pgfo.toml
+  # The daemon runs as postgres, and no other user may read its private key.
+  install -d -o postgres -g postgres -m 0700 /etc/pgfo/tls
+
+  [ -d /run/systemd/system ] || return 0
+  systemctl --system daemon-reload
+  for unit in pgfo.service pgfo-guard.service; do
+    if [ -e "/etc/systemd/system/$unit" ]; then
+      echo "pgfo: /etc/systemd/system/$unit overrides the packaged unit. To use the packaged unit, run: rm /etc/systemd/system/$unit && systemctl reenable $unit" >&2
+    fi
+  done
+  [ -e "$config" ] || return 0
+  if systemctl --quiet is-active pgfo-shadow.service; then
+    invoke restart pgfo-shadow.service || echo "pgfo: the shadow daemon did not start; see journalctl -u pgfo-shadow" >&2
+  fi
+  systemctl --quiet is-active pgfo.service || systemctl --quiet is-active pgfo-guard.service || [ "$1" = abort-remove ] || return 0
+
+  if ! pgfo daemon --check --config "$config" >/dev/null; then
+    echo "pgfo: $config is not valid for this release, so the previous release keeps running. Correct the file, then run: systemctl restart pgfo && systemctl reload pgfo-guard" >&2
+    return 0
+  fi
+  if [ "$1" = abort-remove ]; then
+    # The aborted removal has stopped the units.
+    invoke start pgfo.service pgfo-guard.service || true
+    return 0
+  fi
+  # The daemon shuts down cleanly during a pause, and is back within a second or two. The guard then executes the new program in
+  # the same process, and is armed again. PostgreSQL keeps serving clients throughout.
+  if systemctl --quiet is-active pgfo.service; then
+    invoke restart pgfo.service || echo "pgfo: the daemon did not start; see journalctl -u pgfo" >&2
+  fi
+  if systemctl --quiet is-active pgfo-guard.service; then
+    # PostgreSQL's unit may still have the drop-in of an earlier release, which bound it to the guard.
+    pgfo guard --config "$config" --install
+    # The guard of release 0.1 ignores this signal, and keeps running until the host reboots.
+    systemctl kill --kill-who=main --signal=SIGHUP pgfo-guard.service
+  fi
+}

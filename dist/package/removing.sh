@@ -1,0 +1,36 @@
+#!/bin/sh
+# Runs before the package is removed. It leaves PostgreSQL running, and restores its unit to the state before pgfo was set up. If
+# that is not safe, it exits with 1, which cancels the removal. The package's script defines `invoke`, which starts and stops units.
+prepare_removal() {
+  if [ -d /run/systemd/system ]; then
+    invoke stop pgfo-shadow.service
+    was=$(systemctl is-active pgfo.service || true)
+    # The daemon must stop before the guard. On a primary, the other members agree to a pause and the guard is disarmed.
+    invoke stop pgfo.service
+    if [ "$was" = active ] && [ "$(systemctl show -P Result pgfo.service)" = timeout ]; then
+      # The daemon was killed, so its guard is still armed and will stop PostgreSQL when the lease expires. The daemon must be
+      # back before then, and the package manager does not start it in time.
+      invoke start pgfo.service || true
+      echo "pgfo is not removed: its daemon could not shut down cleanly, so the guard would stop PostgreSQL. A majority of the voters must agree to a pause; see pgfo status" >&2
+      exit 1
+    fi
+    # A guard that the daemon started gives way to the unit's guard, which this script stops below.
+    systemctl is-active --quiet pgfo-guard.service || invoke start pgfo-guard.service || true
+  fi
+
+  for conf in /etc/systemd/system/*.service.d/pgfo.conf; do
+    if [ -e "$conf" ] && grep -q 'pgfo guard' "$conf"; then
+      rm "$conf"
+      rmdir --ignore-fail-on-non-empty "$(dirname "$conf")"
+    fi
+  done
+
+  if [ -d /run/systemd/system ]; then
+    # From this point on, PostgreSQL's unit no longer depends on the guard.
+    systemctl --system daemon-reload
+    # The guard has been disarmed. A guard that has fenced does not exit on SIGTERM, so systemd kills it after 5 s.
+    systemctl stop pgfo-guard.service
+    systemctl reset-failed pgfo-guard.service 2>/dev/null || true
+  fi
+  rm -rf /run/pgfo
+}

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# What the Debian package and the RPM package have in common. scripts/deb and scripts/rpm source this file in the project's root.
+# If PGFO_BINARY names an executable, it is packaged instead of a release build.
+# shellcheck disable=SC2034 # The sourcing script uses the variables.
+
+target=${CARGO_TARGET_DIR:-target}
+version=$(sed -n '/^\[workspace.package\]/,/^version/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+maintainer="The pgfo maintainers <$(git log -1 --format=%ae 2>/dev/null || echo root@localhost.localdomain)>"
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/root
+doc=$root/usr/share/doc/pgfo
+umask 022
+
+# Installs the files of the package below $root. $1 is the directory of the systemd units.
+stage() {
+  local binary=${PGFO_BINARY:-}
+  if [[ -z $binary ]]; then
+    "${CARGO:-cargo}" build --release --locked --bin pgfo >&2
+    binary=$target/release/pgfo
+  fi
+  install -D "$binary" "$root/usr/bin/pgfo"
+  strip --strip-unneeded "$root/usr/bin/pgfo"
+  "$root/usr/bin/pgfo" generate "$root/usr"
+  find "$root/usr/share/man" -name '*.1' -exec gzip -9n {} +
+  install -D -m 644 -t "$root$1" dist/*.service
+  install -D -m 644 -t "$root/etc/pgfo" dist/pgfo.example-3.toml dist/pgfo.example-witness.toml
+  mkdir -p "$root/usr/share/pgfo" "$doc"
+  awk '/^```sql/ { on = 1; next } /^```/ { on = 0 } on' docs/privileges.md > "$root/usr/share/pgfo/privileges.sql"
+  install -m 644 -t "$doc" README.md docs/*.md
+  gzip -9n < CHANGELOG.md > "$doc/CHANGELOG.md.gz"
+}
+
+# Prints the template $1 with the shared parts in place of their markers. A marker `# @NAME@` stands for dist/package/NAME.
+assemble() {
+  local line
+  while IFS= read -r line; do
+    if [[ $line =~ ^(\ ?)#\ @([a-z.]+)@$ ]]; then
+      sed "/^#!/d; s/^/${BASH_REMATCH[1]}/; s/^ $/ ./" "dist/package/${BASH_REMATCH[2]}"
+    else
+      printf '%s\n' "$line"
+    fi
+  done < "$1"
+}
