@@ -12,7 +12,7 @@ use crate::set_up::access::Access;
 use crate::set_up::files::AUTHORITY;
 use crate::set_up::invitation::Invitation;
 use crate::set_up::network::{self, Reach};
-use crate::set_up::{instance, marked, settings};
+use crate::set_up::{instance, marked, role, settings};
 use anyhow::Context as _;
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 use std::io::{self, IsTerminal as _};
@@ -197,21 +197,29 @@ fn test_network(member: &ListedMember, report: &mut Report) -> Result<(), Refusa
     Ok(())
 }
 
-/// Adds the local PostgreSQL's pg_hba.conf rules and the settings from its configuration files to the invitation.
+/// Adds the local PostgreSQL's pg_hba.conf rules to the invitation.
 fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitation, Refusal> {
     let data_dir = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
     let Some(instance) = instance::running()?.into_iter().find(|found| Some(&found.data_dir) == data_dir)
     else {
         return Ok(invitation);
     };
-    let hba_file = settings::inspect(&instance)?.hba_file;
+    let settings::Server { hba_file, in_recovery, .. } = settings::inspect(&instance)?;
+    // Release 0.2.0 did not grant this.
+    if !in_recovery && !invitation.key.is_empty() && instance.ask(role::READS_FILES)? == [["f"]] {
+        instance.ask(&format!("SET synchronous_commit = local; {}", role::GRANT_FILES))?;
+        anstream::eprintln!(
+            "Ran `{}` so that `pgfo join` can read the primary's configuration.",
+            role::GRANT_FILES
+        );
+    }
     let clients =
         std::fs::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
     let mut access = Access::written(&clients).unwrap_or_default();
     access.local_role |= !instance.admits_owner()?;
     let clients =
         String::from_utf8_lossy(&marked::renewed(&clients, &[], marked::BlockPosition::Top)).into_owned();
-    Ok(Invitation { clients, access, settings: settings::set_in_files(&instance)?, ..invitation })
+    Ok(Invitation { clients, access, ..invitation })
 }
 
 /// Restricts the output file to its owner, because the shell created it world-readable. Refuses to write to a terminal.

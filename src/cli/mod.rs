@@ -7,6 +7,7 @@ pub mod cert;
 pub mod clone;
 pub mod config;
 pub mod daemon;
+mod difference;
 pub mod explain;
 pub mod first_process;
 pub mod generate;

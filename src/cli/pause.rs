@@ -85,7 +85,7 @@ fn read_reason(text: &str) -> Result<String, String> {
 }
 
 /// Returns the operator's user name, from `sudo` or the login session.
-fn operator() -> String {
+pub(super) fn operator() -> String {
     let named = ["SUDO_USER", "LOGNAME", "USER"].into_iter().filter_map(|key| std::env::var(key).ok());
     named.into_iter().find(|name| !name.is_empty()).unwrap_or_else(|| "an operator".to_owned())
 }

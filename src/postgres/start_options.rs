@@ -138,6 +138,11 @@ impl StartOptions {
         arguments
     }
 
+    /// Returns a setting that the command line of the last start had, if it is one of those that are kept.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings.iter().rfind(|(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
     /// Returns the options as one shell string for `pg_ctl -o`, or an empty string if there are none.
     pub fn for_pg_ctl(&self) -> String {
         let file = self.config_file.iter().map(|f| ("config_file", f.display().to_string()));

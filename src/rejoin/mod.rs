@@ -37,6 +37,7 @@ mod streaming;
 mod timeline_identity;
 mod timelines;
 mod tools;
+mod unused;
 
 pub use copy::free_bytes;
 pub use discard::count_loss;
@@ -49,6 +50,7 @@ pub use settings::set as set_settings;
 pub use state::{Lock, RejoinState, noted_in, rejoin_state, wait_for_end};
 pub use streaming::await_streaming;
 pub use timelines::close_archive_for_start;
+pub use unused::set_aside_unused;
 
 use crate::events::loss::Limit;
 use crate::postgres::Connector;

@@ -104,11 +104,16 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
 /// Replaces pgfo's lines in a file that pgfo does not own. The file's owner and mode are preserved, as is a symbolic link that
 /// points to it.
 pub fn edit(path: &Path, lines: &[String], place: BlockPosition) -> anyhow::Result<()> {
+    change(path, |text| renewed(text, lines, place))
+}
+
+/// Like [`edit`], for any change of the text.
+pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()> {
     let edited = || -> io::Result<()> {
         let path: PathBuf = path.canonicalize()?;
         let meta = fs::metadata(&path)?;
         let before = fs::read(&path)?;
-        let after = renewed(&before, lines, place);
+        let after = edit(&before);
         if before == after {
             return Ok(());
         }

@@ -6,7 +6,6 @@ use crate::events::MemberList;
 use crate::text::decode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -38,13 +37,11 @@ pub struct Invitation {
     pub key: String,
     /// The password of the database role.
     pub password: String,
-    /// The `pg_hba.conf` of the inviting host, because a new standby must accept the same clients. It is empty if that host has
-    /// none.
+    /// The `pg_hba.conf` of the inviting host, which is used if the role may not read the primary's. It is empty if that host
+    /// has none.
     pub clients: String,
     #[serde(flatten)]
     pub access: Access,
-    /// The settings in the inviting host's PostgreSQL configuration files.
-    pub settings: BTreeMap<String, String>,
 }
 
 /// Omits the secrets, in case an invitation is printed by mistake.
@@ -73,7 +70,6 @@ impl Invitation {
             password: String::new(),
             clients: String::new(),
             access: Access::default(),
-            settings: BTreeMap::new(),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Manages pgfo's lines in files that pgfo does not own. The lines are enclosed in two marker lines, so that they can be
 //! replaced or removed. All other bytes are preserved.
 
+use super::conf_file;
+
 /// The marker that precedes pgfo's lines.
 const BEGIN: &str = "# Written by pgfo: `pgfo init --undo` takes these lines back.";
 const END: &str = "# End of what pgfo wrote.";
@@ -10,8 +12,8 @@ const END: &str = "# End of what pgfo wrote.";
 pub enum BlockPosition {
     /// Before all other lines, for files in which the first matching line wins, such as `pg_hba.conf`.
     Top,
-    /// After all other lines, for files in which the last line wins, such as `postgresql.conf`.
-    Bottom,
+    /// Before the first include of `postgresql.conf`, in which the last line wins. An existing block stays where it is.
+    BeforeIncludes,
 }
 
 /// Returns the text with `lines` replacing the lines that pgfo wrote earlier. If `lines` is empty, pgfo's block is removed.
@@ -26,11 +28,17 @@ pub fn renewed(text: &[u8], lines: &[String], place: BlockPosition) -> Vec<u8> {
     let block = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n")).into_bytes();
     match place {
         BlockPosition::Top => [block, others].concat(),
-        BlockPosition::Bottom => {
-            let ends: &[u8] = if others.is_empty() || others.ends_with(b"\n") { b"" } else { b"\n" };
-            [&others, ends, &block].concat()
-        }
+        BlockPosition::BeforeIncludes => match find(text) {
+            Some((from, to)) => [&text[..from], &block, &text[to..]].concat(),
+            None => conf_file::with_block(text, &block),
+        },
     }
+}
+
+/// Returns the numbers of the lines of pgfo's block, counted from 1. The range is empty if there is no block.
+pub fn line_numbers(text: &[u8]) -> std::ops::Range<usize> {
+    let number = |at: usize| conf_file::lines(&text[..at]).count() + 1;
+    find(text).map_or(0..0, |(from, to)| number(from)..number(to))
 }
 
 /// Returns the lines that pgfo wrote, if any.
@@ -65,7 +73,7 @@ mod tests {
     fn lines_come_once_and_leave_no_trace() {
         // The text is not UTF-8, and has CRLF line endings.
         let before = b"# L\xf6sung\r\nport = 5432\r\n".to_vec();
-        for place in [BlockPosition::Top, BlockPosition::Bottom] {
+        for place in [BlockPosition::Top, BlockPosition::BeforeIncludes] {
             let one = renewed(&before, &["a = 1".to_owned()], place);
             let two = renewed(&one, &["a = 2".to_owned(), "b = 3".to_owned()], place);
             assert_eq!(lines(&two), ["a = 2", "b = 3"]);
@@ -77,7 +85,7 @@ mod tests {
             assert_eq!(lines(saved.as_bytes()), ["a = 2", "b = 3"]);
             assert!(!String::from_utf8_lossy(&renewed(saved.as_bytes(), &[], place)).contains("pgfo"));
         }
-        let no_end = renewed(b"port = 1", &["a = 1".to_owned()], BlockPosition::Bottom);
+        let no_end = renewed(b"port = 1", &["a = 1".to_owned()], BlockPosition::BeforeIncludes);
         assert!(no_end.starts_with(b"port = 1\n# Written"));
     }
 }

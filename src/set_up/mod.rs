@@ -3,6 +3,7 @@
 //! decisions.
 
 pub mod access;
+pub mod conf_file;
 pub mod files;
 pub mod instance;
 pub mod invitation;
@@ -10,9 +11,11 @@ pub mod layout;
 mod login;
 pub mod marked;
 pub mod network;
+pub mod own_settings;
 pub mod role;
 pub mod service;
 pub mod settings;
 pub mod sources;
 pub mod starters;
 pub mod systemd;
+pub mod transfer;

@@ -5,6 +5,9 @@ use rand::seq::IndexedRandom as _;
 const PAGE: &str = include_str!("../../docs/privileges.md");
 /// The role name used in the statements on that page.
 pub const ROLE: &str = "pgfo";
+/// Whether the role may read configuration files outside the data directory, and the statement that allows it.
+pub const READS_FILES: &str = "SELECT pg_has_role('pgfo', 'pg_read_server_files', 'USAGE')";
+pub const GRANT_FILES: &str = "GRANT pg_read_server_files TO pgfo";
 /// The comment on the role. An undo drops the role only if it has this comment.
 pub const COMMENT: &str = "made by pgfo init";
 /// The statement for a cluster whose daemons log in to their local instance as the role.

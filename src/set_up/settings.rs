@@ -2,9 +2,9 @@
 //! configuration files.
 
 use super::access::Access;
-use super::files;
 use super::instance::Instance;
 use super::marked::{self, BlockPosition};
+use super::{conf_file, files, own_settings};
 use crate::events::StartCheck;
 use crate::postgres::check_start;
 use anyhow::{Context as _, bail};
@@ -19,7 +19,7 @@ pub const ALIKE: [&str; 5] = [
     "max_prepared_transactions",
     "max_locks_per_transaction",
 ];
-const SENDERS_MIN: u64 = 10;
+const SENDERS_MIN: i64 = 10;
 /// Minimum `wal_keep_size`, so that a former primary can rejoin after some time.
 const WAL_KEPT_MB_MIN: u64 = 1024;
 const GB: u64 = 1 << 30;
@@ -45,6 +45,14 @@ pub struct Wanted {
     pub restart: bool,
 }
 
+impl Wanted {
+    /// Returns whether a member cannot work with the current value. Otherwise the operator's choice prevails.
+    fn is_required(&self) -> bool {
+        ["listen_addresses", "wal_level", "hot_standby", "allow_alter_system"].contains(&self.name)
+            || ["max_wal_senders", "max_replication_slots"].contains(&self.name) && self.was == "0"
+    }
+}
+
 /// The other inputs that determine the required settings.
 #[derive(Clone, Debug, Default)]
 pub struct SetupOptions {
@@ -54,8 +62,8 @@ pub struct SetupOptions {
     pub free_bytes: u64,
     /// The amount of WAL that replication slots already retain.
     pub held_bytes: u64,
-    /// The primary's values of [`ALIKE`]. It is empty if this instance is the primary.
-    pub primary: BTreeMap<String, u64>,
+    /// If set, only these settings are determined. A joining host gets the others from the primary.
+    pub only: Option<Vec<&'static str>>,
 }
 
 /// The properties of a PostgreSQL instance, and the locations of its configuration files.
@@ -109,38 +117,34 @@ pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
 pub fn wanted(has: &Settings, options: &SetupOptions) -> Vec<Wanted> {
     let value = |name: &str| has.get(name).map_or("", |setting| setting.value.as_str());
     let number = |name: &str| value(name).parse::<i64>().unwrap_or(0);
-    let at_least = |name: &str, least: u64| {
-        let theirs = options.primary.get(name).copied().unwrap_or(0).max(least);
-        (number(name) < i64::try_from(theirs).unwrap_or(i64::MAX)).then(|| theirs.to_string())
-    };
+    let senders = |name: &str| (number(name) < SENDERS_MIN).then(|| SENDERS_MIN.to_string());
     let on = |name: &str| (value(name) == "off").then(|| "on".to_owned());
-    let listens = |address: &str| ["*", "0.0.0.0", "::", &options.host].contains(&address.trim());
+    let listens = own_settings::listens_on(value("listen_addresses"), &options.host);
     let rewinds = value("wal_log_hints") == "on" || value("data_checksums") == "on";
     // Allow half of the current free space, so that an absent standby cannot fill the disk.
     let kept = ((options.free_bytes / 2 + options.held_bytes) / GB).max(1);
     let lacks = [
-        ("listen_addresses", (!value("listen_addresses").split(',').any(listens)).then(|| "'*'".to_owned())),
+        ("listen_addresses", (!listens).then(|| "'*'".to_owned())),
         ("wal_level", (value("wal_level") == "minimal").then(|| "replica".to_owned())),
         ("hot_standby", on("hot_standby")),
         ("full_page_writes", on("full_page_writes")),
         ("wal_log_hints", (!rewinds).then(|| "on".to_owned())),
         ("allow_alter_system", on("allow_alter_system")),
-        ("max_wal_senders", at_least("max_wal_senders", SENDERS_MIN)),
-        ("max_replication_slots", at_least("max_replication_slots", SENDERS_MIN)),
-        ("max_connections", at_least("max_connections", 0)),
-        ("max_worker_processes", at_least("max_worker_processes", 0)),
-        ("max_prepared_transactions", at_least("max_prepared_transactions", 0)),
-        ("max_locks_per_transaction", at_least("max_locks_per_transaction", 0)),
+        ("max_wal_senders", senders("max_wal_senders")),
+        ("max_replication_slots", senders("max_replication_slots")),
         (
             "wal_keep_size",
             (number("wal_keep_size") < WAL_KEPT_MB_MIN.cast_signed()).then(|| "'1GB'".to_owned()),
         ),
         ("max_slot_wal_keep_size", (number("max_slot_wal_keep_size") < 0).then(|| format!("'{kept}GB'"))),
     ];
-    let wanted = lacks.into_iter().filter_map(|(name, value)| {
-        let before = has.get(name).cloned().unwrap_or_default();
-        Some(Wanted { name, value: value?, was: before.value, restart: before.restart })
-    });
+    let wanted = lacks
+        .into_iter()
+        .filter(|(name, _)| options.only.as_ref().is_none_or(|only| only.contains(name)))
+        .filter_map(|(name, value)| {
+            let before = has.get(name).cloned().unwrap_or_default();
+            Some(Wanted { name, value: value?, was: before.value, restart: before.restart })
+        });
     wanted.collect()
 }
 
@@ -166,11 +170,19 @@ pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
 /// # Errors
 /// Returns an error if a setting must change but the configuration files cannot override it.
 pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyhow::Result<Changes> {
-    let settings = wanted(&server.settings, options);
+    let lines = conf_file::assignments(&server.config_file)?;
+    let included = |wanted: &Wanted| own_settings::included(&lines, &server.config_file, wanted.name);
+    let mut settings = wanted(&server.settings, options);
+    settings.retain(|wanted| wanted.is_required() || included(wanted).is_none());
     let fixed = settings.iter().filter_map(|wanted| {
-        let by = &server.settings.get(wanted.name)?.fixed_by;
+        let mut by = server.settings.get(wanted.name)?.fixed_by.clone();
         let remedy = match by.as_str() {
-            "" => return None,
+            "" => {
+                let line = included(wanted)?;
+                by = format!("{}, line {}", line.file.display(), line.line);
+                let verb = if wanted.restart { "restart" } else { "reload" };
+                format!("pgfo does not override included files, so change that line, and {verb} PostgreSQL")
+            }
             "ALTER SYSTEM" if wanted.restart => {
                 format!("run ALTER SYSTEM RESET {}, then restart PostgreSQL", wanted.name)
             }
@@ -218,15 +230,7 @@ impl Changes {
     /// Writes the changes. Other settings that an earlier run wrote are preserved.
     pub fn write(&self) -> anyhow::Result<()> {
         if !self.settings.is_empty() {
-            let there = std::fs::read(&self.config_file)
-                .with_context(|| format!("could not read {}", self.config_file.display()))?;
-            let name = |line: &String| line.split('=').next().unwrap_or_default().trim().to_owned();
-            let new = self.lines();
-            let replaced: Vec<String> = new.iter().map(name).collect();
-            let mut lines = marked::lines(&there);
-            lines.retain(|line| !replaced.contains(&name(line)));
-            lines.extend(new);
-            files::edit(&self.config_file, &lines, BlockPosition::Bottom)?;
+            own_settings::add(&self.config_file, &self.lines())?;
         }
         if !self.clients.is_empty() {
             files::edit(&self.hba_file, &self.clients, BlockPosition::Top)?;
@@ -253,26 +257,10 @@ pub fn wrong(instance: &Instance) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Queries the settings from the configuration files, except for those that are specific to a host or that pgfo sets itself.
-const OF_HOST: &str = r"SELECT name, current_setting(name) FROM pg_settings WHERE source = 'configuration file'
- AND name !~ '_(directory|directories|file)$' AND name !~ '^(lc_|log_|ssl|primary_)' AND name !~* 'timezone'
- AND name NOT IN ('port', 'cluster_name', 'DateStyle', 'listen_addresses', 'wal_keep_size', 'max_slot_wal_keep_size',
- 'wal_log_hints', 'default_text_search_config', 'dynamic_shared_memory_type')";
-
-/// Returns the settings from the configuration files that another host may also need.
-pub fn set_in_files(instance: &Instance) -> anyhow::Result<BTreeMap<String, String>> {
-    let rows = instance.ask(OF_HOST)?.into_iter();
-    Ok(rows.filter_map(|row| <[String; 2]>::try_from(row).ok()).map(|[name, value]| (name, value)).collect())
-}
-
 /// Removes the lines that pgfo wrote. A standby keeps the settings that must be at least as high as on its primary, because it
 /// would not start without them.
 pub fn take_back(server: &Server) -> anyhow::Result<()> {
-    let there = std::fs::read(&server.config_file)
-        .with_context(|| format!("could not read {}", server.config_file.display()))?;
-    let mut kept = marked::lines(&there);
-    kept.retain(|line| server.in_recovery && ALIKE.iter().any(|name| line.starts_with(&format!("{name} "))));
-    files::edit(&server.config_file, &kept, BlockPosition::Bottom)?;
+    own_settings::remove(&server.config_file, |name| server.in_recovery && ALIKE.contains(&name))?;
     files::edit(&server.hba_file, &[], BlockPosition::Top)
 }
 
@@ -324,9 +312,23 @@ mod tests {
             ("max_slot_wal_keep_size", "1000"),
         ]);
         assert!(names(&well, &options).is_empty());
-        let primary =
-            BTreeMap::from([("max_connections".to_owned(), 300), ("max_wal_senders".to_owned(), 5)]);
-        assert_eq!(names(&well, &SetupOptions { primary, ..options }), ["max_connections=300"]);
+        let joining = SetupOptions { only: Some(vec!["listen_addresses"]), ..options };
+        assert_eq!(names(&has(&[]), &joining), ["listen_addresses='*'"]);
+    }
+
+    #[test]
+    fn an_included_file_is_never_overridden() {
+        let dir = tempfile::tempdir().unwrap();
+        let (config_file, site) = (dir.path().join("postgresql.conf"), dir.path().join("site.conf"));
+        std::fs::write(&config_file, "include 'site.conf'\n").unwrap();
+        let server = Server { config_file, settings: has(&[]), ..Server::default() };
+        let with = |text: &str| {
+            std::fs::write(&site, text).unwrap();
+            changes(&server, &SetupOptions::default(), &Access::default())
+        };
+        assert!(with("wal_keep_size = 0").unwrap().settings.iter().all(|it| it.name != "wal_keep_size"));
+        let why = with("\nlisten_addresses = localhost").unwrap_err().to_string();
+        assert!(why.contains("site.conf, line 2") && why.contains("restart PostgreSQL"), "{why}");
     }
 
     #[test]

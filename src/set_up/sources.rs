@@ -1,8 +1,6 @@
 //! Queries the members' PostgreSQL instances to find the primary and the information that a new standby needs.
 
-use super::settings::ALIKE;
 use crate::postgres::{ConnInfo, Connector, Environment};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,8 +16,6 @@ pub struct Source {
     pub in_recovery: bool,
     pub major: u32,
     pub system_id: String,
-    /// The instance's values of [`ALIKE`].
-    pub alike: BTreeMap<String, u64>,
     /// The locations of the instance's tablespaces, except for those inside the data directory.
     pub tablespaces: Vec<PathBuf>,
     /// The address of a standby that already streams from this instance under the name of the querying member.
@@ -52,24 +48,17 @@ async fn ask(name: &str, conninfo: &str, me: &str) -> Result<Source, String> {
     let conninfo = ConnInfo::parse(conninfo, &Environment::of_process());
     let connector = conninfo.and_then(Connector::new).map_err(|why| why.to_string())?;
     let link = connector.open(None, until).await.map_err(|why| why.to_string())?;
-    let names = ALIKE.map(|name| format!("'{name}'")).join(", ");
     let sql = format!(
         "SELECT pg_is_in_recovery(), current_setting('server_version_num')::int / 10000, \
          (SELECT system_identifier FROM pg_control_system()), \
-         (SELECT string_agg(name || '=' || setting, ' ') FROM pg_settings WHERE name IN ({names})), \
          (SELECT host(client_addr) FROM pg_stat_replication WHERE application_name = '{}' AND state = 'streaming' LIMIT 1), \
          (SELECT string_agg(pg_tablespace_location(oid), E'\\n') FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%')",
         me.replace('\'', "''")
     );
     let row = link.rows(&sql, until).await.map_err(|why| why.to_string())?.pop().unwrap_or_default();
-    let Ok([in_recovery, major, system_id, alike, namesake, tablespaces]) =
-        <[Option<String>; 6]>::try_from(row)
+    let Ok([in_recovery, major, system_id, namesake, tablespaces]) = <[Option<String>; 5]>::try_from(row)
     else {
         return Err("the query returned no result".to_owned());
-    };
-    let pair = |pair: &str| {
-        let (name, value) = pair.split_once('=')?;
-        Some((name.to_owned(), value.parse().ok()?))
     };
     Ok(Source {
         name: name.to_owned(),
@@ -77,7 +66,6 @@ async fn ask(name: &str, conninfo: &str, me: &str) -> Result<Source, String> {
         in_recovery: in_recovery.as_deref() == Some("t"),
         major: major.and_then(|text| text.parse().ok()).unwrap_or(0),
         system_id: system_id.unwrap_or_default(),
-        alike: alike.unwrap_or_default().split(' ').filter_map(pair).collect(),
         namesake,
         tablespaces: tablespaces.unwrap_or_default().lines().map(PathBuf::from).collect(),
     })

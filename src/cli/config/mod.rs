@@ -1,5 +1,7 @@
 //! `pgfo config`: compares and changes PostgreSQL's configuration on all members. Each subcommand has its own file.
 
+mod sync;
+
 use crate::exit::Exit;
 use std::path::PathBuf;
 
@@ -24,9 +26,16 @@ struct Common {
 }
 
 #[derive(clap::Subcommand, Debug)]
-enum ConfigCommand {}
+enum ConfigCommand {
+    /// Copies the primary's settings, pg_hba.conf and pg_ident.conf to the other members.
+    #[command(after_help = sync::EXIT_CODES)]
+    Sync(sync::SyncArgs),
+}
 
 /// Runs `pgfo config`.
 pub fn run(args: &ConfigArgs) -> anyhow::Result<Exit> {
-    match args.command {}
+    let Common { json, config } = &args.common;
+    match &args.command {
+        ConfigCommand::Sync(sync) => sync::run(sync, config, *json),
+    }
 }

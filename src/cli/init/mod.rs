@@ -154,7 +154,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
 }
 
 /// Asks for confirmation, unless `yes` is set.
-fn agreed(yes: bool) -> Result<(), Refusal> {
+pub(super) fn agreed(yes: bool) -> Result<(), Refusal> {
     if yes {
         return Ok(());
     }
@@ -334,7 +334,7 @@ impl HostState {
         let mut plan = Plan { restart: self.changes.needs_restart(), ..Plan::default() };
         let Self { changes, member, instance, .. } = self;
         if !changes.settings.is_empty() {
-            plan.add(format!("Append these settings to {}:", changes.config_file.display()), changes.lines());
+            plan.add(format!("Add these settings to {}:", changes.config_file.display()), changes.lines());
         }
         if !changes.clients.is_empty() {
             plan.add(

@@ -1,6 +1,7 @@
 //! `pgfo join`: makes this host the member that an invitation names. It writes the member's files, copies the data, starts
 //! PostgreSQL and pgfo, and finally gives the member its vote. After any interruption, the next run continues.
 
+mod configuration;
 mod paths;
 mod place;
 mod port;
@@ -19,15 +20,16 @@ use crate::daemon::unit::Units;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::ConnInfo;
-use crate::rejoin::free_bytes;
+use crate::rejoin::{free_bytes, set_aside_unused};
 use crate::set_up::access::Access;
 use crate::set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
-use crate::set_up::instance::{self, Instance};
+use crate::set_up::instance;
 use crate::set_up::invitation::Invitation;
 use crate::set_up::settings::{self, SetupOptions};
 use crate::set_up::sources::{self, Sources};
 use crate::set_up::{network, systemd};
 use anyhow::Context as _;
+use configuration::PrimaryConfiguration;
 use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -102,8 +104,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     if !args.skip_network_test {
         paths::require_open(&invitation, &address, report)?;
     }
+    let sources = sources(&invitation)?;
+    let primary = sources.primary().map_err(|why| Refusal { exit: Exit::Unreachable, why })?;
+    let primary = PrimaryConfiguration::read(primary, &invitation, report)?;
     let place = match &listed.conninfo {
-        Some(_) => data_member(args, &invitation, listed, configured.as_ref(), report)?,
+        Some(_) => data_member(args, &invitation, listed, configured.as_ref(), (&sources, &primary), report)?,
         None => None,
     };
     if configured.is_none() {
@@ -121,13 +126,13 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         host::write_password(&invitation.password)?;
     }
     if configured.is_none() {
-        write_config(args, &invitation, place.as_ref())?;
+        write_config(args, &invitation, place.as_ref(), &primary)?;
     }
     let mut config = load(Path::new(CONFIG))?;
     if let Some(place) = &place {
         // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;
-        bring_data(args, place)?;
+        bring_data(args, place, &config, &primary)?;
     }
     host::start_pgfo()?;
     let mut postgres_port = None;
@@ -147,6 +152,7 @@ fn write_config(
     args: &JoinArgs,
     invitation: &Invitation,
     place: Option<&LocalInstallation>,
+    primary: &PrimaryConfiguration,
 ) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     host::write_certificates(member, ca, certificate, key)?;
@@ -168,19 +174,19 @@ fn write_config(
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
     let text = config_text(cluster, member, beside.as_ref(), &soon.collect::<Vec<_>>());
-    Ok(files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?)
+    primary.write_config(&text)
 }
 
-/// Finds the existing or future data directory, and adjusts PostgreSQL's configuration to match the primary's. A dry run
+/// Finds the existing or future data directory, checks the primary's configuration, and writes pgfo's own. A dry run
 /// returns `None` if it would have to create or start an instance first.
 fn data_member(
     args: &JoinArgs,
     invitation: &Invitation,
     listed: &ListedMember,
     configured: Option<&Config>,
+    (sources, configuration): (&Sources, &PrimaryConfiguration),
     report: &mut Report,
 ) -> Result<Option<LocalInstallation>, Refusal> {
-    let sources = sources(invitation)?;
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
     let primary = sources.primary().map_err(unreachable)?;
     sources.copied(args.copy.from.as_deref()).map_err(unreachable)?;
@@ -191,8 +197,11 @@ fn data_member(
         data_dir: before.or(args.data_directory.as_ref()).map(PathBuf::as_path),
         port: listed.conninfo.as_deref().and_then(network::server_of).map_or(5432, |(_, port)| port),
         local_role: invitation.access.local_role,
+        keeps_rules: configuration.keeps_rules(),
         resumes: configured.is_some(),
     };
+    let (data_dir, bin_dir) = place::directories(&search)?;
+    configuration.check((&data_dir, &bin_dir), args.copy.allow_missing, report)?;
     let Some(place) = place::prepared(&search, args.dry_run, report)? else { return Ok(None) };
     if let Some(other) = &primary.namesake
         && !matches!(place.data, Data::Streams(_))
@@ -206,23 +215,22 @@ fn data_member(
         place.units().try_drop_in()?;
         report.changed = true;
     }
-    if let (Data::Streams(instance) | Data::Empty(Some(instance)), false) = (&place.data, args.dry_run) {
+    if let Data::Streams(instance) | Data::Empty(Some(instance)) = &place.data {
         let options = SetupOptions {
             host: PeerAddress::parse(&listed.address)
                 .map(|address| address.host().to_owned())
                 .unwrap_or_default(),
             held_bytes: 0,
             free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
-            primary: primary.alike.clone(),
+            only: Some(configuration.set_by_pgfo()),
         };
         let server = settings::inspect(instance)?;
-        if matches!(place.data, Data::Empty(_)) {
-            let_the_same_in(invitation, instance, &server.hba_file)?;
-        }
-        print_differing_settings(invitation, instance)?;
         let access = Access { local_role: place.local_role, ..invitation.access.clone() };
         let changes = settings::changes(&server, &options, &access);
         let changes = changes.map_err(|why| Refusal::refused(why.to_string()))?;
+        if args.dry_run {
+            return Ok(Some(place));
+        }
         changes.write()?;
         if matches!(place.data, Data::Streams(_)) && !changes.is_empty() {
             renew(instance, &changes, false)?;
@@ -233,47 +241,6 @@ fn data_member(
         }
     }
     Ok(Some(place))
-}
-
-/// Gives an unused PostgreSQL instance the pg_hba.conf of the inviting host, because clients connect to this host after a
-/// failover.
-fn let_the_same_in(invitation: &Invitation, instance: &Instance, hba_file: &Path) -> Result<(), Refusal> {
-    let before = std::fs::read_to_string(hba_file).context("could not read pg_hba.conf")?;
-    if invitation.clients.is_empty() || before.ends_with(&invitation.clients) {
-        return Ok(());
-    }
-    let owner = Owner::of(hba_file).context("could not determine the owner of pg_hba.conf")?;
-    files::write(&PathBuf::from(format!("{}.before-join", hba_file.display())), &before, 0o640, owner)?;
-    files::write(hba_file, &invitation.clients, 0o640, owner)?;
-    if let Some(wrong) = settings::wrong(instance)? {
-        files::write(hba_file, &before, 0o640, owner)?;
-        say(&format!(
-            "pg_hba.conf was not changed, because the inviting host's file is not valid on this host:\n{wrong}"
-        ));
-    }
-    Ok(())
-}
-
-/// Lists the settings that differ from the inviting host, without copying them. Memory settings depend on the host, but a
-/// library that is missing here would cause problems after a failover.
-fn print_differing_settings(invitation: &Invitation, instance: &Instance) -> Result<(), Refusal> {
-    let here = settings::set_in_files(instance)?;
-    let other = invitation.settings.iter().filter(|(name, value)| here.get(*name) != Some(value));
-    let other: Vec<String> = other
-        .map(|(name, value)| match name.ends_with("_command") {
-            // A command may contain a password.
-            true => format!("    {name}"),
-            false => format!("    {name} = {value}"),
-        })
-        .collect();
-    if !other.is_empty() {
-        say(
-            "these settings of the inviting host are missing or different on this host; set those that clients need \
-             after a failover:",
-        );
-        other.iter().for_each(|line| say(line));
-    }
-    Ok(())
 }
 
 fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
@@ -291,12 +258,18 @@ fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
     sources::inspect(&with_postgres, &invitation.member)
 }
 
-/// Copies the data, unless it is already present.
-fn bring_data(args: &JoinArgs, place: &LocalInstallation) -> Result<(), Refusal> {
+/// Copies the primary's configuration, and its data unless that is already present.
+fn bring_data(
+    args: &JoinArgs,
+    place: &LocalInstallation,
+    config: &Config,
+    primary: &PrimaryConfiguration,
+) -> Result<(), Refusal> {
     let fresh = match &place.data {
-        Data::Streams(_) | Data::Copied => return Ok(()),
+        Data::Streams(_) | Data::Copied => return primary.apply(place, config),
         Data::Empty(fresh) => fresh,
     };
+    let owner = Owner::named(USER)?;
     if let Some(instance) = fresh {
         systemd::run(&["stop", &place.unit])?;
         let still = instance::running()?.iter().any(|other| other.data_dir == instance.data_dir);
@@ -307,28 +280,23 @@ fn bring_data(args: &JoinArgs, place: &LocalInstallation) -> Result<(), Refusal>
             );
             return Err(Refusal::refused(format!("{why}: stop it, and run this command again")));
         }
-        let free = |number: u32| {
-            let name = format!("{}.before-join", place.data_dir.display());
-            let aside = PathBuf::from(if number == 0 { name } else { format!("{name}-{number}") });
-            (!aside.exists()).then_some(aside)
-        };
-        let aside = (0..).find_map(free).context("could not find an unused directory name")?;
-        std::fs::rename(&place.data_dir, &aside).with_context(|| {
-            format!(
-                "could not move the empty data directory {} away; move it yourself, and run this command again",
-                place.data_dir.display()
-            )
-        })?;
-        say(&format!("the existing empty data directory was moved to {}", aside.display()));
+        // The unused data serves for a trial start, but must never run with the primary's archive_command.
+        if let Err(why) = primary.apply(place, config) {
+            systemd::run(&["start", &place.unit]).with_context(|| why.why.clone())?;
+            return Err(why);
+        }
+        let aside = set_aside_unused(&place.data_dir)?;
+        say(&format!("the data of the unused instance was moved to {}", aside.display()));
+    } else {
+        files::make_dir(&place.data_dir, 0o700, owner)?;
+        primary.apply(place, config)?;
     }
-    let owner = Owner::named(USER)?;
-    files::make_dir(&place.data_dir, 0o700, owner)?;
     for tablespace in &place.tablespaces {
         files::make_dirs(tablespace, owner)?;
     }
     let mut command =
         Command::new(std::env::current_exe().context("could not determine the path of this program")?);
-    command.arg("clone").args(args.copy.words()).stdout(pipe::for_child());
+    command.args(["clone", "--keep-configuration"]).args(args.copy.words()).stdout(pipe::for_child());
     let status = command.status().context("could not run `pgfo clone`")?;
     let exits = [Exit::Refused, Exit::Unreachable];
     match status.code() {

@@ -64,6 +64,8 @@ pub(super) struct Search<'a> {
     pub(super) port: u16,
     /// Whether the daemon logs in as pgfo's role.
     pub(super) local_role: bool,
+    /// Whether this host keeps its own `pg_hba.conf`.
+    pub(super) keeps_rules: bool,
     /// Whether an earlier run has already configured this host.
     pub(super) resumes: bool,
 }
@@ -135,6 +137,14 @@ pub(super) fn prepared(
     preparation.run(search)?;
     let instance = instance::await_ready(&preparation.data_dir)?;
     of_running(search, instance).map(Some)
+}
+
+/// Returns the data directory and the directory of the programs, even if there is no instance yet.
+pub(super) fn directories(search: &Search<'_>) -> Result<(PathBuf, PathBuf), Refusal> {
+    Ok(match find(search)? {
+        Found::Ready(place) => (place.data_dir, place.bin_dir),
+        Found::Unprepared(preparation) => (preparation.data_dir, preparation.programs.bin_dir),
+    })
 }
 
 /// Examines this host without changing anything.
@@ -248,8 +258,7 @@ fn of_running(search: &Search<'_>, instance: Instance) -> Result<LocalInstallati
         );
         return Err(Refusal::refused(why));
     }
-    // An existing standby keeps its own pg_hba.conf.
-    let local_role = search.local_role || ours && !instance.admits_owner()?;
+    let local_role = search.local_role || search.keeps_rules && ours && !instance.admits_owner()?;
     Ok(LocalInstallation {
         local_role,
         data_dir: instance.data_dir.clone(),

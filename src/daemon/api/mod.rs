@@ -10,3 +10,4 @@ pub mod requests;
 pub mod restart;
 pub mod status;
 pub mod switchover;
+pub mod sync;

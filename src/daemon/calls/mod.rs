@@ -2,6 +2,7 @@
 
 mod assembly;
 pub(crate) mod permission;
+pub(crate) mod sync;
 
 use crate::actors::Envelope;
 use crate::control::ControlError;

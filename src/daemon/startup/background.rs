@@ -13,6 +13,7 @@ use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
 use crate::daemon::tasks::history::HistoryWatch;
+use crate::daemon::tasks::own_settings;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::daemon::tasks::standby_settings;
@@ -110,6 +111,10 @@ pub(super) fn maintain_postgres(
     if config.shadow {
         return;
     }
+
+    let (local, host, log) =
+        (postgres.clone(), config.this_member().address.host().to_owned(), logger.clone());
+    tokio::task::spawn_blocking(move || own_settings::put_in_place(&local, &host, &log));
 
     let rejoining = Rc::new(Rejoining {
         config: configured.subscribe(),

@@ -2,7 +2,19 @@
 
 use super::parts::Parts;
 use crate::daemon::api::call::Ping;
+use crate::daemon::api::sync::{ApplySnapshot, ReadSnapshot};
+use crate::daemon::calls::sync;
 
 pub(super) fn register(parts: &Parts) {
+    register_sync(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
+}
+
+fn register_sync(parts: &Parts) {
+    let (config, path) = (parts.configured.subscribe(), parts.path.clone());
+    parts.calls.serve(move |_, ReadSnapshot {}| sync::read(config.borrow().clone(), path.clone()));
+    let (config, logger) = (parts.configured.subscribe(), parts.logger.clone());
+    parts
+        .calls
+        .serve(move |_, call: ApplySnapshot| sync::serve(call, config.borrow().clone(), logger.clone()));
 }

@@ -75,11 +75,13 @@ impl Run<'_> {
         self.done(method, room.kept(&state.stamp))
     }
 
-    /// Copies the primary's configuration files if this member has none. They are lost together with the data directory, unless
+    /// Copies each of the primary's configuration files that this member lacks. They are lost together with the data directory, unless
     /// they are stored elsewhere.
     fn bring_configuration(&self, from: &Path) -> Result<(), RejoinError> {
         let data = &self.job.data_dir;
-        if setting(self.tools, data, "port", None).is_ok() {
+        let is_elsewhere =
+            !data.join("postgresql.conf").exists() && setting(self.tools, data, "port", None).is_ok();
+        if is_elsewhere {
             return Ok(());
         }
         for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {

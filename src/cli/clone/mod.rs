@@ -1,5 +1,7 @@
-//! `pgfo clone`: copies the cluster's data into this member's empty data directory and prepares it as a standby, without
-//! starting it.
+//! `pgfo clone`: copies the primary's configuration and the cluster's data to this member, and prepares it as a standby,
+//! without starting it.
+
+mod configuration;
 
 use super::rejoin::output::ProgressPrinter;
 use super::{Target, load, owner, pipe, rejoin};
@@ -9,10 +11,14 @@ use crate::daemon::local_postgres;
 use crate::events::rejoin::{Method, News, Outcome};
 use crate::exit::{Exit, Refusal};
 use crate::rejoin::{Lock, hold_wal, inspect, run as copy, set_settings, slot_name};
+use crate::set_up::files::Owner;
 use crate::set_up::sources::{self, Sources};
 use anyhow::Context as _;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+
+const AS_OWNER: &str = "could not run this command as the owner of the data directory with setpriv";
 
 /// Arguments of `pgfo clone`.
 #[derive(clap::Args, Debug)]
@@ -24,7 +30,13 @@ pub struct CloneArgs {
     target: Target,
     #[command(flatten)]
     copy: CopyArgs,
-    /// Shows how much data would be copied without copying it.
+    /// Copies only the data, and leaves this member's configuration unchanged.
+    #[arg(long)]
+    keep_configuration: bool,
+    /// Leaves pgfo.toml to the parent process.
+    #[arg(long, hide = true)]
+    keep_sections: bool,
+    /// Shows what would be copied and what this host lacks, without copying anything.
     #[arg(long)]
     dry_run: bool,
     /// Prints one JSON object per line.
@@ -46,6 +58,9 @@ pub struct CopyArgs {
     /// \'ssh postgres@node2\' main latest %d`.
     #[arg(long, value_name = "COMMAND", conflicts_with = "from")]
     copy_command: Option<String>,
+    /// Continues although the primary's configuration refers to a directory, program or file that this host lacks.
+    #[arg(long)]
+    pub(super) allow_missing: bool,
 }
 
 impl CopyArgs {
@@ -60,7 +75,7 @@ impl CopyArgs {
         let options = [("--from", &self.from), ("--copy-command", &self.copy_command), ("--delay", &delay)];
         let given =
             options.iter().filter_map(|(option, value)| Some([(*option).to_owned(), (*value).clone()?]));
-        given.flatten().collect()
+        given.flatten().chain(self.allow_missing.then(|| "--allow-missing".to_owned())).collect()
     }
 }
 
@@ -73,10 +88,22 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
         command.arg("clone").arg("--config").arg(std::path::absolute(&args.target.config)?).current_dir("/");
         command.args(args.copy.words());
-        let options = [(args.dry_run, "--dry-run"), (args.json, "--json")];
+        let options = [
+            (args.dry_run, "--dry-run"),
+            (args.json, "--json"),
+            (args.keep_configuration, "--keep-configuration"),
+        ];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
-        return Err(command.exec())
-            .context("could not run this command as the owner of the data directory with setpriv");
+        if args.keep_configuration || args.dry_run || !is_roots(&args.target.config) {
+            return Err(command.exec()).context(AS_OWNER);
+        }
+        // Only root can write pgfo.toml, so that step follows the copy.
+        let status = command.arg("--keep-sections").status().context(AS_OWNER)?;
+        let exit = status.code().and_then(|code| code.try_into().ok()).map_or(Exit::Internal, Exit::of_code);
+        if exit == Exit::Ok {
+            merge_sections_as_root(args, &config);
+        }
+        return Ok(exit);
     }
     let (mut printer, mut outcome) = (ProgressPrinter::new(args.json, &config.node.name), Outcome::default());
     let ended = clone(args, &config, postgres, &mut printer, &mut outcome);
@@ -114,10 +141,18 @@ fn clone(
         }
         printer.report(&News::Plan(plan.clone()));
     }
-    if args.dry_run {
-        return Ok(());
+    let lock = (!args.dry_run).then(|| Lock::take(&job.state_dir)).transpose()?;
+    if !args.keep_configuration {
+        let (member, snapshot) = (member(args, config), configuration::read(config, primary)?);
+        let mut note = |note| printer.report(&News::Note(note));
+        member.configure(postgres, &snapshot, &mut note)?;
+        if !args.keep_sections
+            && let Err(why) = member.merge_sections(&snapshot, &mut note)
+        {
+            note(sections_not_copied(&why));
+        }
     }
-    let lock = Lock::take(&job.state_dir)?;
+    let Some(lock) = lock else { return Ok(()) };
     let slot = slot_name("pgfo", &job.member);
     let delay = args.copy.delay_ms();
     let settings =
@@ -139,6 +174,31 @@ fn clone(
     let done = copy(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news))?;
     super::rejoin::record_result(outcome, &done);
     Ok(())
+}
+
+fn member<'a>(args: &'a CloneArgs, config: &'a Config) -> configuration::Member<'a> {
+    let (dry_run, allow_missing) = (args.dry_run, args.copy.allow_missing);
+    configuration::Member { config, file: &args.target.config, dry_run, allow_missing }
+}
+
+fn is_roots(file: &Path) -> bool {
+    Owner::of(file).is_ok_and(|owner| owner.uid == 0)
+}
+
+fn merge_sections_as_root(args: &CloneArgs, config: &Config) {
+    let mut note = |note| anstream::eprintln!("- {note}");
+    let merged = sources(config).and_then(|sources| {
+        let primary = sources.primary().map_err(anyhow::Error::msg)?;
+        let snapshot = configuration::read(config, primary).map_err(|why| anyhow::anyhow!(why.why))?;
+        member(args, config).merge_sections(&snapshot, &mut note)
+    });
+    if let Err(why) = merged {
+        note(sections_not_copied(&why));
+    }
+}
+
+fn sections_not_copied(why: &anyhow::Error) -> String {
+    format!("pgfo's own sections were not copied ({why:#}): compare them with `pgfo config diff`")
 }
 
 /// Queries the PostgreSQL instances of the other members.

@@ -1,0 +1,115 @@
+//! Gives a member that is cloned the configuration that the primary has at this moment.
+
+use crate::cli::call::call;
+use crate::cli::difference;
+use crate::config::{Config, Postgres};
+use crate::daemon::api::sync::ReadSnapshot;
+use crate::exit::Refusal;
+use crate::limited;
+use crate::postgres::{ConnInfo, Environment};
+use crate::set_up::files::{self, Owner};
+use crate::set_up::sources::Source;
+use crate::set_up::transfer::{
+    Plan, Purpose, Snapshot, Target, apply, backup_directory, needed_logins, sections,
+};
+use anyhow::Context as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The member that is cloned.
+pub(super) struct Member<'a> {
+    pub(super) config: &'a Config,
+    /// The path of `pgfo.toml`.
+    pub(super) file: &'a Path,
+    pub(super) dry_run: bool,
+    pub(super) allow_missing: bool,
+}
+
+/// Reads the primary's configuration. Its daemon needs no privilege for the files, but is reached only through the local daemon.
+pub(super) fn read(config: &Config, primary: &Source) -> Result<Snapshot, Refusal> {
+    let name = &primary.name;
+    if let Ok(Ok(snapshot)) = call(config, name, &ReadSnapshot {}, CALL_TIMEOUT) {
+        return Ok(snapshot);
+    }
+    Snapshot::fetch(&config.cluster.name, name, &primary.connector).map_err(|why| {
+        let remedy = "--keep-configuration copies only the data";
+        Refusal::refused(format!("could not read the configuration of {name}: {why:#}; {remedy}"))
+    })
+}
+
+impl Member<'_> {
+    /// Checks and writes PostgreSQL's configuration.
+    pub(super) fn configure(
+        &self,
+        postgres: &Postgres,
+        primary: &Snapshot,
+        note: &mut dyn FnMut(String),
+    ) -> Result<(), Refusal> {
+        let (config, data_dir, name) = (self.config, &postgres.data_directory, &primary.member);
+        let parsed =
+            |text: &str| ConnInfo::parse(text, &Environment::of_process()).context("invalid conninfo");
+        let local = parsed(postgres.conninfo.expose())?;
+        let remote = config.this_member().conninfo.as_ref().map(|own| parsed(own.expose())).transpose()?;
+        let local = local.hosts().first().context("postgres.conninfo names no server")?;
+        let host = remote.as_ref().and_then(|remote| remote.hosts().first()).unwrap_or(local);
+        let owner =
+            Owner::of(data_dir).with_context(|| format!("could not examine {}", data_dir.display()))?;
+        let target = Target::find(data_dir, &postgres.bin_directory, owner)?;
+        let socket_dir = local.is_socket().then_some(local.name.as_str());
+        let target = target.reached_at(&host.name, local.port, socket_dir, primary);
+        let plan = Plan::new(primary, target, Purpose::NewStandby, &config.sharing, &needed_logins(config))?;
+        let difference = &plan.difference;
+        if let Some(why) = &primary.unread {
+            note(format!(
+                "the authentication files of {name} are not copied ({why}): run `pgfo config sync` later"
+            ));
+        }
+        difference::changes(difference).into_iter().for_each(|line| note(format!("from {name}: {line}")));
+        difference::left_out(difference).into_iter().for_each(|line| note(format!("left out: {line}")));
+        let accepted = difference.missing.iter().filter(|_| self.allow_missing);
+        difference.notes.iter().chain(accepted).for_each(|line| note(difference::printable(line)));
+        if let Some(why) = difference.refusal(self.allow_missing) {
+            return Err(Refusal::refused(why));
+        }
+        if !self.dry_run {
+            let backup = apply(&plan, &backup_directory(&config.log.directory), None)?;
+            backup.inspect(|dir| note(format!("the previous configuration files are in {}", dir.display())));
+        }
+        Ok(())
+    }
+
+    /// Gives `pgfo.toml` the primary's cluster-wide sections. A member's permission for changes is never granted remotely.
+    pub(super) fn merge_sections(
+        &self,
+        primary: &Snapshot,
+        note: &mut dyn FnMut(String),
+    ) -> anyhow::Result<()> {
+        let (file, name) = (self.file.canonicalize()?, &primary.member);
+        let theirs =
+            primary.sections.as_ref().with_context(|| format!("could not read pgfo.toml on {name}"))?;
+        let own = crate::text::decode(&limited::read(&file)?).map_err(|why| anyhow::anyhow!("{why}"))?;
+        let keeps = |key: &str| key.starts_with("config.") || self.config.sharing.lets_differ(key);
+        let (text, changed) = sections::merged(&own, theirs, keeps)?;
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let changed = format!("{} of {}", changed.join(", "), file.display());
+        Config::parse(&file, &text).map_err(|errors| anyhow::anyhow!("{errors}"))?;
+        if self.dry_run {
+            note(format!("from {name}: the sections {changed}"));
+            return Ok(());
+        }
+        let (meta, backup) = (std::fs::metadata(&file)?, format!("{}.before-clone", file.display()));
+        let owner = Owner { uid: meta.uid(), gid: meta.gid() };
+        files::write(Path::new(&backup), &own, meta.mode() & 0o777, owner)
+            .and_then(|()| files::write(&file, &text, meta.mode() & 0o777, owner))
+            .with_context(|| format!("the sections {changed} differ from those of {name}"))?;
+        note(format!(
+            "copied the sections {changed} from {name}, and kept {backup}; restart pgfo to apply them"
+        ));
+        Ok(())
+    }
+}

@@ -1,0 +1,160 @@
+//! Gives the joining host the configuration that the primary has at this moment.
+
+use super::place::{Data, LocalInstallation};
+use crate::cli::difference;
+use crate::cli::pipe::say;
+use crate::cli::report::{Change, Report};
+use crate::config::{Config, Sharing};
+use crate::exit::Refusal;
+use crate::postgres::Postmaster;
+use crate::set_up::access::Access;
+use crate::set_up::files::{self, CONFIG, Owner, USER};
+use crate::set_up::invitation::Invitation;
+use crate::set_up::marked::{self, BlockPosition};
+use crate::set_up::sources::Source;
+use crate::set_up::transfer::{AuthFile, Plan, Purpose, Snapshot, Target, apply, backup_directory, sections};
+use crate::set_up::{network, settings, systemd};
+use anyhow::Context as _;
+use rustix::process::Signal;
+use std::path::Path;
+
+/// The primary's configuration, and what this host needs to take it over.
+pub(super) struct PrimaryConfiguration {
+    snapshot: Snapshot,
+    sharing: Sharing,
+    /// The host and the port at which the members reach this host's PostgreSQL, or `None` on a witness.
+    server: Option<(String, u16)>,
+}
+
+impl PrimaryConfiguration {
+    pub(super) fn read(
+        primary: &Source,
+        invitation: &Invitation,
+        report: &mut Report,
+    ) -> Result<Self, Refusal> {
+        let name = &primary.name;
+        let mut snapshot = Snapshot::fetch(&invitation.cluster, name, &primary.connector).map_err(|why| {
+            Refusal::refused(format!("could not read the configuration of {name}: {why:#}"))
+        })?;
+        let own = invitation.members.members.iter().find(|m| m.name == invitation.member);
+        let server = own.and_then(|own| network::server_of(own.conninfo.as_deref()?));
+        if let Some(why) = snapshot.unread.as_ref().filter(|_| server.is_some()) {
+            report.warn(format!(
+                "{name}: {why}. This host gets the pg_hba.conf of the invitation if that is complete, and no \
+                 pg_ident.conf: run `pgfo config sync` after the join"
+            ));
+        }
+        if snapshot.sections.is_none() {
+            report.warn(format!(
+                "could not read {CONFIG} on {name}, so this host gets the default timing settings and no poolers: compare \
+                 them with `pgfo config diff` after the join"
+            ));
+        }
+        let access = &invitation.access;
+        let written = snapshot.hba.as_ref().map(|hba| Access::written(hba.text.as_bytes()));
+        let lacks_rules = written.is_none_or(|it| access.local_role && it.is_none_or(|it| !it.local_role));
+        let of_invitation = || AuthFile::of_text(&invitation.clients).filter(|file| !file.text.is_empty());
+        snapshot.hba = snapshot.hba.take().or_else(of_invitation);
+        if let Some(hba) = snapshot.hba.as_mut().filter(|_| lacks_rules) {
+            for text in [&mut hba.text, &mut hba.flat] {
+                let renewed = marked::renewed(text.as_bytes(), &access.rules(), BlockPosition::Top);
+                *text = String::from_utf8_lossy(&renewed).into_owned();
+            }
+        }
+        let sharing = sections::sharing(snapshot.sections.as_deref().unwrap_or_default());
+        Ok(Self { snapshot, sharing, server })
+    }
+
+    /// Returns whether this host keeps its own `pg_hba.conf`.
+    pub(super) fn keeps_rules(&self) -> bool {
+        self.snapshot.hba.is_none() || self.sharing.lets_differ("pg_hba.conf")
+    }
+
+    /// Returns the settings that pgfo determines for this host instead of copying them.
+    pub(super) fn set_by_pgfo(&self) -> Vec<&'static str> {
+        const OF_DISK: &str = "max_slot_wal_keep_size";
+        let is_computed =
+            self.snapshot.settings.get(OF_DISK).is_some_and(|it| it.is_pgfos && it.altered.is_none());
+        std::iter::once("listen_addresses").chain(is_computed.then_some(OF_DISK)).collect()
+    }
+
+    fn plan(&self, data_dir: &Path, bin_dir: &Path) -> anyhow::Result<Plan> {
+        let (host, port) = self.server.as_ref().context("the invitation names no PostgreSQL server")?;
+        let target = Target::find(data_dir, bin_dir, Owner::named(USER)?)?;
+        let target = target.reached_at(host, *port, None, &self.snapshot);
+        // pgfo's own rules admit the members.
+        Plan::new(&self.snapshot, target, Purpose::NewStandby, &self.sharing, &[])
+    }
+
+    /// Lists what will change, and refuses if this host lacks something. It changes nothing.
+    pub(super) fn check(
+        &self,
+        (data_dir, bin_dir): (&Path, &Path),
+        allow_missing: bool,
+        report: &mut Report,
+    ) -> Result<(), Refusal> {
+        let (difference, primary) = (self.plan(data_dir, bin_dir)?.difference, &self.snapshot.member);
+        let lists = [
+            (format!("Copy the configuration of {primary}:"), difference::changes(&difference)),
+            ("Leave out these settings:".to_owned(), difference::left_out(&difference)),
+        ];
+        let lists = lists.into_iter().filter(|(_, lines)| !lines.is_empty());
+        report.changes.extend(lists.map(|(what, lines)| Change { what, lines }));
+        report
+            .more
+            .insert("configuration".to_owned(), serde_json::to_value(&difference).context("invalid text")?);
+        let accepted = difference.missing.iter().filter(|_| allow_missing);
+        difference.notes.iter().chain(accepted).for_each(|note| report.warn(difference::printable(note)));
+        difference.refusal(allow_missing).map_or(Ok(()), |why| Err(Refusal::refused(why)))
+    }
+
+    /// Writes PostgreSQL's configuration. A standby that already runs applies it; any other instance must be stopped.
+    pub(super) fn apply(&self, place: &LocalInstallation, config: &Config) -> Result<(), Refusal> {
+        let plan = self.plan(&place.data_dir, &place.bin_dir)?;
+        let (difference, primary) = (&plan.difference, &self.snapshot.member);
+        if difference.is_empty() {
+            return Ok(());
+        }
+        let running = match &place.data {
+            Data::Streams(instance) => Some(settings::inspect(instance)?.settings),
+            Data::Copied | Data::Empty(_) => None,
+        };
+        let backup = apply(&plan, &backup_directory(&config.log.directory), None).map_err(|why| {
+            Refusal::refused(format!("the configuration of {primary} does not work here: {why:#}"))
+        })?;
+        say(&format!("copied the configuration of {primary}:"));
+        difference::changes(difference).iter().for_each(|line| say(&format!("    {line}")));
+        say("left out:");
+        difference::left_out(difference).iter().for_each(|line| say(&format!("    {line}")));
+        backup.inspect(|dir| say(&format!("the previous files are in {}", dir.display())));
+        let Some(running) = running else { return Ok(()) };
+        if difference.settings.iter().any(|change| running.get(&change.name).is_some_and(|it| it.restart)) {
+            systemd::run(&["restart", &place.unit])?;
+        } else {
+            let postmaster = Postmaster::open(&place.data_dir).context("could not find PostgreSQL")?;
+            postmaster.signal(Signal::HUP).context("could not reload PostgreSQL")?;
+        }
+        Ok(())
+    }
+
+    /// Writes `pgfo.toml`, which is `own` with the primary's cluster-wide sections.
+    pub(super) fn write_config(&self, own: &str) -> Result<(), Refusal> {
+        let Some(theirs) = &self.snapshot.sections else {
+            return Ok(files::write(Path::new(CONFIG), own, 0o644, Owner::ROOT)?);
+        };
+        let (text, changed) = sections::merged(own, theirs, |_| false)?;
+        let primary = &self.snapshot.member;
+        Config::parse(Path::new(CONFIG), &text).map_err(|errors| {
+            Refusal::refused(format!(
+                "the sections of {CONFIG} on {primary} are not valid for this release: {errors}"
+            ))
+        })?;
+        if !changed.is_empty() {
+            say(&format!("copied these sections of {CONFIG} from {primary}: {}", changed.join(", ")));
+        }
+        // A pooler's connection string or a command can hold a password.
+        let is_secret = ["conninfo", "_command"].iter().any(|key| theirs.contains(key));
+        let (mode, gid) = if is_secret { (0o640, Owner::named(USER)?.gid) } else { (0o644, 0) };
+        Ok(files::write(Path::new(CONFIG), &text, mode, Owner { uid: 0, gid })?)
+    }
+}

@@ -1,0 +1,338 @@
+//! Finds what a configuration refers to and this host lacks. Each result is a sentence with its remedy.
+
+use super::snapshot::Snapshot;
+use super::target::Target;
+use super::values::{list, truth};
+use crate::limited;
+use crate::postgres::start_error;
+use crate::set_up::conf_file;
+use anyhow::Context as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const LIBRARIES: [&str; 5] = [
+    "shared_preload_libraries",
+    "session_preload_libraries",
+    "local_preload_libraries",
+    "archive_library",
+    "oauth_validator_libraries",
+];
+const TLS_FILES: [(&str, &str); 6] = [
+    ("ssl_cert_file", "server.crt"),
+    ("ssl_key_file", "server.key"),
+    ("ssl_ca_file", ""),
+    ("ssl_crl_file", ""),
+    ("ssl_crl_dir", ""),
+    ("ssl_dh_params_file", ""),
+];
+const LOCALES: [&str; 4] = ["lc_messages", "lc_monetary", "lc_numeric", "lc_time"];
+/// The programs whose arguments are paths of this host.
+const LOCAL_PROGRAMS: [&str; 15] = [
+    "cp", "mv", "test", "[", "cat", "install", "rsync", "gzip", "gunzip", "zcat", "zstd", "lz4", "xz",
+    "bzip2", "pigz",
+];
+/// The directories in which a service finds its programs.
+const SERVICE_PATH: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+const INSTALL_LOCALE: &str =
+    "generate it (Debian: `dpkg-reconfigure locales`; RHEL: install its glibc-langpack package)";
+
+/// The checks of one set of effective settings.
+pub(super) struct Requirements<'a> {
+    pub(super) target: &'a Target,
+    pub(super) primary: &'a Snapshot,
+    pub(super) settings: &'a BTreeMap<String, String>,
+}
+
+impl Requirements<'_> {
+    fn value(&self, name: &str) -> &str {
+        self.settings.get(name).map_or("", String::as_str)
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        !self.value(name).is_empty() && truth(self.value(name)) != Some(false)
+    }
+
+    /// Returns what the settings need.
+    pub(super) fn of_settings(&self) -> anyhow::Result<Vec<String>> {
+        let mut missing = self.libraries();
+        missing.extend(self.files()?);
+        let locales = locales()?;
+        let lacking = LOCALES.into_iter().filter(|name| !has_locale(&locales, self.value(name)));
+        let lacking: BTreeMap<&str, &str> = lacking.map(|name| (self.value(name), name)).collect();
+        for (locale, name) in &lacking {
+            missing.push(format!("the locale {locale}, which {name} names, is missing: {INSTALL_LOCALE}"));
+        }
+        for name in ["archive_command", "restore_command", "archive_cleanup_command", "recovery_end_command"]
+        {
+            if name != "archive_command" || self.is_on("archive_mode") {
+                missing.extend(self.of_command(name, self.value(name))?);
+            }
+        }
+        missing.extend(self.memory()?);
+        if lacking.is_empty() {
+            missing.extend(self.rejected()?);
+        }
+        Ok(missing)
+    }
+
+    /// Returns what the databases need, and a note on the extensions that they may need.
+    pub(super) fn of_data(&self) -> anyhow::Result<(Vec<String>, Option<String>)> {
+        let (locales, mut missing) = (locales()?, Vec::new());
+        for (locale, database) in
+            self.primary.locales.iter().filter(|(locale, _)| !has_locale(&locales, locale))
+        {
+            missing
+                .push(format!("the locale {locale} of the database {database} is missing: {INSTALL_LOCALE}"));
+        }
+        let Some(share) = self.directory("--sharedir") else { return Ok((missing, None)) };
+        let mut dirs: Vec<PathBuf> =
+            self.value("extension_control_path").split(':').map(PathBuf::from).collect();
+        dirs.push(share);
+        let is_here =
+            |name: &str| dirs.iter().any(|dir| dir.join(format!("extension/{name}.control")).exists());
+        let mut others = Vec::new();
+        for (name, is_used) in self.primary.extensions.iter().filter(|(name, _)| !is_here(name)) {
+            match is_used {
+                true => {
+                    missing.push(format!("the extension {name} is missing: install the package that has it"))
+                }
+                false => others.push(name.as_str()),
+            }
+        }
+        let note = format!(
+            "{} has extensions that this host lacks; install those that a database uses: {}",
+            self.primary.member,
+            others.join(", ")
+        );
+        Ok((missing, (!others.is_empty()).then_some(note)))
+    }
+
+    /// Returns a directory of the installation. The usual places are tried if `pg_config` is not installed.
+    fn directory(&self, option: &str) -> Option<PathBuf> {
+        let bin = self.target.bin_dir.canonicalize().ok()?;
+        if let Ok(output) = self.target.command(&bin.join("pg_config")).arg(option).output()
+            && output.status.success()
+        {
+            return Some(String::from_utf8_lossy(&output.stdout).trim_end().into());
+        }
+        let root = bin.parent()?;
+        let (usual, proof) = match option {
+            "--sharedir" => {
+                let debian = Path::new("/usr/share/postgresql").join(root.file_name()?);
+                ([root.join("share"), debian], "extension")
+            }
+            _ => ([root.join("lib"), root.join("lib/postgresql")], "plpgsql.so"),
+        };
+        usual.into_iter().find(|dir| dir.join(proof).exists())
+    }
+
+    fn libraries(&self) -> Vec<String> {
+        let (Some(libdir), mut missing) = (self.directory("--pkglibdir"), Vec::new()) else {
+            return Vec::new();
+        };
+        let path = self.settings.get("dynamic_library_path").map_or("$libdir", String::as_str);
+        for setting in LIBRARIES {
+            for library in list(self.value(setting)).into_iter().filter(|library| !library.is_empty()) {
+                let places: Vec<String> = match setting {
+                    _ if library.contains('/') => vec![library.clone()],
+                    "local_preload_libraries" => vec![format!("$libdir/plugins/{library}")],
+                    _ => path.split(':').map(|dir| format!("{dir}/{library}")).collect(),
+                };
+                let exists = |place: &String| {
+                    let place = place.replace("$libdir", &libdir.to_string_lossy());
+                    [format!("{place}.so"), place]
+                        .iter()
+                        .any(|file| self.target.data_dir.join(file).is_file())
+                };
+                if !places.iter().any(exists) {
+                    missing.push(format!(
+                        "the library {library}, which {setting} names, is missing: install the package that has it"
+                    ));
+                }
+            }
+        }
+        missing
+    }
+
+    fn files(&self) -> anyhow::Result<Vec<String>> {
+        let (target, mut missing) = (self.target, Vec::new());
+        let tls = TLS_FILES.into_iter().filter(|_| self.is_on("ssl"));
+        for (name, default) in tls.chain([("krb_server_keyfile", "")]) {
+            let value = self.settings.get(name).map_or(default, String::as_str);
+            let file = target.data_dir.join(value.trim_start_matches("FILE:"));
+            if !value.is_empty() && !target.test("-r", &file)? {
+                missing.push(format!(
+                    "{}, which {name} names, is missing or not readable by PostgreSQL's user: install this host's file \
+                     there, or set {name} in {}",
+                    file.display(),
+                    target.config_file.display()
+                ));
+            }
+        }
+        let logs = Path::new(self.value("log_directory"));
+        // PostgreSQL creates the directory, but not its parent.
+        let needed = if logs.exists() { logs } else { logs.parent().unwrap_or(logs) };
+        if self.is_on("logging_collector") && logs.is_absolute() && !target.test("-w", needed)? {
+            missing.push(no_directory(logs, "log_directory"));
+        }
+        Ok(missing)
+    }
+
+    /// Checks the programs of a shell command, and the directories in which it reads or writes WAL files. Whatever depends on
+    /// variables, another host or an earlier step of the command is not checked.
+    pub(super) fn of_command(&self, name: &str, command: &str) -> anyhow::Result<BTreeSet<String>> {
+        let mut missing = BTreeSet::new();
+        for words in simple_commands(command) {
+            let Some(program) = words.iter().find(|word| !word.contains('=')) else { continue };
+            let short = program.rsplit('/').next().unwrap_or_default();
+            if ["cd", "mkdir", "mount", "export", ".", "source", "case", "for"].contains(&short) {
+                break;
+            }
+            if !program.contains(['$', '`', '%', '~']) && !self.has_program(program)? {
+                missing.insert(format!("the program {program}, which {name} runs, is missing: install it"));
+            }
+            let paths = words.iter().filter(|word| LOCAL_PROGRAMS.contains(&short) && word.contains("%f"));
+            for dir in paths.filter_map(|word| word.rsplit_once('/')).map(|(dir, _)| dir) {
+                let option = if name == "archive_command" { "-w" } else { "-x" };
+                let place = self.target.data_dir.join(dir);
+                let is_plain = !dir.contains(['$', '`', '%', '~', ':', '*']) && !dir.starts_with("pg_wal");
+                if is_plain && !self.target.test(option, &place)? {
+                    missing.insert(no_directory(&place, name));
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    fn has_program(&self, program: &str) -> anyhow::Result<bool> {
+        if program.contains('/') {
+            return self.target.test("-x", &self.target.data_dir.join(program));
+        }
+        // The shell also knows its keywords and built-in commands.
+        let own = std::env::var("PATH").unwrap_or_default();
+        let path = format!("{}:{}:{own}", self.target.bin_dir.display(), SERVICE_PATH.join(":"));
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "command -v -- \"$0\"", program]).env("PATH", path);
+        Ok(shell.output().context("could not run /bin/sh")?.status.success())
+    }
+
+    fn memory(&self) -> anyhow::Result<Vec<String>> {
+        let text = limited::read_to_string("/proc/meminfo").context("could not read /proc/meminfo")?;
+        let number = |label: &str| {
+            let line = text.lines().find_map(|line| line.strip_prefix(label));
+            line.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok()).unwrap_or(0.0)
+        };
+        let own = "or give this host its own value and list the setting in may_differ of pgfo.toml";
+        let (buffers, mut missing) = (self.value("shared_buffers"), Vec::new());
+        let bytes = self.primary.kind("shared_buffers").quantity(buffers);
+        if bytes > Some((number("MemTotal:") + number("SwapTotal:")) * 1024.0) {
+            missing.push(format!(
+                "shared_buffers is {buffers}, which exceeds this host's memory: add memory, {own}"
+            ));
+        }
+        if truth(self.value("huge_pages")) == Some(true) && number("HugePages_Total:") < 1.0 {
+            missing.push(format!("huge_pages is on, but this host has none: set vm.nr_hugepages, {own}"));
+        }
+        Ok(missing)
+    }
+
+    /// Lets PostgreSQL parse the settings from an unnamed file. It rejects an unknown time zone, for example.
+    fn rejected(&self) -> anyhow::Result<Option<String>> {
+        let run = || -> std::io::Result<_> {
+            let unnamed = rustix::fs::memfd_create("settings", rustix::fs::MemfdFlags::CLOEXEC)?;
+            let mut file = std::fs::File::from(unnamed);
+            for (name, value) in self.settings {
+                writeln!(file, "{}", conf_file::line(name, value))?;
+            }
+            file.rewind()?;
+            let mut postgres = self.target.command(&self.target.bin_dir.join("postgres"));
+            postgres.args(["-C", "port", "-D", "/", "-c", "config_file=/dev/stdin"]).stdin(file).output()
+        };
+        let output = run().context("could not run postgres")?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        Ok((!output.status.success()).then(|| {
+            let why = start_error(&said).unwrap_or_else(|| said.trim().to_owned());
+            let why = why.replace("; configuration file \"/dev/stdin\" contains errors", "");
+            format!("PostgreSQL on this host rejects the settings ({why}): install what is missing, or correct the setting")
+        }))
+    }
+}
+
+fn no_directory(dir: &Path, name: &str) -> String {
+    let dir = dir.display();
+    format!(
+        "the directory {dir}, which {name} names, is missing or not accessible to PostgreSQL's user: mount it, or run \
+         `install -d -o postgres {dir}`"
+    )
+}
+
+/// Splits a command line into its simple commands, and those into words without quotes.
+fn simple_commands(line: &str) -> Vec<Vec<String>> {
+    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    let (mut quote, mut last) = (None, ' ');
+    for c in line.chars().chain([';']) {
+        match c {
+            _ if quote == Some(c) => quote = None,
+            _ if quote.is_some() || last == '\\' => word.push(c),
+            '\'' | '"' => quote = Some(c),
+            '\\' => {}
+            // A substitution or a comment follows.
+            '`' | '#' => break,
+            '(' if last == '$' => break,
+            ' ' | '\t' | '<' | '>' | ';' | '&' | '|' | '(' | ')' | '\n' => {
+                words.extend((!word.is_empty()).then(|| std::mem::take(&mut word)));
+                if !matches!(c, ' ' | '\t' | '<' | '>') && !matches!(last, '<' | '>') {
+                    commands.push(std::mem::take(&mut words));
+                }
+            }
+            _ => word.push(c),
+        }
+        last = c;
+    }
+    commands
+}
+
+/// Returns the locales of this host, or `None` if it has no `locale` program.
+fn locales() -> anyhow::Result<Option<BTreeSet<String>>> {
+    let output = crate::os::if_there(Command::new("locale").arg("-a").output())
+        .context("could not run `locale -a`")?;
+    Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).lines().map(locale_key).collect()))
+}
+
+fn has_locale(locales: &Option<BTreeSet<String>>, name: &str) -> bool {
+    name.is_empty() || locales.as_ref().is_none_or(|locales| locales.contains(&locale_key(name)))
+}
+
+fn locale_key(name: &str) -> String {
+    name.to_ascii_lowercase().replace('-', "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::set_up::files::Owner;
+
+    #[test]
+    fn a_command_is_checked_only_as_far_as_it_is_certain() {
+        let root = Path::new("/");
+        let target = Target::new(root, root, Owner::of(root).unwrap(), Default::default());
+        let (primary, settings) = (Snapshot::default(), BTreeMap::new());
+        let requirements = Requirements { target: &target, primary: &primary, settings: &settings };
+        for (command, missing) in [
+            ("test ! -f '/no such/%f' && cp %p \"/no such/%f\"", Some("directory /no such,")),
+            ("gzip <%p >/no/%f.gz 2>&1", Some("directory /no,")),
+            ("KEY=s3cret no-such-program push %p", Some("program no-such-program,")),
+            ("if test -d /no; then exit 0; fi", None),
+            ("mkdir -p /no && cp %p /no/%f", None),
+            ("cp %p $ARCHIVE/%f; cp %p backup:/no/%f; cp %p /no/$(date +%%F)/%f", None),
+            ("true 'a; no-such-program /no/%f'", None),
+        ] {
+            let found = requirements.of_command("archive_command", command).unwrap();
+            assert_eq!(found.len(), usize::from(missing.is_some()), "{command}: {found:?}");
+            assert!(found.iter().zip(missing).all(|(found, part)| found.contains(part)), "{found:?}");
+        }
+    }
+}

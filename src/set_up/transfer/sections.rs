@@ -1,0 +1,131 @@
+//! Copies the sections of `pgfo.toml` that are the same on all members.
+
+use crate::config::Sharing;
+use anyhow::{Context as _, ensure};
+use toml::{Table, Value};
+
+const CLUSTER_WIDE: [&str; 10] = [
+    "failover",
+    "rejoin",
+    "heartbeat",
+    "escalation",
+    "election",
+    "lease",
+    "fencing",
+    "replication",
+    "config",
+    "pooler",
+];
+/// The sections that have no meaning on a witness.
+const OF_DATA_MEMBERS: [&str; 2] = ["failover", "rejoin"];
+
+/// Returns the cluster-wide sections of the file of the named member.
+pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<String> {
+    let text = crate::text::decode(file).map_err(|why| anyhow::anyhow!("{why}"))?;
+    // The parser's message would quote a line, which can hold a password.
+    let mut table: Table = text.parse().ok().context("the file is not valid TOML")?;
+    let name = |section: &str| table.get(section)?.get("name")?.as_str();
+    ensure!(
+        name("cluster") == Some(cluster) && name("node") == Some(member),
+        "the file is not that of {member}"
+    );
+    table.retain(|section, _| CLUSTER_WIDE.contains(&section));
+    Ok(table.to_string())
+}
+
+/// Returns the `may_differ` list of the sections.
+pub fn sharing(sections: &str) -> Sharing {
+    let table: Table = sections.parse().unwrap_or_default();
+    let listed = table.get("config").and_then(|config| config.get("may_differ")?.as_array());
+    let may_differ = listed.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
+    Sharing { may_differ, ..Sharing::default() }
+}
+
+/// Returns the custom commands of the sections, each with its key.
+pub(super) fn commands(sections: &str) -> Vec<(String, String)> {
+    let table: Table = sections.parse().unwrap_or_default();
+    let keys = table.get("failover").and_then(Value::as_table).into_iter().flatten();
+    let commands = keys.filter(|(key, _)| key.ends_with("_command"));
+    commands
+        .filter_map(|(key, value)| Some((format!("failover.{key}"), value.as_str()?.to_owned())))
+        .collect()
+}
+
+/// Returns a member's file with the primary's `sections`, and the names of the sections that changed. The member keeps its
+/// priority, and the keys such as `lease.duration` for which `keeps` holds. Unchanged sections keep their text.
+pub fn merged(
+    own: &str,
+    sections: &str,
+    keeps: impl Fn(&str) -> bool,
+) -> anyhow::Result<(String, Vec<&'static str>)> {
+    let parse = |text: &str| text.parse::<Table>().ok().context("pgfo.toml is not valid TOML");
+    let (mine, theirs) = (parse(own)?, parse(sections)?);
+    let (mut text, mut changed) = (own.to_owned(), Vec::new());
+    for name in CLUSTER_WIDE {
+        if !mine.contains_key("postgres") && OF_DATA_MEMBERS.contains(&name) {
+            continue;
+        }
+        let keys = |table: &Table| table.get(name).and_then(Value::as_table).cloned().unwrap_or_default();
+        let is_own = |key: &str| (name, key) == ("failover", "priority") || keeps(&format!("{name}.{key}"));
+        let (wanted, have) = if name == "pooler" {
+            (if keeps(name) { &mine } else { &theirs }.get(name).cloned(), mine.get(name).cloned())
+        } else {
+            let mut wanted = keys(&theirs);
+            wanted.retain(|key, _| !is_own(key));
+            wanted.extend(keys(&mine).into_iter().filter(|(key, _)| is_own(key)));
+            let section = |keys: Table| (!keys.is_empty()).then_some(Value::Table(keys));
+            (section(wanted), section(keys(&mine)))
+        };
+        if wanted != have {
+            let new = wanted.map(|wanted| Table::from_iter([(name.to_owned(), wanted)]).to_string() + "\n");
+            text = replaced(&text, name, &new.unwrap_or_default());
+            changed.push(name);
+        }
+    }
+    Ok((text, changed))
+}
+
+/// Replaces a section where it stands, or appends it. Comments that precede the next section stay.
+fn replaced(text: &str, name: &str, new: &str) -> String {
+    let (mut out, mut comments, mut new, mut is_inside) = (String::new(), String::new(), Some(new), false);
+    for line in text.lines() {
+        if let Some(header) = line.trim_start().strip_prefix('[') {
+            is_inside = header.trim_start_matches('[').split(']').next().unwrap_or_default().trim() == name;
+            out.push_str(std::mem::take(&mut comments).trim_start());
+            out.extend(new.take_if(|_| is_inside));
+        }
+        if !is_inside {
+            out.extend([line, "\n"]);
+        } else if line.trim().is_empty() || line.trim_start().starts_with('#') {
+            comments.extend([line, "\n"]);
+        } else {
+            comments.clear();
+        }
+    }
+    out.extend(new.filter(|new| !new.is_empty()).into_iter().flat_map(|new| ["\n", new]));
+    format!("{}\n", out.trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_gets_the_shared_sections_and_keeps_what_is_its_own() {
+        let primary = "\u{feff}[cluster]\r\nname = 'c'\r\n[node]\r\nname = 'a'\r\n[failover]\r\npriority = 9\r\nlag_max = '1GB'\r\n\
+                       [lease]\r\nduration = '9s'\r\n[[pooler]]\r\naddress = 'p:1'\r\n[[pooler]]\r\naddress = 'p:2'";
+        assert!(extract(primary.as_bytes(), "c", "b").is_err());
+        let sections = extract(primary.as_bytes(), "c", "a").unwrap();
+        let own = "[postgres]\n[rejoin]\nmode = 'rewind'\n[failover]\n# Old.\nlag_max = '16MB'\npriority = 0\n\n# Mine.\n[tls]\n";
+        let (text, changed) = merged(own, &sections, |_| false).unwrap();
+        assert_eq!(changed, ["failover", "rejoin", "lease", "pooler"]);
+        assert!(
+            text.starts_with("[postgres]\n[failover]\nlag_max = \"1GB\"\npriority = 0\n\n# Mine.\n[tls]\n"),
+            "{text}"
+        );
+        assert_eq!(text.parse::<Table>().unwrap()["pooler"].as_array().unwrap().len(), 2);
+        assert_eq!(merged(&text, &sections, |_| false).unwrap(), (text, Vec::new()));
+        let (witness, changed) = merged("[tls]\n", &sections, |key| key == "lease.duration").unwrap();
+        assert_eq!(changed, ["pooler"], "{witness}");
+    }
+}
