@@ -56,6 +56,7 @@ headings! {
     CannotVote = "cannot-vote", "A member cannot vote";
     CannotBePromoted = "cannot-be-promoted", "A standby cannot be promoted";
     MembersChanged = "members-changed", "The member list was changed";
+    KeyRefused = "key-refused", "The other members refuse this member's key";
     ChangePending = "change-pending", "A membership change is pending";
     TwoVoters = "two-voters", "There are only two voters";
     Unguarded = "unguarded", "A member is unguarded";
@@ -64,6 +65,7 @@ headings! {
     DiskFull = "disk-full", "A disk is full";
     ArchiveFails = "archive-fails", "WAL archiving fails";
     CertificateExpires = "certificate-expires", "A certificate expires";
+    RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
     CommandFails = "command-fails", "A configured command fails";
     PoolerLost = "pooler-lost", "A pooler does not route to the primary";
     DaemonTrouble = "daemon-trouble", "A component of the daemon fails";

@@ -14,6 +14,7 @@ pub(super) mod operations;
 mod promotion;
 mod promotion_attempt;
 mod promotion_outcome;
+pub(super) mod receiver_password;
 mod repoint;
 mod restart;
 mod saved_upstream;

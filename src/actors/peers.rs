@@ -1,12 +1,14 @@
 //! The PeerLink actor, which converts the link's events into observations.
 
 use super::observer::Observer;
+use super::removed;
+use crate::core::MemberView;
 use crate::events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
 use crate::peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// A message together with the number of the sender's record that sent it. The number allows several event logs to be ordered
 /// causally.
@@ -32,6 +34,7 @@ pub async fn listen_to_peers(
     observer: Observer,
     logger: Logger,
     names: Vec<String>,
+    view: watch::Receiver<MemberView>,
     on_call: impl Fn(MemberId, CallFrame),
 ) {
     let name = |m: MemberId| names.get(usize::from(m.0)).cloned().unwrap_or_default();
@@ -54,7 +57,10 @@ pub async fn listen_to_peers(
             }
             PeerEvent::Received { member, message } => {
                 let Envelope { sent_by, message } = message;
-                observer.report(Observation::MessageReceived { from: member, sent_by, message }).await;
+                let admitted = removed::admitted(&view.borrow(), member, message);
+                if let Some(message) = admitted {
+                    observer.report(Observation::MessageReceived { from: member, sent_by, message }).await;
+                }
             }
             PeerEvent::Call { member, frame } => on_call(member, frame),
             PeerEvent::Refused { remote, reason, suppressed } => {

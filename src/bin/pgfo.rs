@@ -56,6 +56,8 @@ enum Command {
     Config(cli::config::ConfigArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
+    /// Replaces the role's password, a certificate or the certificate authority while the cluster runs.
+    Rotate(cli::rotate::RotateArgs),
     /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
     Guard(cli::guard::GuardArgs),
     /// Starts, stops or reloads this member's PostgreSQL.
@@ -118,6 +120,7 @@ fn main() -> ExitCode {
         Command::Resume(args) => cli::pause::resume(args),
         Command::Config(args) => cli::config::run(args),
         Command::Member(args) => cli::member::run(args),
+        Command::Rotate(args) => cli::rotate::run(args),
         Command::Guard(args) => cli::guard::run(args),
         Command::Postgres(args) => cli::postgres::run(args),
         Command::Rejoin(args) => cli::rejoin::run(args),

@@ -2,12 +2,13 @@
 //! never print or log a private key, and it overwrites a file only with `--force`.
 
 use super::pipe;
+use crate::peer::Fingerprint;
 use crate::peer::tls::{NAME_SUFFIX, certificate_name};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SubjectPublicKeyInfo, date_time_ymd,
 };
 use rustls::pki_types::DnsName;
 use serde::Serialize;
@@ -115,6 +116,8 @@ pub struct Shown {
     pub issuer: String,
     /// DNS names and IP addresses.
     pub names: Vec<String>,
+    /// The fingerprint of the public key, as `pgfo member list` shows it.
+    pub key: Fingerprint,
     /// Whether the certificate may sign other certificates.
     pub authority: bool,
     /// Valid from, RFC 3339.
@@ -201,6 +204,24 @@ pub(super) struct Signed {
 
 /// Creates a member certificate and signs it with the authority in the directory `ca`.
 pub(super) fn signed(member: &str, ca: &Path, addresses: &[String], days: u32) -> anyhow::Result<Signed> {
+    let pair = KeyPair::generate().context("could not generate a key")?;
+    let (certificate, expires) = sign(member, ca, &pair, addresses, days)?;
+    Ok(Signed { certificate, key: pair.serialize_pem(), expires })
+}
+
+/// Like [`signed`], for the public key in PEM format that the member's daemon has created. Returns the certificate.
+pub(super) fn signed_for(member: &str, ca: &Path, public_key: &str, days: u32) -> anyhow::Result<String> {
+    let key = SubjectPublicKeyInfo::from_pem(public_key).context("could not read the member's public key")?;
+    Ok(sign(member, ca, &key, &[], days)?.0)
+}
+
+fn sign(
+    member: &str,
+    ca: &Path,
+    key: &impl PublicKeyData,
+    addresses: &[String],
+    days: u32,
+) -> anyhow::Result<(String, SystemTime)> {
     ensure!(member != "ca", "a member cannot be called \"ca\": its files would replace the authority's");
     let (ca_crt, ca_key) = (ca.join("ca.crt"), ca.join("ca.key"));
     let remedy = "create a certificate authority with \"pgfo cert ca\", or specify its directory with --ca";
@@ -242,9 +263,8 @@ pub(super) fn signed(member: &str, ca: &Path, addresses: &[String], days: u32) -
     let expires = validity(&mut params, now, days, Some(ca_expires));
     let issuer = Issuer::from_ca_cert_pem(&String::from_utf8_lossy(&ca_pem), signer)
         .with_context(|| format!("cannot use {}", ca_crt.display()))?;
-    let pair = KeyPair::generate().context("could not generate a key")?;
-    let signed = params.signed_by(&pair, &issuer).context("could not sign the member's certificate")?;
-    Ok(Signed { certificate: signed.pem(), key: pair.serialize_pem(), expires })
+    let signed = params.signed_by(key, &issuer).context("could not sign the member's certificate")?;
+    Ok((signed.pem(), expires))
 }
 
 /// Reads the first certificate in `file`.
@@ -259,6 +279,7 @@ pub fn show(file: &Path) -> anyhow::Result<Shown> {
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
             names: names.unwrap_or_default(),
+            key: Fingerprint::of(parsed.public_key().raw),
             authority: parsed.is_ca(),
             not_before: rfc3339(time_of(parsed.validity().not_before.timestamp())),
             not_after: rfc3339(time_of(not_after)),
@@ -286,10 +307,11 @@ fn shown_text(shown: &Shown, json: bool) -> anyhow::Result<String> {
     let state =
         if shown.days_left < 0 { "EXPIRED".to_owned() } else { format!("{} days left", shown.days_left) };
     Ok(format!(
-        "subject    {}\nissuer     {}\nnames      {}\nauthority  {}\nvalid      {} to {} ({state})",
+        "subject    {}\nissuer     {}\nnames      {}\nkey        {}\nauthority  {}\nvalid      {} to {} ({state})",
         shown.subject,
         shown.issuer,
         if shown.names.is_empty() { "none".to_owned() } else { shown.names.join(", ") },
+        shown.key,
         if shown.authority { "yes" } else { "no" },
         shown.not_before,
         shown.not_after,

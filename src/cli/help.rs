@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert"]),
     (
         "Monitor and maintain a cluster",
-        &["status", "switchover", "restart", "pause", "resume", "config", "member", "postgres"],
+        &["status", "switchover", "restart", "pause", "resume", "config", "member", "rotate", "postgres"],
     ),
     ("Recover from a failure", &["rejoin", "acknowledge", "adopt"]),
     ("Analyze a failover", &["explain", "replay", "incident"]),

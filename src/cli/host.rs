@@ -162,10 +162,10 @@ pub(super) fn write_password(password: &str) -> anyhow::Result<()> {
     files::write(Path::new(PASSWORDS), &text, 0o600, Owner::named(USER)?)
 }
 
-/// Returns the password that an earlier run wrote.
+/// Returns the password that an earlier run or a rotation wrote. A pooler's console may have another one.
 pub(super) fn password() -> Option<String> {
     let text = std::fs::read_to_string(PASSWORDS).ok()?;
-    let line = text.lines().find(|line| !line.starts_with('#'))?;
+    let line = text.lines().find(|line| !line.starts_with('#') && !line.contains(":pgbouncer:"))?;
     line.rsplit(':').next().map(str::to_owned)
 }
 

@@ -3,7 +3,7 @@
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
 use super::report::Report;
-use super::{Target, cert, host, load, pipe};
+use super::{Target, cert, host, keys, load, pipe};
 use crate::config::{Config, PeerAddress, read_duration, read_members};
 use crate::core::Nanos;
 use crate::events::{ListedMember, MemberList};
@@ -97,7 +97,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
             args.authority.display()
         );
         let remedy = "run this command on the host where `pgfo init` ran, or specify a copy of that directory with --authority; \
-             if there is no copy, see \"Replace a lost authority\" in /usr/share/doc/pgfo/maintenance.md";
+             if there is no copy, create a new authority with `pgfo rotate authority`";
         return Err(Refusal::refused(format!("{why}: {remedy}")));
     }
     let password = host::password().ok_or_else(|| {
@@ -164,6 +164,8 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         pipe::say(&format!("{name} can be invited; nothing was changed"));
         return Ok(None);
     }
+    // Set the key first, so that a former host of this name is never admitted again.
+    keys::invite(&config, name, &signed.certificate, valid_for, known.is_some())?;
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
     report.changed = after.edition != before.edition;
     let list = written_list(&config, after.edition)?;

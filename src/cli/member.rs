@@ -1,7 +1,7 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
 use super::request::submit;
-use super::{ask, host, load, pipe};
+use super::{ask, host, keys, load, pipe};
 use crate::config::{Config, PRIORITY_MAX, read_duration};
 use crate::control::{ClientError, Command, Request};
 use crate::core::Nanos;
@@ -10,6 +10,7 @@ use crate::daemon::api::requests::WithdrawalReceipt;
 use crate::daemon::api::status::{SETTLING, State, StatusReport};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
+use crate::peer::unix_now;
 use crate::text::closest;
 use serde::de::IgnoredAny;
 use std::io::Write as _;
@@ -57,7 +58,7 @@ enum MemberCommand {
         /// Name of the member to change.
         name: String,
         /// Settings to change: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`,
-        /// `conninfo=…`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
+        /// `conninfo=…`, `key=FINGERPRINT`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
         /// makes the member stream from the primary.
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
@@ -111,8 +112,15 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
         }
         MemberCommand::Set { name, changes } => {
             let mut wanted = known(name, &members)?.member.clone();
+            let mut key = None;
             for change in changes {
-                set(&mut wanted, change).map_err(|why| Refusal { exit: Exit::Usage, why })?;
+                match change.split_once('=') {
+                    Some((setting, value)) if setting.trim() == "key" => key = Some(value.trim().parse()?),
+                    _ => set(&mut wanted, change)?,
+                }
+            }
+            if let Some(key) = key {
+                keys::set(config, name, key)?;
             }
             wanted
         }
@@ -121,7 +129,13 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let now = change(config, &members, wanted, timeout)?;
     // The operator's next command may need the votes.
     await_status(config, timeout, |report| !report.hints.iter().any(|hint| hint == SETTLING));
-    Ok(now)
+    // The outcome of a change has no keys, and the daemon may be restarting for the new list.
+    let with_keys = self::members(config).unwrap_or(members);
+    let with_key = |listed: Listed| match with_keys.find(&listed.member.name) {
+        Some(known) => Listed { key: known.key, invitation_expires: known.invitation_expires, ..listed },
+        None => listed,
+    };
+    Ok(Members { members: now.members.into_iter().map(with_key).collect(), ..now })
 }
 
 /// Queries the configured daemon for the member list.
@@ -257,7 +271,7 @@ fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
         }
         "conninfo" => member.conninfo = Some(value.to_owned()),
         _ => {
-            let keys = ["priority", "votes", "location", "upstream", "address", "conninfo"];
+            let keys = ["priority", "votes", "location", "upstream", "address", "conninfo", "key"];
             let near = closest(key, keys).map_or_else(|| keys.join(", "), str::to_owned);
             return Err(format!("unknown setting {key:?}; did you mean {near}?"));
         }
@@ -267,8 +281,10 @@ fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
 
 fn table(members: &Members) -> String {
     let mut rows =
-        vec![["member", "role", "address", "location", "votes", "priority", ""].map(str::to_owned)];
-    for Listed { member, heard, registered } in members.members.iter().filter(|m| !m.member.removed) {
+        vec![["member", "role", "address", "location", "votes", "priority", "key", ""].map(str::to_owned)];
+    for Listed { member, heard, registered, key, invitation_expires } in
+        members.members.iter().filter(|m| !m.member.removed)
+    {
         let role = match &member.conninfo {
             None => "witness",
             Some(_) if members.primary.as_ref() == Some(&member.name) => "primary",
@@ -276,6 +292,7 @@ fn table(members: &Members) -> String {
         };
         let state = match (heard, registered) {
             (true, _) => "",
+            _ if invitation_expires.is_some_and(|expires| expires <= unix_now()) => "invitation expired",
             (false, true) => "unreachable",
             (false, false) => "has not joined yet",
         };
@@ -286,11 +303,12 @@ fn table(members: &Members) -> String {
             member.location.clone(),
             if member.votes { "yes" } else { "no" }.to_owned(),
             member.priority.map_or_else(|| "local".to_owned(), |p| p.to_string()),
+            key.map_or_else(|| "-".to_owned(), |key| key.to_string()),
             state.to_owned(),
         ]);
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..7).map(width).collect();
+    let widths: Vec<usize> = (0..8).map(width).collect();
     let mut out = String::new();
     for row in &rows {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));

@@ -39,7 +39,8 @@ pub(crate) fn reload(peers: &Peers, logger: &Logger) {
 /// The name of the certificate's readiness check.
 pub(crate) const CHECK: &str = "certificate";
 /// The remedy for an expiring certificate.
-pub(crate) const REMEDY: &str = "create a new one with `pgfo cert member` and send SIGHUP to the daemon";
+pub(crate) const REMEDY: &str =
+    "renew it with `pgfo rotate certificate NAME` on the host that has the authority";
 
 /// Returns the certificate's problem together with its remedy, if there is a problem.
 pub(crate) fn complaint(peers: &Peers) -> Option<String> {

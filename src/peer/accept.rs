@@ -85,7 +85,7 @@ async fn welcome<M>(context: Arc<Context<M>>, stream: TcpStream, remote: SocketA
     };
     match outcome {
         Ok(session) => Some(session),
-        Err(RefusedReason::ByPeer(Refusal::AddressCheck)) => None,
+        Err(RefusedReason::ByPeer(Refusal::AddressCheck | Refusal::InvitationCheck)) => None,
         Err(reason) => {
             // The hub is gone only when the link stops, and then there is no receiver for the event.
             let _stopped = context.hub.send(HubMessage::Refused { remote, reason }).await;
@@ -121,7 +121,7 @@ async fn shake<M>(
     let remote = remote.ip().to_canonical();
     let verdict = gate::admit(context, member, &hello, remote).await;
     let may_replace = handshake::conclude(&mut stream, verdict).await?;
-    Ok(Session { stream, member, hello, remote, may_replace })
+    Ok(Session { stream, member, hello, public_key: identity.key(), remote, may_replace })
 }
 
 async fn drain(mut stream: TcpStream) {

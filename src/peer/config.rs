@@ -2,6 +2,7 @@
 
 use crate::events::MemberId;
 use crate::peer::handshake::{Hello, NAME_BYTES_MAX, version_string};
+use crate::peer::key_list::KeyList;
 use crate::peer::tls::TlsPaths;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -61,6 +62,8 @@ pub struct LinkConfig {
     pub timing: LinkTiming,
     /// The file that stores where the members were last seen; `None` keeps that in memory only.
     pub origins: Option<PathBuf>,
+    /// The members' keys as they were last stored.
+    pub keys: KeyList,
 }
 
 /// The configuration of a link is invalid.

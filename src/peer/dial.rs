@@ -8,7 +8,7 @@ use crate::peer::backoff::{Backoff, PAUSE_MAX};
 use crate::peer::config::{LinkTiming, PeerMember, is_loopback};
 use crate::peer::event::RefusedReason;
 use crate::peer::frame::FrameError;
-use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local};
+use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local, Refusal};
 use crate::peer::hub::HubShared;
 use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
 use crate::peer::session::{self, Session};
@@ -77,6 +77,12 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
     };
     if let Some(state) = context.shared.peers().get_mut(usize::from(peer.0)) {
         state.last_error = Some(text);
+        state.refuses_own_key = match &error {
+            DialError::Refused(_, RefusedReason::ByPeer(refusal @ Refusal::Key { .. })) => {
+                Some(refusal.clone())
+            }
+            _ => None,
+        };
     }
     if let DialError::Refused(remote, reason) = error {
         // The hub is gone only when the link stops, and then there is no receiver for the event.
@@ -155,7 +161,14 @@ async fn shake<M>(
 ) -> Result<Session, RefusedReason> {
     let (mut stream, identity) = secure(context, peer, stream, material).await?;
     let (member, hello) = handshake::dial(&mut stream, &context.local, &identity, peer).await?;
-    Ok(Session { stream, member, hello, remote: remote.ip().to_canonical(), may_replace: true })
+    Ok(Session {
+        stream,
+        member,
+        hello,
+        public_key: identity.key(),
+        remote: remote.ip().to_canonical(),
+        may_replace: true,
+    })
 }
 
 /// Starts TLS on a new connection to `peer`, if TLS is configured.

@@ -12,11 +12,14 @@ mod older;
 pub use crate::core::admission::ProcessNonce;
 use crate::events::{BootId, Capabilities, Incarnation, MemberId};
 use crate::peer::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
+use crate::peer::key_list::{Fingerprint, KeyObjection, Presented};
+use crate::peer::keys::Keys;
 use crate::peer::known_members::KnownMembers;
 pub(super) use older::version_string;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 /// The version of the handshake and of the messages after it. Members with different versions refuse each other explicitly
@@ -142,6 +145,12 @@ pub enum Refusal {
     /// The connection was made only to see which process answers.
     #[error("the connection only checked which process answers at this address")]
     AddressCheck,
+    /// The certificate is valid, but its key is not the member's (K1).
+    #[error("{}", .objection.describe(.name, *.key))]
+    Key { name: String, key: Fingerprint, objection: KeyObjection },
+    /// The connection was made only to present the key of an invitation.
+    #[error("the connection only presented an invitation")]
+    InvitationCheck,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -153,12 +162,21 @@ enum Verdict {
 /// What the transport knows about the other side before its hello arrives.
 #[derive(Clone, Debug)]
 pub(crate) enum Identity {
-    /// Its certificate names this member, and no other.
-    Certified(MemberId),
+    /// Its certificate names this member, and no other, and has this key.
+    Certified(MemberId, Fingerprint),
     /// Its certificate does not name exactly one member.
     Unusable(Refusal),
     /// There is no certificate. The connection comes from this host, and the name in its hello is trusted.
     Claimed,
+}
+
+impl Identity {
+    pub(crate) const fn key(&self) -> Option<Fingerprint> {
+        match self {
+            Self::Certified(_, key) => Some(*key),
+            Self::Unusable(_) | Self::Claimed => None,
+        }
+    }
 }
 
 /// This side's knowledge, against which a hello is checked.
@@ -166,6 +184,7 @@ pub(crate) struct Local {
     pub(crate) hello: Hello,
     pub(crate) me: MemberId,
     pub(crate) names: Vec<String>,
+    pub(crate) keys: Arc<Keys>,
 }
 
 impl fmt::Debug for Local {
@@ -204,11 +223,16 @@ impl Local {
         if let Identity::Unusable(refusal) = identity {
             return Err(refusal.clone());
         }
-        if let Identity::Certified(id) = identity
+        if let Identity::Certified(id, _) = identity
             && self.name(*id) != hello.member
         {
             let certified = self.name(*id);
             return Err(Refusal::NameMismatch { claimed: hello.member.clone(), certified });
+        }
+        if let Some(key) = identity.key() {
+            let seen = Presented { key, log: hello.incarnation, is_at_address: dialled.is_some() };
+            let refusal = |objection| Refusal::Key { name: hello.member.clone(), key, objection };
+            self.keys.judge(&hello.member, seen).map_err(refusal)?;
         }
         if hello.extensions.shadow != self.hello.extensions.shadow {
             return Err(Refusal::Shadow);
@@ -247,6 +271,7 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         hello.extensions = read_frame(stream).await?;
         write_frame(stream, &local.hello.extensions).await?;
     }
+    let is_extended = matches!(theirs, Ok((_, true)));
     let ours = judge(theirs, local, identity, None);
     let verdict_in = match &ours {
         // A peer with another protocol version may not use the same verdict format.
@@ -258,9 +283,30 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         (_, Some(Verdict::Refused(Refusal::AddressCheck))) => {
             return Err(HandshakeError::RefusedByPeer(Refusal::AddressCheck));
         }
-        _ => write_verdict(stream, &ours).await?,
+        (_, Some(Verdict::Refused(Refusal::InvitationCheck))) => {
+            let mut verdict = readable(&ours, is_extended);
+            if let Identity::Certified(member, key) = *identity {
+                let name = local.name(member);
+                if local.keys.is_removed(&name) {
+                    verdict = Err(Refusal::Key { name, key, objection: KeyObjection::Removed });
+                } else {
+                    local.keys.redeem(&name, key);
+                }
+            }
+            write_verdict(stream, &verdict).await?;
+            return Err(HandshakeError::RefusedByPeer(Refusal::InvitationCheck));
+        }
+        _ => write_verdict(stream, &readable(&ours, is_extended)).await?,
     }
-    settle(ours, verdict_in)
+    let removed =
+        ours.as_ref().ok().map(|(_, hello)| hello.member.clone()).filter(|name| local.keys.is_removed(name));
+    match (settle(ours, verdict_in), removed) {
+        // K4: a removed member cannot declare this member a clone.
+        (Err(HandshakeError::RefusedByPeer(Refusal::Duplicate { .. })), Some(name)) => {
+            Err(HandshakeError::RefusedByUs(Refusal::UnknownMember { name }))
+        }
+        (settled, _) => settled,
+    }
 }
 
 /// Ends the accepting side of a handshake by sending `verdict`, and returns it.
@@ -279,9 +325,22 @@ pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Identity,
     dialled: MemberId,
 ) -> Result<Hello, HandshakeError> {
-    let ours = answer_hello(stream, local, identity, dialled).await?;
+    let ours = judge(exchange_hellos(stream, &local.hello).await?, local, identity, Some(dialled));
     write_verdict(stream, &Err::<(), _>(Refusal::AddressCheck)).await?;
     ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
+}
+
+/// Runs the dialling side only far enough to present the key of an invitation. Returns the other side's refusal.
+pub(crate) async fn redeem<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    hello: &Hello,
+) -> Result<Option<Refusal>, FrameError> {
+    exchange_hellos(stream, hello).await.map(drop)?;
+    write_verdict(stream, &Err::<(), _>(Refusal::InvitationCheck)).await?;
+    Ok(match read_frame(stream).await? {
+        Verdict::Accepted => None,
+        Verdict::Refused(refusal) => Some(refusal),
+    })
 }
 
 /// Runs the dialling side: receives the hello, sends its own hello and verdict, then receives the other side's verdict.
@@ -291,8 +350,10 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Identity,
     dialled: MemberId,
 ) -> Result<(MemberId, Hello), HandshakeError> {
-    let ours = answer_hello(stream, local, identity, dialled).await?;
-    write_verdict(stream, &ours).await?;
+    let theirs = exchange_hellos(stream, &local.hello).await?;
+    let is_extended = matches!(theirs, Ok((_, true)));
+    let ours = judge(theirs, local, identity, Some(dialled));
+    write_verdict(stream, &readable(&ours, is_extended)).await?;
     // Wait for the verdict even after a refusal, so that the other side reads ours before the connection closes.
     let verdict_in = read_frame(stream).await;
     match (ours, verdict_in) {
@@ -301,20 +362,29 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Exchanges the hellos and the extensions as the dialling side, and judges the other side.
-async fn answer_hello<S: AsyncRead + AsyncWrite + Unpin>(
+/// Exchanges the hellos and the extensions as the dialling side.
+async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
-    local: &Local,
-    identity: &Identity,
-    dialled: MemberId,
-) -> Result<Judged, FrameError> {
+    ours: &Hello,
+) -> Result<Received, FrameError> {
     let mut theirs = read_hello(stream).await?;
-    write_hello(stream, &local.hello).await?;
+    write_hello(stream, ours).await?;
     if let Ok((hello, true)) = &mut theirs {
-        write_frame(stream, &local.hello.extensions).await?;
+        write_frame(stream, &ours.extensions).await?;
         hello.extensions = read_frame(stream).await?;
     }
-    Ok(judge(theirs, local, identity, Some(dialled)))
+    Ok(theirs)
+}
+
+/// Returns the verdict in a form that the other side can read. Releases without extensions know no refusal of a key.
+fn readable(ours: &Judged, is_extended: bool) -> Result<(), Refusal> {
+    match ours {
+        Ok(_) => Ok(()),
+        Err(Refusal::Key { name, key, .. }) if !is_extended => {
+            Err(Refusal::UnknownMember { name: format!("{name} with the key {key}") })
+        }
+        Err(refusal) => Err(refusal.clone()),
+    }
 }
 
 /// A hello and whether its sender offers extensions, or the refusal of another protocol version.
@@ -407,7 +477,7 @@ mod tests {
             software: "pgfo 0.3.0".to_owned(),
             extensions: HelloExtensions { capabilities: Capabilities::CURRENT, ..HelloExtensions::default() },
         };
-        Local { hello, me: MemberId(me), names }
+        Local { hello, me: MemberId(me), names, keys: Arc::default() }
     }
 
     type Outcome = Result<(MemberId, Hello), HandshakeError>;
@@ -498,7 +568,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_refused_side_is_informed_why() {
-        let (left, right) = shake(local(0), local(1), Identity::Certified(MemberId(2))).await;
+        let (left, right) =
+            shake(local(0), local(1), Identity::Certified(MemberId(2), Fingerprint::of(b"c"))).await;
         let (ours, theirs) =
             refused(&Refusal::NameMismatch { claimed: "a".to_owned(), certified: "c".to_owned() });
         assert_eq!(right.unwrap_err(), ours);

@@ -6,19 +6,29 @@ use crate::core::admission::{Known, Origin};
 use crate::events::MemberId;
 use crate::peer::claimant::Claimant;
 use crate::peer::event::{DisconnectReason, PeerEvent};
-use crate::peer::handshake::Hello;
+use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
+use crate::peer::key_list::{Fingerprint, Presented};
+use crate::peer::keys::Keys;
 use crate::peer::limit::RefusalLimiter;
 use crate::peer::tls::TlsMaterial;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 
 pub(crate) struct Slot {
     number: u64,
     remote: IpAddr,
+    pub(crate) public_key: Option<Fingerprint>,
     pub(crate) sender: mpsc::Sender<Vec<u8>>,
+}
+
+impl Slot {
+    /// Ends the session. The slot stays until the session has reported its end.
+    pub(crate) fn close(&mut self) {
+        self.sender = mpsc::channel(1).0;
+    }
 }
 
 /// The state of one peer. The hub and the dialler write it, and handles read it.
@@ -32,6 +42,8 @@ pub(crate) struct PeerState {
     pub(crate) dropped: u64,
     pub(crate) received: u64,
     pub(crate) last_error: Option<String>,
+    /// Why the peer refused this member's key at the last attempt to connect.
+    pub(crate) refuses_own_key: Option<Refusal>,
     pub(crate) origin: Option<Origin>,
     /// Processes that use this member's name and were refused.
     pub(crate) claimants: Vec<Claimant>,
@@ -65,16 +77,21 @@ impl PeerState {
 pub(crate) struct HubShared {
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
+    pub(crate) keys: Arc<Keys>,
+    /// Notified when a member connects.
+    pub(crate) connected: Notify,
     pub(crate) origins_changed: Notify,
     origins_error: Mutex<Option<String>>,
 }
 
 impl HubShared {
-    pub(crate) fn new(members: usize, tls: Option<TlsMaterial>) -> Self {
+    pub(crate) fn new(members: usize, tls: Option<TlsMaterial>, keys: Arc<Keys>) -> Self {
         let peers = (0..members).map(|_| PeerState::default()).collect();
         Self {
             peers: Mutex::new(peers),
             tls: Mutex::new(tls),
+            keys,
+            connected: Notify::new(),
             origins_changed: Notify::new(),
             origins_error: Mutex::new(None),
         }
@@ -146,18 +163,24 @@ fn step<M>(
     message: HubMessage<M>,
 ) -> [Option<PeerEvent<M>>; 2] {
     match message {
-        HubMessage::Up { key, hello, sender, remote, may_replace } => {
+        HubMessage::Up { key, hello, public_key, sender, remote, may_replace } => {
             // Another session came up since this one was admitted. Dropping the sender closes this one.
             if !may_replace
                 && shared.with_peer(key.member, |peer| peer.conflicts_with(key, &hello)) == Some(true)
             {
                 return [None, None];
             }
+            let is_at_address = key.direction == Direction::Dialled;
+            let seen = public_key.map(|key| Presented { key, log: hello.incarnation, is_at_address });
+            if seen.is_some_and(|seen| shared.keys.admit(&hello.member, seen).is_err()) {
+                return [None, None];
+            }
+            shared.connected.notify_one();
             shared.note_origin(key.member, &hello, |origin| match key.direction {
                 Direction::Dialled => origin.reached = Some(remote),
                 Direction::Accepted => origin.source = Some(remote),
             });
-            let slot = Slot { number: key.number, remote, sender };
+            let slot = Slot { number: key.number, remote, public_key, sender };
             shared.with_peer(key.member, |peer| up(peer, key, hello, slot)).unwrap_or([None, None])
         }
         HubMessage::Received { key, message } => {
@@ -189,7 +212,10 @@ fn up<M>(peer: &mut PeerState, key: SessionKey, hello: Hello, slot: Slot) -> [Op
         // Dropping their senders ends the sessions of the previous process.
         peer.slots = [None, None];
     }
+    // After a renewal, the connection in the other direction is made again with the new certificate.
+    peer.slots.iter_mut().flatten().filter(|other| other.public_key != slot.public_key).for_each(Slot::close);
     peer.slots[key.direction as usize] = Some(slot);
+    peer.refuses_own_key = None;
     peer.last_error = None;
     peer.hello = Some(hello.clone());
     match same_process {

@@ -4,6 +4,7 @@ use crate::events::MemberId;
 use crate::peer::call_frame::CallFrame;
 use crate::peer::event::{DisconnectReason, RefusedReason};
 use crate::peer::handshake::Hello;
+use crate::peer::key_list::Fingerprint;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 
@@ -25,9 +26,28 @@ pub(crate) struct SessionKey {
 
 /// The messages that the sessions, the dialler and the listener send to the hub.
 pub(crate) enum HubMessage<M> {
-    Up { key: SessionKey, hello: Hello, sender: mpsc::Sender<Vec<u8>>, remote: IpAddr, may_replace: bool },
-    Received { key: SessionKey, message: M },
-    Call { key: SessionKey, frame: CallFrame },
-    Down { key: SessionKey, why: DisconnectReason },
-    Refused { remote: SocketAddr, reason: RefusedReason },
+    Up {
+        key: SessionKey,
+        hello: Hello,
+        public_key: Option<Fingerprint>,
+        sender: mpsc::Sender<Vec<u8>>,
+        remote: IpAddr,
+        may_replace: bool,
+    },
+    Received {
+        key: SessionKey,
+        message: M,
+    },
+    Call {
+        key: SessionKey,
+        frame: CallFrame,
+    },
+    Down {
+        key: SessionKey,
+        why: DisconnectReason,
+    },
+    Refused {
+        remote: SocketAddr,
+        reason: RefusedReason,
+    },
 }

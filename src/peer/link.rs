@@ -10,8 +10,11 @@ use crate::peer::claimant::Duplicate;
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
-use crate::peer::handshake::{Hello, Local};
+use crate::peer::handshake::{Hello, Local, Refusal};
 use crate::peer::hub::{self, HubShared, Slot};
+use crate::peer::hub_message::Direction;
+use crate::peer::key_list::{Fingerprint, KeyList, Presented};
+use crate::peer::keys::Keys;
 use crate::peer::tls::{TlsFileError, TlsMaterial};
 use crate::peer::{accept, origins, session};
 use serde::Serialize;
@@ -22,8 +25,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 /// The capacity of the owner's event queue. When it is full, nothing more is read from the sockets, so a slow owner delays its
@@ -79,12 +82,14 @@ impl PeerLink {
         let listen_error = |cause| StartError::Listen { address, cause };
         listener.set_nonblocking(true).map_err(listen_error)?;
         let listener = TcpListener::from_std(listener).map_err(listen_error)?;
-        let shared = Arc::new(HubShared::new(config.members.len(), material));
+        let removed = config.members.iter().filter(|m| m.removed).map(|m| m.name.clone()).collect();
+        let keys = Arc::new(Keys::new(config.keys.clone(), removed));
+        let shared = Arc::new(HubShared::new(config.members.len(), material, Arc::clone(&keys)));
         let (hub, inbox) = mpsc::channel(HUB_MESSAGES_MAX);
         let (events_in, events_out) = mpsc::channel(EVENTS_MAX);
         let names = config.members.iter().map(|m| m.name.clone()).collect();
         let context = Arc::new(Context {
-            local: Local { hello: config.hello.clone(), me: config.me, names },
+            local: Local { hello: config.hello.clone(), me: config.me, names, keys },
             members: config.members.clone(),
             timing: config.timing,
             shared: Arc::clone(&shared),
@@ -107,6 +112,7 @@ impl PeerLink {
         let hub_shared = Arc::clone(&shared);
         tasks.push(tokio::spawn(async move { hub::run(&hub_shared, inbox, events_in).await }));
         let owner = Owner { shared, tasks: Mutex::new(tasks), config };
+        owner.adopt_own_key();
         Ok((PeerHandle { owner: Arc::new(owner), messages: PhantomData }, events_out))
     }
 }
@@ -135,6 +141,16 @@ struct Owner {
 }
 
 impl Owner {
+    /// K2: lists this member's own key, if the other members would admit it. A certificate that they refuse must not retire the
+    /// previous one.
+    fn adopt_own_key(&self) {
+        let Some(material) = self.shared.tls().filter(TlsMaterial::is_trusted) else { return };
+        let hello = &self.config.hello;
+        let seen = Presented { key: material.key(), log: hello.incarnation, is_at_address: true };
+        // The other members refuse an unlisted key too, and the status reports their reason.
+        let _unlisted = self.shared.keys.admit(&hello.member, seen);
+    }
+
     fn take_tasks(&self) -> Vec<JoinHandle<()>> {
         std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -287,13 +303,83 @@ impl<M> PeerHandle<M> {
         self.owner.shared.tls().map(|material| material.expires_unix_s())
     }
 
-    /// Reloads the certificates. New connections use them, and existing connections continue. After an error nothing changes.
+    /// Reloads the certificates. New connections use them, and no member is disconnected. After an error nothing changes.
     /// Does nothing without TLS.
     pub fn reload_tls(&self) -> Result<(), TlsFileError> {
-        if let Some(material) = load(&self.owner.config)? {
-            self.owner.shared.set_tls(material);
+        let Some(material) = load(&self.owner.config)? else { return Ok(()) };
+        let is_renewed = material.is_trusted() && self.own_key() != Some(material.key());
+        self.owner.shared.set_tls(material);
+        self.owner.adopt_own_key();
+        if is_renewed {
+            // The connection in the other direction carries the messages meanwhile.
+            for peer in
+                self.owner.shared.peers().iter_mut().filter(|peer| peer.slots.iter().all(Option::is_some))
+            {
+                peer.slots[Direction::Dialled as usize].iter_mut().for_each(Slot::close);
+            }
         }
         Ok(())
+    }
+
+    /// Returns the certificates in use; `None` without TLS.
+    pub fn tls(&self) -> Option<TlsMaterial> {
+        self.owner.shared.tls()
+    }
+
+    /// Returns the key that this member presents; `None` without TLS.
+    pub fn own_key(&self) -> Option<Fingerprint> {
+        self.tls().map(|material| material.key())
+    }
+
+    /// Subscribes to the members' keys.
+    pub fn keys(&self) -> watch::Receiver<KeyList> {
+        self.owner.shared.keys.list.subscribe()
+    }
+
+    /// Changes the members' keys, and closes the connections of the hosts that are no longer admitted.
+    pub fn change_keys<T>(&self, change: impl FnOnce(&mut KeyList) -> T) -> T {
+        let result = self.owner.shared.keys.change(change);
+        self.close_unless(|list, hello, key| list.keeps(&hello.member, key, hello.incarnation));
+        result
+    }
+
+    /// Closes every connection that was made with another key than the listed one, and those of removed members.
+    pub fn close_outdated(&self) {
+        let is_removed = |name: &str| self.owner.config.members.iter().any(|m| m.removed && m.name == name);
+        self.close_unless(|list, hello, key| {
+            list.key_of(&hello.member) == Some(key) && !is_removed(&hello.member)
+        });
+    }
+
+    fn close_unless(&self, keeps: impl Fn(&KeyList, &Hello, Fingerprint) -> bool) {
+        let list = self.keys().borrow().clone();
+        for peer in self.owner.shared.peers().iter_mut() {
+            let Some(hello) = &peer.hello else { continue };
+            let slots = peer.slots.iter_mut().flatten();
+            slots
+                .filter(|slot| slot.public_key.is_some_and(|key| !keeps(&list, hello, key)))
+                .for_each(Slot::close);
+        }
+    }
+
+    /// Returns whether each connected member is connected in both directions, so that closing one connection does not disconnect it.
+    pub fn has_both_directions(&self) -> bool {
+        let is_open = |slot: &Option<Slot>| slot.as_ref().is_some_and(|slot| !slot.sender.is_closed());
+        let peers = self.owner.shared.peers();
+        let members = peers.iter().zip(&self.owner.config.members);
+        members
+            .filter(|(peer, member)| peer.hello.is_some() && !member.removed)
+            .all(|(peer, _)| peer.slots.iter().all(is_open))
+    }
+
+    /// Returns why another member refuses this member's key, if one does.
+    pub fn own_key_refusal(&self) -> Option<Refusal> {
+        self.owner.shared.peers().iter().find_map(|peer| peer.refuses_own_key.clone())
+    }
+
+    /// Waits until a connection has been established since the last call.
+    pub async fn connected(&self) {
+        self.owner.shared.connected.notified().await;
     }
 
     /// Closes all connections and the listening socket, and returns when they are closed.

@@ -10,6 +10,7 @@ use crate::peer::event::DisconnectReason;
 use crate::peer::frame::{self, FRAME_BYTES_MAX, FrameError};
 use crate::peer::handshake::Hello;
 use crate::peer::hub_message::{HubMessage, SessionKey};
+use crate::peer::key_list::Fingerprint;
 use crate::peer::stream::BoxedDuplex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub(crate) struct Session {
     pub(crate) stream: BoxedDuplex,
     pub(crate) member: MemberId,
     pub(crate) hello: Hello,
+    /// The key of the other side's certificate; `None` without TLS.
+    pub(crate) public_key: Option<Fingerprint>,
     pub(crate) remote: IpAddr,
     /// Whether the other side is known to be at the member's address, so that this session replaces conflicting ones (I5).
     pub(crate) may_replace: bool,
@@ -78,8 +81,8 @@ pub(crate) async fn run<M: DeserializeOwned + Send + 'static>(
     idle: Duration,
 ) {
     let (sender, queue) = mpsc::channel(QUEUE_MESSAGES_MAX);
-    let Session { stream, hello, remote, may_replace, .. } = session;
-    if hub.send(HubMessage::Up { key, hello, sender, remote, may_replace }).await.is_err() {
+    let Session { stream, hello, public_key, remote, may_replace, .. } = session;
+    if hub.send(HubMessage::Up { key, hello, public_key, sender, remote, may_replace }).await.is_err() {
         return;
     }
     let (reader, writer) = tokio::io::split(stream);

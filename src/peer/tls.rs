@@ -7,10 +7,12 @@
 use crate::config::is_name;
 use crate::events::MemberId;
 use crate::peer::handshake::{Identity, Refusal};
+use crate::peer::key_list::Fingerprint;
 use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::fmt;
@@ -25,6 +27,9 @@ pub const NAME_SUFFIX: &str = "pgfo";
 
 /// The maximum size of a certificate or key file, in bytes. A chain of several certificates fits.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
+
+/// The first line of the CA file while the authority is being replaced.
+pub const REPLACEMENT_MARK: &str = "# pgfo: the certificate authority is being replaced.";
 
 /// The paths of the certificate files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +109,10 @@ pub struct TlsMaterial {
     pub(crate) connector: TlsConnector,
     pub(crate) acceptor: TlsAcceptor,
     expires_unix_s: i64,
+    key: Fingerprint,
+    authorities: Vec<Fingerprint>,
+    is_trusted: bool,
+    is_replacing_authority: bool,
 }
 
 impl fmt::Debug for TlsMaterial {
@@ -116,12 +125,26 @@ impl TlsMaterial {
     /// Loads the files, and checks that they belong together and name `member` of `cluster`. An expired certificate is loaded;
     /// peers then refuse it and report why.
     pub fn load(paths: &TlsPaths, member: &str, cluster: &str) -> Result<Self, TlsFileError> {
+        let (ca, certificate, key) = (read(&paths.ca)?, read(&paths.certificate)?, read(&paths.key)?);
+        check_key_mode(&paths.key)?;
+        Self::of_pem(paths, [&ca, &certificate, &key], member, cluster)
+    }
+
+    /// Like [`Self::load`], for the contents that the files in `paths` would have.
+    pub fn of_pem(
+        paths: &TlsPaths,
+        [ca, certificate, key]: [&[u8]; 3],
+        member: &str,
+        cluster: &str,
+    ) -> Result<Self, TlsFileError> {
         let mut roots = RootCertStore::empty();
-        for root in certificates(&paths.ca)? {
+        let mut authorities = Vec::new();
+        for root in certificates(&paths.ca, ca)? {
+            authorities.extend(key_of(&root));
             roots.add(root).map_err(|e| content(&paths.ca, "CA certificate", &e))?;
         }
         let roots = Arc::new(roots);
-        let chain = certificates(&paths.certificate)?;
+        let chain = certificates(&paths.certificate, certificate)?;
         let first = chain.first().ok_or_else(|| content(&paths.certificate, "certificate", &"empty"))?;
         let expected = certificate_name(member, cluster)?;
         if !names(first, &expected) {
@@ -130,16 +153,24 @@ impl TlsMaterial {
         let (_, parsed) = x509_parser::parse_x509_certificate(first)
             .map_err(|e| content(&paths.certificate, "certificate", &e))?;
         let expires_unix_s = parsed.validity().not_after.timestamp();
-        let key = private_key(&paths.key)?;
+        let fingerprint = Fingerprint::of(parsed.public_key().raw);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        // During a renewal the file holds two keys, so that it matches both the previous certificate and the next one.
+        let mut keys: Vec<_> = PrivateKeyDer::pem_slice_iter(key).map_while(Result::ok).collect();
+        keys.sort_by_cached_key(|key| {
+            CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).is_err()
+        });
+        let key = keys.into_iter().next();
+        let key = key.ok_or_else(|| content(&paths.key, "private key", &"no PRIVATE KEY section"))?;
         let pair = |e: rustls::Error| TlsFileError::Pair {
             certificate: paths.certificate.clone(),
             key: paths.key.clone(),
             detail: e.to_string(),
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
             .map_err(|e| content(&paths.ca, "CA certificate", &e))?;
+        let is_trusted = verifier.verify_client_cert(first, &chain[1..], UnixTime::now()).is_ok();
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(pair)?
@@ -161,7 +192,30 @@ impl TlsMaterial {
             connector: TlsConnector::from(Arc::new(client)),
             acceptor: TlsAcceptor::from(Arc::new(server)),
             expires_unix_s,
+            key: fingerprint,
+            authorities,
+            is_trusted,
+            is_replacing_authority: ca.starts_with(REPLACEMENT_MARK.as_bytes()),
         })
+    }
+
+    /// Returns the key of this member's certificate.
+    pub const fn key(&self) -> Fingerprint {
+        self.key
+    }
+
+    /// Returns the keys of the trusted authorities.
+    pub fn authorities(&self) -> &[Fingerprint] {
+        &self.authorities
+    }
+
+    /// Returns whether this member's certificate was valid under the trusted authorities when it was loaded.
+    pub const fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    pub const fn is_replacing_authority(&self) -> bool {
+        self.is_replacing_authority
     }
 
     /// Returns when this member's certificate expires, in seconds since 1970-01-01 UTC.
@@ -176,20 +230,30 @@ pub(crate) fn identity(
     names_by_id: &[String],
     cluster: &str,
 ) -> Identity {
-    let Some(leaf) = chain.and_then(<[_]>::first) else {
+    let Some((leaf, key)) = chain.and_then(<[_]>::first).and_then(|leaf| Some((leaf, key_of(leaf)?))) else {
         return Identity::Unusable(Refusal::CertificateNames { members: 0 });
     };
     let mut found = (0_u8..)
         .zip(names_by_id)
         .filter(|(_, member)| certificate_name(member, cluster).is_ok_and(|expected| names(leaf, &expected)));
     match (found.next(), found.count()) {
-        (Some((id, _)), 0) => Identity::Certified(MemberId(id)),
+        (Some((id, _)), 0) => Identity::Certified(MemberId(id), key),
         (None, _) => Identity::Unusable(Refusal::CertificateNames { members: 0 }),
         (Some(_), more) => {
             let members = u8::try_from(more).unwrap_or(u8::MAX).saturating_add(1);
             Identity::Unusable(Refusal::CertificateNames { members })
         }
     }
+}
+
+/// Returns the key of the first certificate in a PEM text.
+pub fn key_in(pem: &[u8]) -> Option<Fingerprint> {
+    key_of(&CertificateDer::from_pem_slice(pem).ok()?)
+}
+
+fn key_of(certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(Fingerprint::of(parsed.public_key().raw))
 }
 
 /// Returns `member`'s name as TLS compares it.
@@ -207,7 +271,8 @@ fn content(path: &Path, what: &'static str, detail: &dyn fmt::Display) -> TlsFil
     TlsFileError::Content { path: path.to_owned(), what, detail: detail.to_string() }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
+/// Reads a PEM file.
+pub fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     let read_error = |cause| TlsFileError::Read { path: path.to_owned(), cause };
     let metadata = fs::metadata(path).map_err(read_error)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
@@ -218,9 +283,8 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let pem = read(path)?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
         Ok(_) => Err(content(path, "certificate", &"no CERTIFICATE section")),
@@ -228,8 +292,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileErro
     }
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> {
-    let pem = read(path)?;
+fn check_key_mode(path: &Path) -> Result<(), TlsFileError> {
     let metadata = fs::metadata(path).map_err(|cause| TlsFileError::Read { path: path.to_owned(), cause })?;
     let mode = metadata.permissions().mode() & 0o7777;
     // Group reading is allowed for root's files, as PostgreSQL allows it for its own key.
@@ -238,7 +301,7 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> {
     if mode & forbidden != 0 {
         return Err(TlsFileError::KeyMode { path: path.to_owned(), mode });
     }
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|_| content(path, "private key", &"no PRIVATE KEY section"))
+    Ok(())
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ mod restart;
 #[cfg(feature = "fault-injection")]
 mod role_panics;
 mod rolling_upgrade;
+mod rotation;
 mod secrets;
 mod shadow;
 mod stale_standby;

@@ -2,6 +2,7 @@
 
 mod peer_clones;
 mod peer_control;
+mod peer_keys;
 mod peer_link;
 mod peer_support;
 mod peer_tls;

@@ -24,12 +24,12 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// An authority with certificates for a, b and c in one directory.
-struct Papers {
-    dir: tempfile::TempDir,
+pub(crate) struct Papers {
+    pub(crate) dir: tempfile::TempDir,
 }
 
 impl Papers {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let papers = Self { dir: tempfile::tempdir().unwrap() };
         ca(&ca_args(papers.dir.path())).unwrap();
         for name in NAMES {
@@ -42,7 +42,7 @@ impl Papers {
         self.dir.path().join(name)
     }
 
-    fn paths(&self, member: MemberId) -> TlsPaths {
+    pub(crate) fn paths(&self, member: MemberId) -> TlsPaths {
         let name = NAMES[usize::from(member.0)];
         TlsPaths {
             ca: self.path("ca.crt"),
@@ -51,7 +51,7 @@ impl Papers {
         }
     }
 
-    fn tls(&self, member: MemberId) -> Security {
+    pub(crate) fn tls(&self, member: MemberId) -> Security {
         Security::Tls(self.paths(member))
     }
 
@@ -102,7 +102,7 @@ fn ca_args(out: &Path) -> CaArgs {
     CaArgs { cluster: "main".to_owned(), out: out.to_owned(), days: 10, force: false }
 }
 
-fn member_args(name: &str, dir: &Path) -> MemberArgs {
+pub(crate) fn member_args(name: &str, dir: &Path) -> MemberArgs {
     MemberArgs {
         name: name.to_owned(),
         ca: dir.to_owned(),

@@ -5,6 +5,7 @@ use crate::cli::pipe::say;
 use crate::cli::report::Report;
 use crate::cli::{host, member};
 use crate::config::{Config, Postgres, copy_members, keep_members, read_members};
+use crate::daemon::credentials::files::{KEYS, PASSWORD, places};
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
@@ -84,6 +85,7 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
         std::fs::rename(log, &aside).with_context(|| format!("could not move {}", log.display()))?;
     }
     keep_members(log, None).context("could not remove the member list")?;
+    [KEYS, PASSWORD].iter().flat_map(|name| places(log, name)).try_for_each(|path| files::remove(&path))?;
     if let Some(data) = &data_dir {
         files::remove(&data.join(seal::MARK_FILE))?;
         copy_members(data, None).context("could not remove the member list")?;

@@ -11,7 +11,7 @@ use super::host::{self, Beside, config_text, own_address};
 use super::init::renew;
 use super::pipe::{self, say};
 use super::report::Report;
-use super::{load, member};
+use super::{keys, load, member};
 use crate::config::{Config, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
 use crate::daemon::api::membership::Members;
@@ -88,7 +88,9 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
                 format!("this invitation is for {member}, but this host is member {is} of cluster {of}");
             return Err(Refusal::refused(why));
         }
-        if member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes)) {
+        if keys::has_used(config, &invitation)
+            && member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes))
+        {
             say(&format!("{member} has already joined {cluster}: nothing to do"));
             return Ok(());
         }
@@ -103,6 +105,9 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     host::only_with_systemd()?;
     if !args.skip_network_test {
         paths::require_open(&invitation, &address, report)?;
+    }
+    if !args.dry_run {
+        keys::redeem(&invitation)?;
     }
     let sources = sources(&invitation)?;
     let primary = sources.primary().map_err(|why| Refusal { exit: Exit::Unreachable, why })?;
@@ -129,6 +134,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         write_config(args, &invitation, place.as_ref(), &primary)?;
     }
     let mut config = load(Path::new(CONFIG))?;
+    keys::take_over(&config, &invitation)?;
     if let Some(place) = &place {
         // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;

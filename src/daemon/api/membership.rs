@@ -1,6 +1,7 @@
 //! The daemon's answer to a request for the member list. `--json` prints it, so the keys must keep their meaning.
 
 use crate::events::ListedMember;
+use crate::peer::{Fingerprint, KeyList};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,9 +25,24 @@ pub struct Listed {
     pub heard: bool,
     /// Whether the member's event log was ever registered. If not, the member has not joined yet.
     pub registered: bool,
+    /// The member's key. It is unknown without TLS, and until the member has been invited or has connected.
+    #[serde(default)]
+    pub key: Option<Fingerprint>,
+    /// When the member's unused invitation expires, in seconds since 1970-01-01 UTC.
+    #[serde(default)]
+    pub invitation_expires: Option<i64>,
 }
 
 impl Members {
+    /// Adds the members' keys.
+    pub(crate) fn with_keys(mut self, keys: &KeyList) -> Self {
+        for listed in &mut self.members {
+            listed.key = keys.key_of(&listed.member.name);
+            listed.invitation_expires = keys.invitation_of(&listed.member.name);
+        }
+        self
+    }
+
     /// Describes the pending change, and how to complete or cancel it.
     pub fn pending_with_remedy(&self) -> Option<String> {
         let pending = self.pending.as_ref()?;

@@ -3,6 +3,7 @@
 pub mod adoption;
 pub(crate) mod awaited;
 pub mod call;
+pub mod credentials;
 pub(super) mod handle;
 pub mod membership;
 pub mod rejoin;

@@ -77,7 +77,6 @@ impl Calls {
     }
 
     /// Calls a member, and waits at most `within` for its reply.
-    #[allow(dead_code)]
     pub(crate) async fn ask<C: Call>(
         &self,
         member: MemberId,
@@ -114,8 +113,8 @@ impl Calls {
         timeout(within, replying).await.unwrap_or(Err(CallError::TimedOut))
     }
 
-    /// Takes a frame from another member.
-    pub(crate) fn receive(&self, from: MemberId, frame: CallFrame) {
+    /// Takes a frame from another member. The requests of a removed member are refused (K4).
+    pub(crate) fn receive(&self, from: MemberId, is_removed: bool, frame: CallFrame) {
         let (id, is_reply) = (frame.id, frame.is_reply);
         let Some(body) = self.0.assembly.borrow_mut().add(from, frame) else { return };
         if is_reply {
@@ -128,6 +127,11 @@ impl Calls {
         let (this, permit) = (self.clone(), Arc::clone(&self.0.serving).try_acquire_owned());
         actix::spawn(async move {
             let replied = match (&permit, serde_json::from_slice(&body)) {
+                _ if is_removed => Err(refused(
+                    "removed",
+                    "this member was removed from the cluster",
+                    "run the command on a member",
+                )),
                 (Err(_), _) => Err(refused("busy", "its daemon is serving too many requests", "try again")),
                 (_, Err(why)) => Err(malformed(why)),
                 (_, Ok(request)) => this.perform(from, request).await,

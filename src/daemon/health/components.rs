@@ -6,6 +6,7 @@ use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, Storag
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::daemon::certificate;
+use crate::daemon::credentials::Credentials;
 use crate::daemon::unit::{Units, monitor};
 use crate::events::{Actor, GuardReport, Observation, ReadinessFinding};
 use crate::guard::protocol::{GuardState, Reply, Request};
@@ -13,6 +14,7 @@ use crate::guard::{GuardClient, GuardError};
 use crate::set_up::systemd;
 use actix::Addr;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -42,6 +44,7 @@ pub(crate) struct OwnParts {
     /// The findings about the systemd units that start PostgreSQL (L11).
     pub(crate) units: watch::Receiver<Vec<ReadinessFinding>>,
     pub(crate) peers: certificate::Peers,
+    pub(crate) credentials: Rc<Credentials>,
     pub(crate) sequencer: Addr<Sequencer>,
     /// Reports a hung guard to the roles. Only a primary sends requests to its guard and would notice that by itself.
     pub(crate) observer: Observer,
@@ -64,6 +67,7 @@ impl OwnParts {
                 changed = self.config.changed() => if changed.is_err() { return },
                 changed = self.poolers.changed() => if changed.is_err() { return },
                 Ok(()) = self.units.changed() => {}
+                () = self.credentials.changed.notified() => {}
                 changed = self.guard.changed(), if has_guard => match changed {
                     Ok(()) => tokio::time::sleep(GUARD_BACK).await,
                     Err(_) => has_guard = false,
@@ -94,6 +98,7 @@ impl OwnParts {
             )
         }));
         found.extend(duplicates::findings(&self.peers));
+        found.extend(self.credentials.findings());
         if config.fencing.mode != FencingMode::Off {
             found.extend(self.units.borrow_and_update().iter().cloned());
         }

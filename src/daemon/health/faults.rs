@@ -99,6 +99,13 @@ pub(crate) fn faults(
     found.extend(readiness::faults(view));
     found.extend(beside.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
     found.extend(beside.notes.iter().map(|note| HealthFault::new(Heading::CommandFails, note.as_str())));
+    if let Some(why) = &beside.key_refusal {
+        // The other members are running, so the advice for lost members would lead to a second primary.
+        if is_apart {
+            found.clear();
+        }
+        found.insert(0, HealthFault::new(Heading::KeyRefused, format!("this host is refused: {why}")));
+    }
     found
 }
 

@@ -18,6 +18,8 @@ const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct Beside {
     /// The problem with this member's certificate, if any.
     pub(crate) certificate: Option<String>,
+    /// Why another member refuses this member's key, with the remedy.
+    pub(crate) key_refusal: Option<String>,
     /// The finding about a missing guard, if any.
     pub(crate) unguarded: Option<ReadinessFinding>,
     /// Why a member is not connected.

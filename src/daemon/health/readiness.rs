@@ -5,8 +5,8 @@ use super::components::{COMMAND, GUARD, POOLER};
 use super::duplicates;
 use crate::core::MemberView;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
-use crate::daemon::certificate;
 use crate::daemon::unit::monitor;
+use crate::daemon::{certificate, credentials};
 use crate::events::{MemberId, ReadinessFinding};
 use crate::runbook::Heading;
 
@@ -56,6 +56,7 @@ fn heading(check: &str) -> Heading {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
         duplicates::CHECK => Heading::DuplicateMember,
+        credentials::CHECK => Heading::RotationUnfinished,
         POOLER => Heading::PoolerLost,
         certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
         "upkeep" | "role" => Heading::DaemonTrouble,

@@ -16,6 +16,7 @@ use crate::daemon::health::losses;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::Observation;
 use crate::events::rejoin::RejoinReport;
+use crate::peer::KeyList;
 use actix::Addr;
 use serde_json::{Value, json};
 use std::rc::Rc;
@@ -27,6 +28,7 @@ use tokio::sync::{mpsc, watch};
 pub(crate) struct Around {
     pub(crate) api: Daemon,
     pub(crate) calls: Calls,
+    pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
 }
@@ -166,7 +168,9 @@ pub(crate) async fn answer(
             Request::Members => {
                 let around = around.clone();
                 actix::spawn(async move {
-                    let members = view(&sequencer).await.map(|view| members(&view, &around.config()));
+                    let members = view(&sequencer)
+                        .await
+                        .map(|view| members(&view, &around.config()).with_keys(&around.keys.borrow()));
                     end(reply, members.map(|members| json!(members)));
                 });
             }

@@ -46,6 +46,17 @@ impl Commands {
             return Err(shadow_refusal());
         }
         let (view, known) = (&self.view().await?, async || self.view().await);
+        if view.has_left(view.me()) && !is_for_removed(command, &config.node.name) {
+            let why =
+                format!("{} was removed from the cluster, and its commands are ignored", config.node.name);
+            return Err(ControlError::new("removed", why, "run the command on a member"));
+        }
+        if matches!(command, Command::Adopt(asked) if asked.others_gone)
+            && let Some(refusal) = self.peers.own_key_refusal()
+        {
+            let why = "the other members are not gone: one of them is running, and refuses this host";
+            return Err(ControlError::new("key-refused", why, refusal.to_string()));
+        }
         match command.clone() {
             Command::Switchover { to, drain_ms, dry_run } => {
                 let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
@@ -105,6 +116,18 @@ impl Commands {
             Goal::Rejoin { name, .. } => rejoin::step(name, known.report),
             Goal::Acknowledgement => acknowledge::step(known.delivery),
         }
+    }
+}
+
+/// K4: returns whether a removed member performs a command itself. The other members ignore its requests.
+fn is_for_removed(command: &Command, me: &str) -> bool {
+    match command {
+        Command::Adopt(asked) => asked.name == me,
+        Command::Restart { name, .. } | Command::AwaitRestart { name, .. } | Command::Rejoin { name, .. } => {
+            name == me
+        }
+        Command::AcknowledgeLosses { .. } => true,
+        _ => false,
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) fn members(view: &MemberView, config: &Config) -> Members {
         member,
         heard: view.reaches(id),
         registered: view.has_joined(id),
+        key: None,
+        invitation_expires: None,
     });
     let pending = pending(view, config);
     Members {

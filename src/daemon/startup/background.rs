@@ -52,9 +52,11 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("heartbeat", logger, beating);
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     let heard = parts.observer(Actor::PeerLink);
-    let calls = parts.calls.clone();
-    let on_call = move |member, frame| calls.receive(member, frame);
-    spawn_vital("peer link", logger, listen_to_peers(sources.peers, heard, logger.clone(), names, on_call));
+    let (calls, view) = (parts.calls.clone(), parts.view.clone());
+    let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
+    let listening = listen_to_peers(sources.peers, heard, logger.clone(), names, parts.view.clone(), on_call);
+    spawn_vital("peer link", logger, listening);
+    spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);
 }
@@ -82,6 +84,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         poolers: parts.poolers_seen.subscribe(),
         units: check_units(config, &parts.path)?,
         peers: parts.peers.clone(),
+        credentials: Rc::clone(&parts.credentials),
         sequencer: parts.sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
     };

@@ -8,6 +8,7 @@ use crate::daemon::calls::sync;
 pub(super) fn register(parts: &Parts) {
     register_sync(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
+    parts.credentials.serve();
 }
 
 fn register_sync(parts: &Parts) {

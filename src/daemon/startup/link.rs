@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::daemon::{member_list, settings};
 use crate::events::{Capabilities, Incarnation, ProcessIdentity};
 use crate::peer::{
-    Hello, HelloExtensions, LinkConfig, LinkTiming, PeerMember, ProcessNonce, Security, TlsPaths,
+    Hello, HelloExtensions, KeyList, LinkConfig, LinkTiming, PeerMember, ProcessNonce, Security, TlsPaths,
 };
 use std::net::SocketAddr;
 
@@ -48,5 +48,6 @@ pub(crate) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
         security,
         timing: LinkTiming { idle_timeout: idle, ..LinkTiming::default() },
         origins: Some(config.log.directory.join(ORIGINS_NAME)),
+        keys: KeyList::default(),
     }
 }

@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob};
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
+use crate::daemon::credentials::{CredentialParts, Credentials, stored_keys};
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
 use crate::daemon::record_log::new_record_logger;
@@ -20,7 +21,7 @@ use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::rejoin::RejoinRequest;
 use crate::events::{Actor, Announcement, Event, Term};
 use crate::log::{EventLog, LogCondition};
-use crate::peer::{PeerEvent, PeerLink};
+use crate::peer::{LinkConfig, PeerEvent, PeerLink};
 use crate::pooler::Pooler;
 use actix::Addr;
 use anyhow::Context as _;
@@ -49,6 +50,7 @@ pub(super) struct Parts {
     pub(super) operator: Option<Addr<PostgresController>>,
     pub(super) peers: Peers,
     pub(super) calls: Calls,
+    pub(super) credentials: Rc<Credentials>,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) notes: Notes,
     pub(super) poolers: Poolers,
@@ -105,9 +107,12 @@ impl Parts {
         let shell = |name| RoleShell::start(name, settings::settings(config), &states);
         let roles = Actor::ROLES.map(|name| (name, shell(name))).to_vec();
         let view = states.view;
+        let link = LinkConfig {
+            keys: stored_keys(config, logger),
+            ..link_config(config, &process, listening.address)
+        };
         let (peers, peer_events) =
-            PeerLink::start::<Envelope>(link_config(config, &process, listening.address))
-                .context("could not listen for the other members")?;
+            PeerLink::start::<Envelope>(link).context("could not listen for the other members")?;
 
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
         let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
@@ -180,6 +185,17 @@ impl Parts {
             daemon.report(observation).await;
         }
 
+        let calls = Calls::new(config.membership.me(), peers.clone());
+        let configured = watch::Sender::new(config.clone());
+        let readiness = watch::Sender::new(settings::readiness_config(config)?);
+        let credentials = Credentials::new(CredentialParts {
+            config: configured.subscribe(),
+            peers: peers.clone(),
+            calls: calls.clone(),
+            controller: operator.clone(),
+            readiness: readiness.clone(),
+            logger: logger.clone(),
+        });
         let parts = Self {
             path,
             logger: logger.clone(),
@@ -190,7 +206,8 @@ impl Parts {
             roles,
             prober,
             operator,
-            calls: Calls::new(config.membership.me(), peers.clone()),
+            calls,
+            credentials,
             peers,
             guard,
             notes,
@@ -200,9 +217,9 @@ impl Parts {
             start_checks,
             request_feed,
             check_now: Arc::default(),
-            configured: watch::Sender::new(config.clone()),
+            configured,
             interval: watch::Sender::new(config.heartbeat.interval),
-            readiness: watch::Sender::new(settings::readiness_config(config)?),
+            readiness,
             driven: watch::Sender::new(settings::poolers(config)?),
         };
         let events = EventSources { clock, peers: peer_events, disk: conditions };

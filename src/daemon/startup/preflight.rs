@@ -215,7 +215,11 @@ fn peers(config: &Config, check: &mut HostCheck) -> Listening {
         Ok(material) => {
             // The daemon starts anyway, so that its status can show why no member connects.
             if let Some(problem) = material.and_then(|m| certificate::problem(m.expires_unix_s())) {
-                check.warn("tls.certificate", problem, "create a new one with `pgfo cert member`");
+                check.warn(
+                    "tls.certificate",
+                    problem,
+                    "renew it with `pgfo rotate certificate`, or with `pgfo cert member` if it has expired",
+                );
             }
         }
         Err(StartError::Tls(error)) => {

@@ -74,6 +74,7 @@ impl Status {
         let unconnected = |m| Some((m, self.peers.status(m)?.last_error?));
         Beside {
             certificate: certificate::complaint(&self.peers),
+            key_refusal: self.peers.own_key_refusal().map(|refusal| refusal.to_string()),
             unguarded: unguarded(&self.guard.borrow(), config),
             unconnected: view.settings.others().filter_map(unconnected).collect(),
             obstacles,

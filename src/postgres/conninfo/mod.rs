@@ -8,6 +8,7 @@ mod service;
 mod syntax;
 
 pub use environment::Environment;
+pub use passfile::with_password;
 
 use crate::text::Confusable;
 use std::collections::BTreeMap;
@@ -255,7 +256,19 @@ impl ConnInfo {
         path.is_file().then_some(path)
     }
 
-    fn passfile(&self) -> Option<PathBuf> {
+    /// Returns whether the password comes from the connection string, a service or the environment, and not from a password file.
+    pub const fn has_own_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    /// Returns the same connection string with this password.
+    #[must_use]
+    pub fn using_password(&self, password: &str) -> Self {
+        Self { password: Some(password.to_owned()), ..self.clone() }
+    }
+
+    /// Returns the path of the password file, which need not exist.
+    pub fn passfile(&self) -> Option<PathBuf> {
         match self.get("passfile") {
             Some(path) => Some(PathBuf::from(path)),
             None => Some(self.home.as_ref()?.join(".pgpass")),

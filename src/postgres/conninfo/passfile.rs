@@ -1,6 +1,6 @@
 //! The password file (`~/.pgpass`). This module rejects a file that other users can read, and never shows a line of the file.
 
-use super::{ConnInfoError, Host, SOCKET_DIRS};
+use super::{ConnInfo, ConnInfoError, Host, SOCKET_DIRS};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -49,15 +49,58 @@ pub(super) fn lookup(
 }
 
 fn search(text: &str, host: &Host, dbname: &str, user: &str) -> Option<String> {
-    let port = host.port.to_string();
+    text.lines().find_map(|line| matching(line, host, dbname, user)).map(|[.., password]| password.text)
+}
+
+/// Returns the fields of a line, if it has a password for this login.
+fn matching(line: &str, host: &Host, dbname: &str, user: &str) -> Option<[Field; 5]> {
+    let fields: [Field; 5] = split(line).try_into().ok().filter(|_| !line.starts_with('#'))?;
+    let [f_host, f_port, f_dbname, f_user, password] = &fields;
     let default_socket = host.is_socket() && SOCKET_DIRS.contains(&host.name.as_str());
-    text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
-        let fields = split(line);
-        let [f_host, f_port, f_dbname, f_user, password] = fields.as_slice() else { return None };
-        let host_fits = fits(f_host, &host.name) || (default_socket && f_host.text == "localhost");
-        let found = host_fits && fits(f_port, &port) && fits(f_dbname, dbname) && fits(f_user, user);
-        (found && !password.text.is_empty()).then(|| password.text.clone())
-    })
+    let host_fits = fits(f_host, &host.name) || (default_socket && f_host.text == "localhost");
+    let found =
+        host_fits && fits(f_port, &host.port.to_string()) && fits(f_dbname, dbname) && fits(f_user, user);
+    (found && !password.text.is_empty()).then_some(fields)
+}
+
+/// Returns the content of a password file in which `logins` have the new `password`, also for replication. The logins in `kept`
+/// and those of other roles keep their passwords, and all other lines are unchanged.
+pub fn with_password(content: &[u8], logins: &[&ConnInfo], kept: &[ConnInfo], password: &str) -> Vec<u8> {
+    let escaped = |text: &str| text.replace('\\', r"\\").replace(':', r"\:");
+    let line_for = |host: &Host, dbname: &str, user: &str, password: &str| {
+        format!("{}:{}:{dbname}:{}:{}\n", escaped(&host.name), host.port, escaped(user), escaped(password))
+            .into_bytes()
+    };
+    let mut lines: Vec<Vec<u8>> =
+        content.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+    if let Some(last) = lines.last_mut().filter(|last| !last.ends_with(b"\n")) {
+        last.push(b'\n');
+    }
+    for (login, host) in logins.iter().flat_map(|login| login.hosts().iter().map(move |host| (login, host))) {
+        for dbname in [login.dbname(), "replication"] {
+            let found = lines.iter().enumerate().find_map(|(at, line)| {
+                let line = String::from_utf8_lossy(line);
+                Some((at, matching(line.trim_end_matches(['\r', '\n']), host, dbname, login.user())?))
+            });
+            let Some((at, [f_host, f_port, f_dbname, f_user, _])) = found else {
+                lines.extend((!host.is_socket()).then(|| line_for(host, "*", login.user(), password)));
+                continue;
+            };
+            let place =
+                [f_host, f_port, f_dbname].map(|f| if f.any { f.text } else { escaped(&f.text) }).join(":");
+            let line = format!("{place}:{}:{}\n", escaped(login.user()), escaped(password)).into_bytes();
+            // A line for all roles stays for the other roles.
+            if f_user.any { lines.insert(at, line) } else { lines[at] = line }
+        }
+    }
+    for (login, host) in kept.iter().flat_map(|login| login.hosts().iter().map(move |host| (login, host))) {
+        let of =
+            |content: &[u8]| search(&String::from_utf8_lossy(content), host, login.dbname(), login.user());
+        if let Some(before) = of(content).filter(|before| of(&lines.concat()).as_ref() != Some(before)) {
+            lines.insert(0, line_for(host, &escaped(login.dbname()), login.user(), &before));
+        }
+    }
+    lines.concat()
 }
 
 struct Field {
@@ -89,4 +132,27 @@ fn split(line: &str) -> Vec<Field> {
     }
     fields.push(Field { text, any: false });
     fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Environment;
+    use super::*;
+
+    #[test]
+    fn a_new_password_changes_only_the_logins_of_the_members() {
+        let parse = |text| ConnInfo::parse(text, &Environment::of("u", None, &[])).unwrap();
+        let (member, pooler) =
+            (parse("host=a user=pgfo"), [parse("host=p port=6432 user=pgfo dbname=pgbouncer")]);
+        let cases: [(&[u8], &[u8]); 4] = [
+            (b"# caf\xe9\n*:*:*:pgfo:old\n", b"p:6432:pgbouncer:pgfo:old\n# caf\xe9\n*:*:*:pgfo:n\\:w\n"),
+            (b"b:*:*:pgfo:old\r\na:*:*:*:old", b"b:*:*:pgfo:old\r\na:*:*:pgfo:n\\:w\na:*:*:*:old\n"),
+            (b"a:5432:postgres:pgfo:old\r\n", b"a:5432:postgres:pgfo:n\\:w\na:5432:*:pgfo:n\\:w\n"),
+            (b"", b"a:5432:*:pgfo:n\\:w\n"),
+        ];
+        for (before, after) in cases {
+            assert_eq!(with_password(before, &[&member], &pooler, "n:w"), after);
+            assert_eq!(with_password(after, &[&member], &pooler, "n:w"), after);
+        }
+    }
 }

@@ -83,6 +83,7 @@ impl Town {
                 idle_timeout: Duration::from_secs(5),
             },
             origins: None,
+            keys: pgfo::peer::KeyList::default(),
         }
     }
 

@@ -1,0 +1,31 @@
+//! Makes the WAL receiver take its password from a password file. Only the controller may change `primary_conninfo`, because a
+//! write from elsewhere could undo a freeze (E2).
+
+use super::PostgresController;
+use super::operations::QUERY_TIMEOUT;
+use actix::prelude::*;
+use std::path::PathBuf;
+use tokio::sync::oneshot;
+
+/// Removes the password of `role` from `primary_conninfo`. `reply` is dropped if another operation takes precedence.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct UsePassfile {
+    pub role: String,
+    pub passfile: PathBuf,
+    /// Receives `primary_conninfo` without a password, if it logs in as that role.
+    pub reply: oneshot::Sender<Result<Option<String>, String>>,
+}
+
+impl Handler<UsePassfile> for PostgresController {
+    type Result = ();
+
+    fn handle(&mut self, UsePassfile { role, passfile, reply }: UsePassfile, _: &mut Context<Self>) {
+        self.begin_if_free(|tools| async move {
+            let mut session = tools.session.lock().await;
+            let outcome = session.use_passfile(&role, &passfile, tools.until(QUERY_TIMEOUT)).await;
+            // The sender may have stopped waiting.
+            _ = reply.send(outcome.map_err(|why| why.to_string()));
+        });
+    }
+}

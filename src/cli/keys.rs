@@ -1,0 +1,92 @@
+//! The steps of `pgfo invite`, `pgfo join` and `pgfo member` that concern a member's key.
+
+use super::call::call;
+use super::host;
+use crate::config::Config;
+use crate::daemon::api::call::CallError;
+use crate::daemon::api::credentials::SetKey;
+use crate::daemon::credentials::files::{self, KEYS};
+use crate::exit::Refusal;
+use crate::limited;
+use crate::peer::tls::key_in;
+use crate::peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, redeem_invitation, unix_now};
+use crate::set_up::invitation::Invitation;
+use crate::set_up::systemd;
+use anyhow::Context as _;
+use std::time::Duration;
+
+const SET_WITHIN: Duration = Duration::from_secs(30);
+
+/// Names the key of a member on all reachable members. The other members learn it when they connect.
+pub(super) fn set(config: &Config, member: &str, key: Fingerprint) -> Result<(), Refusal> {
+    send(config, &SetKey { member: member.to_owned(), key, expires: None, is_repeated: false })
+}
+
+/// Names the key of an invitation's certificate. That retires the key of a former host, unless the invitation `is_repeated`.
+pub(super) fn invite(
+    config: &Config,
+    member: &str,
+    certificate: &str,
+    valid_for: Duration,
+    is_repeated: bool,
+) -> Result<(), Refusal> {
+    let key = key_in(certificate.as_bytes()).context("could not read the new certificate")?;
+    let seconds = i64::try_from(valid_for.as_secs()).unwrap_or(i64::MAX);
+    let expires = Some(unix_now().saturating_add(seconds).saturating_add(1));
+    send(config, &SetKey { member: member.to_owned(), key, expires, is_repeated })
+}
+
+fn send(config: &Config, set: &SetKey) -> Result<(), Refusal> {
+    call(config, &config.node.name, set, SET_WITHIN)?.map_err(|why| match why {
+        CallError::Unsupported => {
+            Refusal::refused("the running daemon is of an earlier release, which knows no keys: restart pgfo")
+        }
+        why => Refusal::refused(format!("could not set the key of {}: {why}", set.member)),
+    })
+}
+
+/// Returns whether this host's certificate is that of the invitation, or has replaced it. A file without a key counts as used.
+pub(super) fn has_used(config: &Config, invitation: &Invitation) -> bool {
+    let Some(key) = key_in(invitation.certificate.as_bytes()) else { return true };
+    let installed = config.tls.as_ref().and_then(|tls| key_in(&limited::read(&tls.certificate).ok()?));
+    let keys = files::load::<KeyList>(&config.log.directory, KEYS);
+    installed == Some(key) || keys.is_ok_and(|keys| keys.is_retired(&invitation.member, key))
+}
+
+/// Presents the invitation to the members, so that it does not expire while the data is copied. Refuses if the members object.
+/// A member that is unreachable or runs an earlier release is skipped, and judges the key when the daemon connects.
+pub(super) fn redeem(invitation: &Invitation) -> Result<(), Refusal> {
+    let Invitation { cluster, member, ca, certificate, key, .. } = invitation;
+    if key.is_empty() {
+        return Ok(());
+    }
+    let named = || "the invitation".into();
+    let paths = TlsPaths { ca: named(), certificate: named(), key: named() };
+    let contents = [ca, certificate, key].map(String::as_bytes);
+    let material = TlsMaterial::of_pem(&paths, contents, member, cluster).map_err(|why| why.to_string())?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("could not start the I/O runtime")?;
+    let mut outcome = Ok(());
+    for other in invitation.members.members.iter().filter(|other| !other.removed && other.name != *member) {
+        let presented = redeem_invitation(&material, cluster, member, &other.name, &other.address);
+        let Ok(objection) = runtime.block_on(presented) else { continue };
+        let Some((objection, why)) = objection else { return Ok(()) };
+        outcome = Err(Refusal::refused(format!("{} refuses this invitation: {why}", other.name)));
+        // The other objections may come from a member that has not learned of the invitation yet.
+        if matches!(objection, KeyObjection::Retired | KeyObjection::InvitationExpired) {
+            break;
+        }
+    }
+    outcome
+}
+
+/// Gives a host that was a member before the certificate of its new invitation, because its previous key is retired.
+pub(super) fn take_over(config: &Config, invitation: &Invitation) -> Result<(), Refusal> {
+    if has_used(config, invitation) {
+        return Ok(());
+    }
+    let Invitation { member, ca, certificate, key, .. } = invitation;
+    host::write_certificates(member, ca, certificate, key)?;
+    systemd::run(&["try-reload-or-restart", "pgfo.service"])?;
+    Ok(())
+}

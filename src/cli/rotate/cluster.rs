@@ -1,0 +1,154 @@
+//! The members as a rotation sees them, and the report of a rotation.
+
+use crate::cli::call::call;
+use crate::cli::member;
+use crate::config::Config;
+use crate::daemon::api::call::{Call, CallError};
+use crate::daemon::api::credentials::{CredentialState, InspectCredentials};
+use crate::exit::{Exit, Refusal};
+use crate::peer::Fingerprint;
+use serde::Serialize;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Cluster<'a> {
+    pub(super) config: &'a Config,
+    timeout: Duration,
+    pub(super) is_dry_run: bool,
+    pub(super) primary: Option<String>,
+    /// The members that have joined or are connected, each with its state or the reason why it has none.
+    pub(super) members: Vec<(String, Result<CredentialState, CallError>)>,
+    /// The members that were invited and have not joined yet.
+    pub(super) invited: Vec<String>,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn inspect(config: &'a Config, timeout: Duration, is_dry_run: bool) -> Result<Self, Refusal> {
+        let list = member::members(config).map_err(|why| Refusal::from(&why))?;
+        if list.find(&config.node.name).is_none() {
+            let me = &config.node.name;
+            return Err(Refusal::refused(format!(
+                "{me} was removed from the cluster: run the command on a member"
+            )));
+        }
+        let (mut members, mut invited) = (Vec::new(), Vec::new());
+        for listed in list.members.into_iter().filter(|listed| !listed.member.removed) {
+            let name = listed.member.name;
+            if listed.heard || listed.registered || listed.member.votes {
+                let state = call(config, &name, &InspectCredentials {}, timeout)?;
+                members.push((name, state));
+            } else {
+                invited.push(name);
+            }
+        }
+        Ok(Self { config, timeout, is_dry_run, primary: list.primary, members, invited })
+    }
+
+    /// Returns the members that responded.
+    pub(super) fn reachable(&self) -> impl Iterator<Item = (&str, &CredentialState)> {
+        self.members.iter().filter_map(|(name, state)| Some((name.as_str(), state.as_ref().ok()?)))
+    }
+
+    /// Performs a step on a member, once. Earlier steps may have changed something, so a failure leaves the rotation unfinished.
+    pub(super) fn step_once<C: Call>(&self, member: &str, step: &C) -> Result<C::Reply, Refusal> {
+        outcome(member, call(self.config, member, step, self.timeout))
+    }
+
+    /// Performs a step that may be repeated. A renewal replaces connections, and a request or its reply can be lost with them.
+    pub(super) fn step<C: Call>(&self, member: &str, step: &C) -> Result<C::Reply, Refusal> {
+        let until = Instant::now() + self.timeout;
+        loop {
+            match call(self.config, member, step, ATTEMPT_TIMEOUT) {
+                Ok(Err(CallError::TimedOut | CallError::Unreachable)) if Instant::now() < until => {
+                    std::thread::sleep(POLL_INTERVAL);
+                }
+                reply => return outcome(member, reply),
+            }
+        }
+    }
+
+    /// Waits until `is_done` accepts the state of every member that was reachable.
+    pub(super) fn await_all(
+        &self,
+        is_done: impl Fn(&CredentialState) -> Result<(), String>,
+    ) -> Result<(), Refusal> {
+        let until = Instant::now() + self.timeout;
+        for (name, _) in self.reachable() {
+            loop {
+                let state = call(self.config, name, &InspectCredentials {}, ATTEMPT_TIMEOUT)
+                    .map_err(|refusal| refusal.why);
+                match state.and_then(|state| is_done(&state.map_err(|why| why.to_string())?)) {
+                    Ok(()) => break,
+                    Err(why) if Instant::now() >= until => return Err(unfinished(&format!("{name}: {why}"))),
+                    Err(_) => std::thread::sleep(POLL_INTERVAL),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) const fn report(&self, summary: String) -> Report {
+        Report { dry_run: self.is_dry_run, summary, members: Vec::new(), notes: Vec::new() }
+    }
+
+    /// Returns the note about the invitations that a rotation makes useless.
+    pub(super) fn void_invitations(&self) -> Option<String> {
+        let names = Some(self.invited.join(", ")).filter(|names| !names.is_empty())?;
+        Some(format!("earlier invitations no longer work: run `pgfo invite` again for {names}"))
+    }
+}
+
+fn outcome<T>(member: &str, reply: Result<Result<T, CallError>, Refusal>) -> Result<T, Refusal> {
+    reply.map_err(|refusal| unfinished(&refusal.why))?.map_err(|why| match why {
+        CallError::Refused(why) => unfinished(&format!("{member}: {}", why.message)),
+        why => unfinished(&format!("{member}: {why}")),
+    })
+}
+
+pub(super) fn unfinished(why: &str) -> Refusal {
+    Refusal { exit: Exit::Unknown, why: format!("the rotation is unfinished: {why}; run the command again") }
+}
+
+/// Returns the refusal for a member that cannot take part. `if_down` is the remedy for an unreachable one.
+pub(super) fn cannot_take_part(name: &str, why: &CallError, if_down: &str) -> Refusal {
+    let remedy = match why {
+        CallError::Unsupported => "upgrade pgfo there first",
+        CallError::Unreachable | CallError::TimedOut => if_down,
+        CallError::Refused(_) => "see its log",
+    };
+    Refusal::refused(format!("{name} cannot take part, because {why}: {remedy}"))
+}
+
+/// The result of a rotation. `--json` prints it.
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    dry_run: bool,
+    summary: String,
+    pub(super) members: Vec<Changed>,
+    pub(super) notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Changed {
+    pub(super) name: String,
+    /// The files on the member's host; empty if it is unreachable.
+    pub(super) files: Vec<String>,
+    /// The member's new key.
+    pub(super) key: Option<Fingerprint>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary)?;
+        let width = self.members.iter().map(|member| member.name.len()).max().unwrap_or(0);
+        for Changed { name, files, key } in &self.members {
+            let key = key.map_or_else(String::new, |key| format!("key {key}  "));
+            let files = if files.is_empty() { "unreachable".to_owned() } else { files.join(", ") };
+            write!(f, "\n  {name:width$}  {key}{files}")?;
+        }
+        self.notes.iter().try_for_each(|note| write!(f, "\nnote: {note}"))
+    }
+}

@@ -1,0 +1,102 @@
+//! `pgfo rotate`: replaces the role's password, a member's certificate or the certificate authority while the cluster runs.
+
+mod authority;
+mod certificate;
+mod cluster;
+mod password;
+
+use super::{host, load, pipe};
+use crate::config::read_duration;
+use crate::core::Nanos;
+use crate::daemon::credentials::CHECK;
+use crate::exit::Exit;
+use crate::set_up::files::AUTHORITY;
+use cluster::Cluster;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const FINDINGS_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Arguments of `pgfo rotate`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 done; 2 no such member; 5 refused, and nothing was changed; 6 unfinished, run the command again; \
+         7 the daemon is unreachable."
+)]
+pub struct RotateArgs {
+    #[command(subcommand)]
+    command: RotateCommand,
+    /// Checks every member and shows what would change, without changing anything.
+    #[arg(long, global = true)]
+    dry_run: bool,
+    /// How long to wait for the members at each step.
+    #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = read_duration)]
+    timeout: Nanos,
+    /// Prints JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    /// Configuration file of the member whose daemon to contact.
+    #[arg(long, short, global = true, value_name = "FILE", default_value = super::DEFAULT_CONFIG)]
+    config: PathBuf,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum RotateCommand {
+    /// Gives the database role a new random password, and writes it to the password files of all members.
+    Password,
+    /// Gives members a new key and certificate, and retires their previous keys.
+    Certificate {
+        /// Names of the members. The default is this member.
+        names: Vec<String>,
+        /// Renews the certificates of all members.
+        #[arg(long, conflicts_with = "names")]
+        all: bool,
+        /// Directory of the certificate authority.
+        #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
+        authority: PathBuf,
+    },
+    /// Replaces a lost or leaked certificate authority, and the certificates of all members. The previous authority is not needed.
+    Authority {
+        /// Directory for the new certificate authority. An authority in it is overwritten.
+        #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
+        authority: PathBuf,
+    },
+}
+
+/// Runs the command.
+pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.config)?;
+    let rotated =
+        Cluster::inspect(&config, Duration::from_nanos(args.timeout.0), args.dry_run).and_then(|cluster| {
+            match &args.command {
+                RotateCommand::Password => password::rotate(&cluster),
+                RotateCommand::Certificate { names, all, authority } => {
+                    certificate::rotate(&cluster, names, *all, authority)
+                }
+                RotateCommand::Authority { authority } => authority::rotate(&cluster, authority),
+            }
+        });
+    let report = match rotated {
+        Ok(report) => report,
+        Err(refusal) => {
+            if args.json {
+                writeln!(
+                    pipe::stdout(),
+                    "{}",
+                    serde_json::json!({ "dry_run": args.dry_run, "error": refusal.why })
+                )?;
+            }
+            return Ok(refusal.report());
+        }
+    };
+    if !args.dry_run {
+        // The members' findings follow within moments, and a script may run `pgfo status` next.
+        let _shown_by_status = host::await_report(&config, FINDINGS_WAIT_MAX, |status| {
+            status.findings.iter().all(|finding| finding.check != CHECK).then_some(()).ok_or_else(String::new)
+        });
+    }
+    let text = if args.json { serde_json::to_string(&report)? } else { report.to_string() };
+    writeln!(pipe::stdout(), "{text}")?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,50 @@
+//! `pgfo rotate password`. The primary's daemon creates the password, and the other daemons fetch it, so this command never sees it.
+
+use super::cluster::{Changed, Cluster, Report, cannot_take_part};
+use crate::daemon::api::call::CallError;
+use crate::daemon::api::credentials::ChangePassword;
+use crate::exit::Refusal;
+
+pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Report, Refusal> {
+    let primary =
+        cluster.primary.as_deref().filter(|primary| cluster.reachable().any(|(name, _)| name == *primary));
+    let verb = if cluster.is_dry_run { "would be" } else { "was" };
+    let mut report = cluster.report(format!("the role's password {verb} changed"));
+    for (name, state) in &cluster.members {
+        let files = match state {
+            Ok(state) => {
+                state.password_files.clone().map_err(|why| Refusal::refused(format!("{name}: {why}")))?
+            }
+            Err(CallError::Unreachable) => {
+                report.notes.push(format!(
+                    "{name} fetches the password from the other members when its daemon connects"
+                ));
+                Vec::new()
+            }
+            Err(why) => return Err(cannot_take_part(name, why, "try again")),
+        };
+        report.members.push(Changed { name: name.clone(), files, key: None });
+    }
+    let primary = primary.ok_or_else(|| {
+        Refusal::refused("only the primary can change the password, and none is reachable: see `pgfo status`")
+    })?;
+    if !cluster.config.poolers.is_empty() {
+        report
+            .notes
+            .push("PgBouncer's admin console keeps its own password, and pgfo keeps using it".to_owned());
+    }
+    report.notes.extend(cluster.void_invitations());
+    if cluster.is_dry_run {
+        return Ok(report);
+    }
+    let above = cluster.reachable().map(|(_, state)| state.password_generation).max().unwrap_or(0);
+    let generation = cluster.step_once(primary, &ChangePassword { above })?;
+    cluster.await_all(|state| match &state.password_unfinished {
+        Some(why) => Err(why.clone()),
+        None if state.password_generation < generation => {
+            Err("it has not fetched the password yet".to_owned())
+        }
+        None => Ok(()),
+    })?;
+    Ok(report)
+}

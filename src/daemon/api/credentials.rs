@@ -1,0 +1,97 @@
+//! The calls that concern a member's credentials: its key, its certificates and the role's password.
+
+use super::call::Call;
+use crate::peer::{Fingerprint, KeyList};
+use serde::{Deserialize, Serialize};
+
+macro_rules! calls {
+    ($($call:ty = $name:literal -> $reply:ty;)*) => {$(
+        impl Call for $call {
+            const NAME: &'static str = $name;
+            type Reply = $reply;
+        }
+    )*};
+}
+
+calls! {
+    ExchangeKeys = "exchange-keys" -> ExchangeKeys;
+    SetKey = "set-key" -> ();
+    InspectCredentials = "inspect-credentials" -> CredentialState;
+    CreateKey = "create-key" -> String;
+    InstallCertificate = "install-certificate" -> Fingerprint;
+    TrustAuthority = "trust-authority" -> ();
+    ChangePassword = "change-password" -> u64;
+    FetchPassword = "fetch-password" -> Password;
+}
+
+/// What two members tell each other when they connect, and after each change.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ExchangeKeys {
+    pub keys: KeyList,
+    pub password_generation: u64,
+}
+
+/// Names a member's key, and retires its previous one.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SetKey {
+    pub member: String,
+    pub key: Fingerprint,
+    /// The expiry of an invitation, in seconds since 1970-01-01 UTC.
+    pub expires: Option<i64>,
+    /// Whether the member is already invited. Its earlier invitations then stay valid until one of them is used.
+    pub is_repeated: bool,
+}
+
+/// Returns the state of a member's credentials, and changes nothing.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct InspectCredentials {}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CredentialState {
+    pub keys: KeyList,
+    /// The keys of the trusted authorities.
+    pub authorities: Vec<Fingerprint>,
+    /// The certificate, its key and the CA file, or why the daemon cannot replace them.
+    pub tls_files: Result<Vec<String>, String>,
+    /// The password files, or why the daemon cannot change the password.
+    pub password_files: Result<Vec<String>, String>,
+    /// Increases with each change of the password; 0 if it never changed.
+    pub password_generation: u64,
+    /// Why the last change of the password is not complete on this member.
+    pub password_unfinished: Option<String>,
+}
+
+/// Creates a private key, which never leaves its host, and returns the public key in PEM format.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CreateKey {}
+
+/// Installs the certificate of the key that was created last.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct InstallCertificate {
+    pub certificate: String,
+}
+
+/// Trusts an authority beside the current ones, or instead of them.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TrustAuthority {
+    pub certificate: String,
+    pub alone: bool,
+}
+
+/// Asks the primary to give the role a new random password, and returns its generation.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ChangePassword {
+    /// The highest generation that any member has.
+    pub above: u64,
+}
+
+/// Returns the role's password to a member that has an earlier one.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FetchPassword {}
+
+/// It has no `Debug`, so that it cannot be logged.
+#[derive(Serialize, Deserialize)]
+pub struct Password {
+    pub generation: u64,
+    pub password: String,
+}

@@ -1,0 +1,118 @@
+//! The logins of the role on this host, and the password files from which they take the password.
+
+use super::files;
+use crate::config::Config;
+use crate::daemon::settings;
+use crate::limited;
+use crate::os::if_there;
+use crate::postgres::{ConnInfo, Environment, with_password};
+use anyhow::{Context as _, bail, ensure};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+pub(super) struct Logins {
+    pub(super) role: String,
+    /// The logins to the members come first, then the local one if it uses the same role.
+    all: Vec<ConnInfo>,
+    /// The logins to the poolers' consoles. A pooler has its own copy of the password.
+    poolers: Vec<ConnInfo>,
+}
+
+pub(super) fn parse(conninfo: &str) -> anyhow::Result<ConnInfo> {
+    Ok(ConnInfo::parse(conninfo, &Environment::of_process())?)
+}
+
+impl Logins {
+    pub(super) fn of(config: &Config) -> anyhow::Result<Self> {
+        let members = config.membership.members().iter().filter(|m| !m.removed);
+        let mut all: Vec<ConnInfo> = members
+            .filter_map(|m| Some(parse(m.conninfo.as_ref()?.expose())))
+            .collect::<anyhow::Result<_>>()?;
+        let role = all.first().context("no member has a conninfo")?.user().to_owned();
+        ensure!(
+            all.iter().all(|login| login.user() == role),
+            "the members' conninfo settings name different roles: use one role, with `pgfo member set NAME conninfo=…`"
+        );
+        let local = config.postgres.as_ref().map(|postgres| parse(postgres.conninfo.expose())).transpose()?;
+        all.extend(local.filter(|local| local.user() == role));
+        let poolers =
+            settings::poolers(config)?.iter().map(|pooler| pooler.connector.conninfo().clone()).collect();
+        Ok(Self { role, all, poolers })
+    }
+
+    /// Returns the same logins and one more.
+    pub(super) fn and(mut self, login: ConnInfo) -> Self {
+        self.all.push(login);
+        self
+    }
+
+    /// Returns the password that this host uses.
+    pub(super) fn password(&self) -> anyhow::Result<String> {
+        for login in &self.all {
+            for host in login.hosts() {
+                if let Some(password) = login.password_for(host)? {
+                    return Ok(password);
+                }
+            }
+        }
+        bail!("it has no password for the role {}: write the current one to its password file", self.role)
+    }
+
+    /// Returns the password file of the logins to the members.
+    pub(super) fn passfile(&self) -> anyhow::Result<PathBuf> {
+        self.all
+            .first()
+            .and_then(ConnInfo::passfile)
+            .context("its user has no home directory: set passfile in conninfo")
+    }
+
+    /// Returns the files that a new password changes, or why it cannot change them.
+    pub(super) fn writable_files(&self) -> anyhow::Result<Vec<String>> {
+        self.password()?;
+        self.by_file()?.keys().map(|path| files::writable(path)).collect()
+    }
+
+    /// Writes the password to the password files.
+    pub(super) fn store(&self, password: &str) -> anyhow::Result<()> {
+        ensure!(
+            !password.is_empty() && !password.contains(['\n', '\r']),
+            "a password file cannot hold the password"
+        );
+        let is_current = |login: &ConnInfo| {
+            login
+                .hosts()
+                .iter()
+                .all(|host| login.password_for(host).is_ok_and(|p| p.as_deref() == Some(password)))
+        };
+        // A member that was set up after the last change has the password already, wherever it keeps it.
+        if self.all.iter().any(ConnInfo::has_own_password) && self.all.iter().all(is_current) {
+            return Ok(());
+        }
+        for (path, logins) in self.by_file()? {
+            let before = if_there(limited::read(&path))
+                .with_context(|| format!("could not read {}", path.display()))?;
+            let before = before.unwrap_or_default();
+            let after = with_password(&before, &logins, &self.poolers, password);
+            if after != before {
+                files::replace(&path, &after)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn by_file(&self) -> anyhow::Result<BTreeMap<PathBuf, Vec<&ConnInfo>>> {
+        let mut files = BTreeMap::<_, Vec<_>>::new();
+        for login in &self.all {
+            ensure!(
+                !login.has_own_password(),
+                "the password of {} is in a conninfo, a service file or PGPASSWORD, which pgfo does not change: move it \
+                 to the password file (~/.pgpass), and restart pgfo",
+                self.role
+            );
+            let path =
+                login.passfile().context("its user has no home directory: set passfile in conninfo")?;
+            files.entry(path).or_default().push(login);
+        }
+        Ok(files)
+    }
+}

@@ -1,0 +1,327 @@
+//! This member's credentials. The daemon stores the members' keys, exchanges them with the other members, fetches a password that
+//! it has missed, and serves the calls of `pgfo rotate`. No secret is logged or recorded.
+
+mod certificates;
+pub mod files;
+mod logins;
+mod password;
+
+use crate::actors::{PostgresController, ReadinessConfig};
+use crate::config::Config;
+use crate::control::ControlError;
+use crate::daemon::api::call::{Call, CallError};
+use crate::daemon::api::credentials::{
+    ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
+    InstallCertificate, Password, SetKey, TrustAuthority,
+};
+use crate::daemon::calls::Calls;
+use crate::daemon::certificate::Peers;
+use crate::events::{MemberId, ReadinessFinding};
+use crate::peer::tls::key_in;
+use crate::peer::{KeyList, unix_now};
+use actix::Addr;
+use anyhow::{Context as _, anyhow};
+use files::{KEYS, PASSWORD, off_thread};
+use logins::Logins;
+use password::PasswordState;
+use slog::{Logger, info, warn};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify, watch};
+
+/// The name of the check in `pgfo status --json`.
+pub const CHECK: &str = "rotation";
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before a failed step is repeated. An idle daemon has no timer.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Reads a state file. Without it, the daemon learns the keys and the password from the other members.
+fn load_or_default<T: serde::de::DeserializeOwned + Default>(
+    config: &Config,
+    name: &str,
+    logger: &Logger,
+) -> T {
+    files::load(&config.log.directory, name).unwrap_or_else(|why| {
+        warn!(logger, "{:#}; the daemon takes its content from the other members", why);
+        T::default()
+    })
+}
+
+/// Returns the members' keys as they were last stored.
+pub(crate) fn stored_keys(config: &Config, logger: &Logger) -> KeyList {
+    load_or_default(config, KEYS, logger)
+}
+
+/// The parts of the daemon that [`Credentials`] uses.
+pub(crate) struct CredentialParts {
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) peers: Peers,
+    pub(crate) calls: Calls,
+    pub(crate) controller: Option<Addr<PostgresController>>,
+    /// Restarts the readiness checks, which may have seen a refused login during a change of the password.
+    pub(crate) readiness: watch::Sender<ReadinessConfig>,
+    pub(crate) logger: Logger,
+}
+
+pub(crate) struct Credentials {
+    parts: CredentialParts,
+    /// The keys in the file.
+    stored: Mutex<KeyList>,
+    password: Mutex<PasswordState>,
+    /// The password's generation, which can be read while a change holds the lock.
+    generation: Cell<u64>,
+    /// The private key that awaits its certificate. The lock also orders the writes to the TLS files.
+    next_key: Mutex<Option<String>>,
+    password_trouble: RefCell<Option<String>>,
+    keys_trouble: RefCell<Option<String>>,
+    due: Notify,
+    /// Notified when the findings may have changed.
+    pub(crate) changed: Notify,
+}
+
+impl Credentials {
+    pub(crate) fn new(parts: CredentialParts) -> Rc<Self> {
+        let config = parts.config.borrow().clone();
+        let password: PasswordState = load_or_default(&config, PASSWORD, &parts.logger);
+        Rc::new(Self {
+            stored: Mutex::default(),
+            generation: Cell::new(password.generation),
+            password: Mutex::new(password),
+            next_key: Mutex::default(),
+            password_trouble: RefCell::default(),
+            keys_trouble: RefCell::default(),
+            due: Notify::new(),
+            changed: Notify::new(),
+            parts,
+        })
+    }
+
+    fn config(&self) -> Config {
+        self.parts.config.borrow().clone()
+    }
+
+    /// Returns the findings about unfinished rotations.
+    pub(crate) fn findings(&self) -> Vec<ReadinessFinding> {
+        let finding = |what: String, remedy: &str| ReadinessFinding {
+            hint: false,
+            check: CHECK.to_owned(),
+            what,
+            remedy: remedy.to_owned(),
+        };
+        let authority = self.parts.peers.tls().filter(|tls| tls.is_replacing_authority()).map(|_| {
+            let what = "the replacement of the certificate authority is unfinished, so the previous authority is still trusted";
+            finding(what.to_owned(), "run `pgfo rotate authority` again")
+        });
+        let password = self.password_trouble.borrow().as_ref().map(|why| {
+            let what = format!("the change of the role's password is unfinished: {why}");
+            finding(what, "the daemon tries again every 10 s")
+        });
+        let keys = self.keys_trouble.borrow().as_ref().map(|why| {
+            finding(
+                format!("after a restart, this daemon may admit a retired key: {why}"),
+                "check that file system",
+            )
+        });
+        [authority, password, keys].into_iter().flatten().collect()
+    }
+
+    /// Keeps the keys and the password up to date for as long as the daemon runs.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let mut keys = self.parts.peers.keys();
+        loop {
+            keys.mark_unchanged();
+            let is_stored = self.store_keys().await.is_ok();
+            let (is_exchanged, newer) = self.exchange().await;
+            let is_current = self.update_password(newer).await;
+            tokio::select! {
+                Ok(()) = keys.changed() => {}
+                () = self.parts.peers.connected() => {}
+                () = self.due.notified() => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if !(is_stored && is_exchanged && is_current) => {}
+            }
+        }
+    }
+
+    async fn store_keys(&self) -> anyhow::Result<()> {
+        let mut stored = self.stored.lock().await;
+        let keys = self.parts.peers.keys().borrow().clone();
+        if keys == *stored {
+            return Ok(());
+        }
+        let written = files::store(&self.config().log.directory, KEYS, &keys).await;
+        self.report(&self.keys_trouble, &written);
+        written.map(|()| *stored = keys)
+    }
+
+    fn report(&self, trouble: &RefCell<Option<String>>, outcome: &anyhow::Result<()>) {
+        let now = outcome.as_ref().err().map(|why| format!("{why:#}"));
+        if trouble.replace(now.clone()) != now {
+            self.changed.notify_one();
+            if let Some(why) = now {
+                warn!(self.parts.logger, "could not update this member's credentials"; "why" => why);
+            }
+        }
+    }
+
+    fn offer(&self) -> ExchangeKeys {
+        ExchangeKeys {
+            keys: self.parts.peers.keys().borrow().clone(),
+            password_generation: self.generation.get(),
+        }
+    }
+
+    /// K3: exchanges the keys with each connected member. Returns whether all responded, and a member with a newer password.
+    async fn exchange(&self) -> (bool, Option<MemberId>) {
+        let (config, peers) = (self.config(), &self.parts.peers);
+        let members = config.membership.iter().filter(|(id, m)| !m.removed && peers.says(*id, |_| true));
+        let ask = |(id, _)| {
+            let (calls, offer) = (self.parts.calls.clone(), self.offer());
+            actix::spawn(async move { (id, calls.ask(id, &offer, CALL_TIMEOUT).await) })
+        };
+        let asked: Vec<_> = members.filter(|_| !config.this_member().removed).map(ask).collect();
+        let (mut is_complete, mut newest) = (true, (self.generation.get(), None));
+        for reply in asked {
+            match reply.await {
+                Ok((member, Ok(theirs))) => {
+                    peers.change_keys(|keys| keys.merge(&theirs.keys));
+                    if theirs.password_generation > newest.0 {
+                        newest = (theirs.password_generation, Some(member));
+                    }
+                }
+                // An upgraded or returning member connects again.
+                Ok((_, Err(CallError::Unsupported | CallError::Unreachable))) => {}
+                Ok((_, Err(CallError::TimedOut | CallError::Refused(_)))) | Err(_) => is_complete = false,
+            }
+        }
+        (is_complete, newest.1)
+    }
+
+    /// Fetches the password of `newer`, and continues an interrupted change. Returns whether nothing is left to do.
+    async fn update_password(&self, newer: Option<MemberId>) -> bool {
+        let (config, mut state) = (self.config(), self.password.lock().await);
+        let updating = async {
+            if config.shadow {
+                return Ok(());
+            }
+            if let Some(member) = newer {
+                let fetched = self.parts.calls.ask(member, &FetchPassword {}, CALL_TIMEOUT).await;
+                state
+                    .install(&config, fetched.context("could not fetch the password from another member")?)
+                    .await?;
+            }
+            state.alter_role(&config).await?;
+            state.update_receiver(&config, self.parts.controller.as_ref()).await
+        };
+        let outcome = updating.await;
+        self.publish(&state);
+        self.report(&self.password_trouble, &outcome);
+        outcome.is_ok()
+    }
+
+    /// Tells the other members of a new password.
+    fn publish(&self, state: &PasswordState) {
+        if self.generation.replace(state.generation) != state.generation {
+            info!(self.parts.logger, "the role's current password was installed"; "generation" => state.generation);
+            self.parts.readiness.send_modify(|_| {});
+            self.due.notify_one();
+        }
+    }
+
+    /// Registers the handlers of the calls.
+    pub(crate) fn serve(self: &Rc<Self>) {
+        self.handle(async |this, theirs: ExchangeKeys| {
+            this.parts.peers.change_keys(|keys| keys.merge(&theirs.keys));
+            if theirs.password_generation > this.generation.get() {
+                this.due.notify_one();
+            }
+            Ok(this.offer())
+        });
+        self.handle(async |this, SetKey { member, key, expires, is_repeated }| {
+            let set = this.parts.peers.change_keys(|keys| match expires.filter(|_| is_repeated) {
+                Some(expires) => keys.invite_again(&member, key, expires, unix_now()),
+                None => keys.set(&member, key, expires, unix_now()),
+            });
+            set.map_err(|_| {
+                anyhow!("the key {key} is retired: create a new certificate with `pgfo cert member`")
+            })?;
+            info!(this.parts.logger, "a member's key was set"; "name" => &member, "key" => %key);
+            this.store_keys().await?;
+            // A member that does not respond receives the key later.
+            this.exchange().await;
+            Ok(())
+        });
+        self.handle(async |this, InspectCredentials {}| this.inspect().await);
+        self.handle(async |this, CreateKey {}| {
+            let pair = rcgen::KeyPair::generate()?;
+            *this.next_key.lock().await = Some(pair.serialize_pem());
+            Ok(pair.public_key_pem())
+        });
+        self.handle(async |this, InstallCertificate { certificate }| {
+            let mut next_key = this.next_key.lock().await;
+            // The reply to an earlier attempt may have been lost.
+            if let Some(key) =
+                key_in(certificate.as_bytes()).filter(|key| this.parts.peers.own_key() == Some(*key))
+            {
+                return Ok(key);
+            }
+            let key = next_key.take().context("its daemon has restarted in the meantime")?;
+            let key = certificates::install(this.config(), &this.parts.peers, certificate, key).await?;
+            info!(this.parts.logger, "a new certificate was installed"; "key" => %key);
+            this.changed.notify_one();
+            Ok(key)
+        });
+        self.handle(async |this, TrustAuthority { certificate, alone }| {
+            let _turn = this.next_key.lock().await;
+            certificates::trust(this.config(), &this.parts.peers, certificate, alone).await?;
+            info!(this.parts.logger, "a new certificate authority is trusted"; "alone" => alone);
+            this.changed.notify_one();
+            Ok(())
+        });
+        self.handle(async |this, ChangePassword { above }| {
+            let mut state = this.password.lock().await;
+            let changed = state.change(&this.config(), above).await;
+            this.publish(&state);
+            this.due.notify_one();
+            changed.map(|()| state.generation)
+        });
+        // It takes no lock, because two members may fetch from each other. The files are never older than the generation.
+        self.handle(async |this, FetchPassword {}| {
+            let (config, generation) = (this.config(), this.generation.get());
+            let password = off_thread(move || Logins::of(&config)?.password()).await?;
+            Ok(Password { generation, password })
+        });
+    }
+
+    fn handle<C: Call>(
+        self: &Rc<Self>,
+        handler: impl AsyncFn(&Self, C) -> anyhow::Result<C::Reply> + Copy + 'static,
+    ) {
+        let this = Rc::clone(self);
+        self.parts.calls.serve(move |_, call| {
+            let this = Rc::clone(&this);
+            let refusal = |why| ControlError::new(CHECK, format!("{why:#}"), "then run the command again");
+            async move { handler(&this, call).await.map_err(refusal) }
+        });
+    }
+
+    async fn inspect(&self) -> anyhow::Result<CredentialState> {
+        let config = self.config();
+        let (tls_files, password_files) = off_thread(move || {
+            let text = |why: anyhow::Error| format!("{why:#}");
+            let password_files = Logins::of(&config).and_then(|logins| logins.writable_files());
+            Ok((certificates::writable_files(&config).map_err(text), password_files.map_err(text)))
+        })
+        .await?;
+        let is_unfinished = self.password.try_lock().map_or(true, |state| state.is_unfinished());
+        let in_progress = || is_unfinished.then(|| "the change is in progress".to_owned());
+        Ok(CredentialState {
+            keys: self.parts.peers.keys().borrow().clone(),
+            authorities: self.parts.peers.tls().map(|tls| tls.authorities().to_vec()).unwrap_or_default(),
+            tls_files,
+            password_files,
+            password_generation: self.generation.get(),
+            password_unfinished: self.password_trouble.borrow().clone().or_else(in_progress),
+        })
+    }
+}
