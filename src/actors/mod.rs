@@ -54,7 +54,9 @@ pub use pooler_drivers::{PoolerDrivers, PoolersSeen};
 pub use poolers::Poolers;
 pub use postmaster::watch_postmaster;
 pub use prober::{HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
-pub use readiness::{LOWER_SETTING, ReadinessConfig, run_readiness_checks};
+pub use readiness::{
+    InstanceOf, LOWER_SETTING, ReadinessConfig, WRONG_INSTANCE, WRONG_UPSTREAM, run_readiness_checks,
+};
 pub use receiver::ReceiverWatch;
 pub use records::{Delivery, DurableRecords, RecordStream};
 pub use role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};

@@ -3,8 +3,10 @@
 
 mod others;
 mod passing;
+mod upstream;
 
-pub use others::LOWER_SETTING;
+pub use others::{InstanceOf, LOWER_SETTING, WRONG_INSTANCE};
+pub use upstream::WRONG_UPSTREAM;
 
 use super::controller::config::ControllerConfig;
 use super::observer::Observer;
@@ -14,7 +16,9 @@ use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
 use crate::events::{MemberId, Observation, ProbeReport, Readiness, ReadinessFinding, Verdict};
-use crate::postgres::{self, Connector, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused};
+use crate::postgres::{
+    self, ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
+};
 use actix::Addr;
 use others::Others;
 use passing::Passing;
@@ -23,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
+use upstream::Upstream;
 
 /// The interval between full rounds of checks.
 const ROUND: Duration = Duration::from_secs(60);
@@ -45,6 +50,8 @@ pub struct ReadinessConfig {
     pub targets: ProbeTargets,
     /// How the local PostgreSQL is operated; `None` on a witness.
     pub operator: Option<ControllerConfig>,
+    /// The standby from which this member is configured to stream.
+    pub upstream: Option<MemberId>,
 }
 
 /// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
@@ -53,6 +60,7 @@ pub async fn run_readiness_checks(
     mut config: watch::Receiver<ReadinessConfig>,
     mut own: watch::Receiver<Vec<ReadinessFinding>>,
     asked: Arc<Notify>,
+    instance_of: InstanceOf,
     sequencer: Addr<Sequencer>,
     observer: Observer,
 ) {
@@ -60,7 +68,7 @@ pub async fn run_readiness_checks(
     let mut seen = Readiness::default();
     let mut everything = true;
     loop {
-        let mut ahead = Ahead::new(config.borrow_and_update().clone());
+        let mut ahead = Ahead::new(config.borrow_and_update().clone(), instance_of.clone());
         loop {
             // The sequencer has stopped, so the watchdog exits the process.
             let Ok(view) = sequencer.send(GetView).await else { return };
@@ -116,12 +124,13 @@ struct Ahead {
     found: Vec<ReadinessFinding>,
     passing: Passing,
     others: Others,
+    upstream: Upstream,
 }
 
 impl Ahead {
-    fn new(config: ReadinessConfig) -> Self {
+    fn new(config: ReadinessConfig, instance_of: InstanceOf) -> Self {
         let local = config.operator.as_ref().map(|o| ReadinessChecker::new(o.local.clone()));
-        let others = Others::new(&config);
+        let others = Others::new(&config, instance_of);
         Self {
             config,
             local,
@@ -130,6 +139,7 @@ impl Ahead {
             found: Vec::new(),
             passing: Passing::default(),
             others,
+            upstream: Upstream::default(),
         }
     }
 
@@ -147,11 +157,24 @@ impl Ahead {
         // An instance that belongs to another cluster is no basis for checking the other members.
         let own = self.own.as_ref().map(|(check, _)| check).filter(|_| view.instance.unidentified.is_none());
         let elsewhere = self.others.round(view, own).await;
+        let upstream = self.upstream.round(view, &self.config, own).await;
         let commits = own.and_then(|check| self.commits(view, check));
-        let found = self.found.iter().cloned().chain(elsewhere).chain(commits).collect();
-        let name =
-            own.map_or("", |check| if check.streams_as.is_empty() { self.me() } else { &check.streams_as });
-        Readiness::new(own.map_or(0, |check| check.loaded), name, found)
+        let found = self.found.iter().cloned().chain(elsewhere).chain(upstream).chain(commits).collect();
+        let name = own.map(|check| self.streams_as(check)).unwrap_or_default();
+        Readiness::new(own.map_or(0, |check| check.loaded), &name, found)
+    }
+
+    /// Returns the name under which this member streams now, or else the name that it gets with its next upstream.
+    fn streams_as(&self, own: &InstanceReadiness) -> String {
+        let InstanceReadiness { cluster_name, synchronous_standby_names, primary_conninfo, .. } = own.clone();
+        let now =
+            ConnInfo::application_name_of(&primary_conninfo.value).unwrap_or_else(|| cluster_name.clone());
+        match own.sender.is_some() && !now.is_empty() {
+            true => now,
+            false => {
+                Naming { cluster_name, synchronous_standby_names }.name(&primary_conninfo.value, self.me())
+            }
+        }
     }
 
     fn me(&self) -> &str {
@@ -186,7 +209,7 @@ impl Ahead {
             "{when} indefinitely: synchronous_standby_names is \"{setting}\", and the other members stream as {names}"
         );
         let remedy = "list these names in synchronous_standby_names and require fewer standbys than there are; or give the \
-             standbys the listed names, with application_name in primary_conninfo or with cluster_name";
+             standbys the listed names, with application_name in primary_conninfo";
         Some(new_finding("synchronous", hint, what, remedy))
     }
 
@@ -218,7 +241,8 @@ impl Ahead {
             && self.passing.is_empty()
             && at.elapsed() < ROUND
             && let Ok(now) = local.identify(until()).await
-            && (now.loaded, now.in_recovery) == (before.loaded, before.in_recovery)
+            && (now.loaded, now.in_recovery, &now.sender)
+                == (before.loaded, before.in_recovery, &before.sender)
         {
             return;
         }

@@ -1,5 +1,6 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
+use super::member_trial::Trial;
 use super::request::submit;
 use super::{ask, host, keys, load, pipe};
 use crate::config::{Config, PRIORITY_MAX, read_duration};
@@ -62,6 +63,10 @@ enum MemberCommand {
         /// makes the member stream from the primary.
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
+        /// Accepts an address or a connection string at which nothing answers yet. By default, the other members must reach the
+        /// member there.
+        #[arg(long)]
+        allow_unreachable: bool,
     },
     /// Cancels a pending change that too few voters have accepted. The members stay unchanged.
     Withdraw,
@@ -83,6 +88,10 @@ struct AddArgs {
     /// Location of the new member, such as a data center. `failover.locations` refers to this name.
     #[arg(long, value_name = "NAME", default_value = "default")]
     location: String,
+    /// Accepts an address or a connection string at which nothing answers yet. By default, the other members must reach the
+    /// member there.
+    #[arg(long)]
+    allow_unreachable: bool,
 }
 
 /// Runs the command.
@@ -103,14 +112,17 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<Exit> {
 
 fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let members = members(config).map_err(|why| Refusal::from(&why))?;
+    let tried = |wanted: ListedMember, allow_unreachable| {
+        Trial { config, members: &members, wanted: &wanted, allow_unreachable }.run().map(|()| wanted)
+    };
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
         MemberCommand::Withdraw => return withdraw(config, members, Duration::from_nanos(args.timeout.0)),
-        MemberCommand::Add(add) => added(add, &members)?,
+        MemberCommand::Add(add) => tried(added(add, &members)?, add.allow_unreachable)?,
         MemberCommand::Remove { name } => {
             ListedMember { removed: true, votes: false, ..known(name, &members)?.member.clone() }
         }
-        MemberCommand::Set { name, changes } => {
+        MemberCommand::Set { name, changes, allow_unreachable } => {
             let mut wanted = known(name, &members)?.member.clone();
             let mut key = None;
             for change in changes {
@@ -122,7 +134,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
             if let Some(key) = key {
                 keys::set(config, name, key)?;
             }
-            wanted
+            tried(wanted, *allow_unreachable)?
         }
     };
     let timeout = Duration::from_nanos(args.timeout.0);

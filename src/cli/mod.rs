@@ -21,6 +21,7 @@ pub mod invite;
 pub mod join;
 mod keys;
 pub mod member;
+mod member_trial;
 pub(crate) mod owner;
 pub mod pause;
 pub mod pipe;

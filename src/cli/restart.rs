@@ -92,6 +92,9 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     // An operator who paused the cluster wants the primary to stay where it is.
     let switches_over = args.all && !standbys.is_empty() && status.pause.is_none();
+    if switches_over && primary.is_some() {
+        switchover::warn_in_advance(config).map_err(|refusal| End::As(refusal.report()))?;
+    }
     let mut out = pipe::stdout();
     if args.dry_run {
         for name in standbys.iter().copied().chain(primary) {

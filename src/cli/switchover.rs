@@ -14,6 +14,8 @@ use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+/// The checks that warn of something that a switchover breaks.
+const DAMAGE: [&str; 4] = ["unlogged", "backup", "decoding", "slots"];
 
 /// Arguments of `pgfo switchover`.
 #[derive(clap::Args, Debug)]
@@ -22,7 +24,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
          retrying; 7 the daemon is unreachable."
 )]
 pub struct SwitchoverArgs {
-    /// Standby to promote. The default is the standby with the highest priority in the most preferred location.
+    /// Standby to promote. The default is a standby that passes the checks, chosen by lag, location and priority.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
     /// Waits until this time (UTC) before switching over: `23:30`, or `2026-05-17 23:30`. The checks run now and again at that
@@ -46,7 +48,7 @@ pub struct SwitchoverArgs {
 }
 
 impl SwitchoverArgs {
-    /// Returns the arguments for an immediate switchover to the standby with the highest priority.
+    /// Returns the arguments for an immediate switchover to the best standby.
     pub(super) fn of(target: Target, json: bool) -> Self {
         let (drain, timeout) = (Nanos::from_millis(10_000), Nanos::from_millis(60_000));
         Self { to: None, at: None, drain, timeout, dry_run: false, json, target }
@@ -152,6 +154,16 @@ fn asked<'a>(
     }
     let refused = answer.checks.iter().any(|check| check.forbids);
     Ok(if refused { Err(Exit::Refused) } else { Ok((answer, submission)) })
+}
+
+/// Prints the warnings of a switchover that follows later, while the operator can still interrupt the command.
+pub(super) fn warn_in_advance(config: &Config) -> Result<(), Refusal> {
+    let command = Command::Switchover { to: None, drain_ms: 0, dry_run: true };
+    let (answer, _) = submit::<Answer>(config, command, Duration::from_secs(60))?;
+    for check in answer.checks.iter().filter(|check| check.note && DAMAGE.contains(&check.check.as_str())) {
+        anstream::eprintln!("pgfo: warning about the switchover: {}", check.says);
+    }
+    Ok(())
 }
 
 fn show(answer: &Answer) -> anyhow::Result<()> {

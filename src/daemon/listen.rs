@@ -22,7 +22,11 @@ pub struct Listening {
 /// loopback address, while other hosts resolve the name to a real address. In that case the daemon listens on all addresses of
 /// this host.
 pub(crate) fn listening(config: &Config) -> Listening {
-    let own = &config.this_member().address;
+    listening_as(config, &config.this_member().address)
+}
+
+/// Returns the listen address that this member has if its address is `own`.
+pub(crate) fn listening_as(config: &Config, own: &PeerAddress) -> Listening {
     if let Some(address) = config.node.listen {
         let because = (address.to_string() != own.to_string())
             .then(|| format!("node.listen is set, and the other members connect to {own}"));

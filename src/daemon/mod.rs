@@ -16,6 +16,7 @@ pub mod start_guard;
 pub mod startup;
 mod status;
 mod tasks;
+mod trial;
 pub mod unit;
 
 use crate::config::Config;

@@ -128,7 +128,8 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
 /// Returns the configuration of the readiness checks.
 pub(crate) fn readiness_config(config: &Config) -> anyhow::Result<ReadinessConfig> {
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
-    Ok(ReadinessConfig { names, targets: targets(config)?, operator: operator(config)? })
+    let upstream = config.this_member().upstream.as_ref().and_then(|name| config.membership.id_of(name));
+    Ok(ReadinessConfig { names, targets: targets(config)?, operator: operator(config)?, upstream })
 }
 
 fn command(line: Option<&CommandLine>) -> Option<String> {

@@ -196,7 +196,7 @@ async fn secure<M>(
 }
 
 /// Returns the addresses of a peer. If the name server fails or does not respond, returns the previously known addresses.
-async fn addresses(peer: &str, timing: LinkTiming) -> Result<Vec<SocketAddr>, String> {
+pub(super) async fn addresses(peer: &str, timing: LinkTiming) -> Result<Vec<SocketAddr>, String> {
     if let Ok(literal) = peer.parse() {
         return Ok(vec![literal]);
     }

@@ -343,6 +343,16 @@ pub(crate) async fn redeem<S: AsyncRead + AsyncWrite + Unpin>(
     })
 }
 
+/// Like [`identify`], but returns the other side's hello without judging it.
+pub(crate) async fn hello_of<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    ours: &Hello,
+) -> Result<Hello, HandshakeError> {
+    let (hello, _) = exchange_hellos(stream, ours).await?.map_err(HandshakeError::RefusedByUs)?;
+    write_verdict(stream, &Err::<(), _>(Refusal::AddressCheck)).await?;
+    Ok(hello)
+}
+
 /// Runs the dialling side: receives the hello, sends its own hello and verdict, then receives the other side's verdict.
 pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,

@@ -265,6 +265,13 @@ impl<M> PeerHandle<M> {
         peers.get(usize::from(member.0)).and_then(|peer| peer.hello.as_ref()).is_some_and(that)
     }
 
+    /// Returns the hello of the daemon at the other end of a new connection, which should be that of `member`. The member need
+    /// not be in the member list.
+    pub async fn hello_of(&self, stream: tokio::net::TcpStream, member: &str) -> Result<Hello, String> {
+        let material = self.owner.shared.tls();
+        super::trial::hello_of(stream, member, &self.owner.config.hello, material.as_ref()).await
+    }
+
     /// Returns the capabilities of the process that is connected as `member`; without a connection, those of this release.
     pub fn capabilities(&self, member: MemberId) -> Capabilities {
         let peers = self.owner.shared.peers();

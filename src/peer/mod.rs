@@ -24,6 +24,7 @@ mod session;
 mod stream;
 pub mod tls;
 mod tls_fault;
+mod trial;
 
 pub use call_frame::{CALL_FRAME_BYTES, CallFrame};
 pub use claimant::Duplicate;
@@ -37,3 +38,4 @@ pub use link::{PeerHandle, PeerLink, PeerStatus, SendOutcome, StartError};
 pub use redeem::redeem_invitation;
 pub use tls::{TlsFileError, TlsMaterial, TlsPaths};
 pub use tls_fault::{FaultSide, TlsFault, TlsFaultKind};
+pub use trial::connect_to;

@@ -16,6 +16,7 @@ mod first_segment;
 mod follow;
 mod freeze;
 mod host_specific;
+mod instance;
 mod leftovers;
 mod link;
 mod obstacle;
@@ -30,6 +31,7 @@ mod readiness;
 mod receivers;
 mod remains;
 mod replay_delay;
+mod replay_progress;
 mod restart;
 mod role_password;
 mod service;
@@ -37,6 +39,7 @@ mod session;
 mod settings;
 mod slots;
 mod sql;
+mod standby_name;
 mod start_check;
 mod start_errors;
 mod start_options;
@@ -48,6 +51,7 @@ mod targets;
 mod timelines;
 mod tls;
 mod transactions;
+mod unlogged;
 mod version;
 mod wal_end;
 
@@ -66,6 +70,7 @@ pub use first_segment::FirstSegment;
 pub use follow::{DivergenceHint, FollowTarget, Followed};
 pub use freeze::{FreezeProof, Frozen, NO_SLOT};
 pub use host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting};
+pub use instance::{Instance, Sender};
 pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
 pub use link::{Connector, Link, LinkError};
 pub use obstacle::{Obstacle, obstacle_of};
@@ -75,26 +80,29 @@ pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promotion::{Promoted, Promotion, parse_history};
 pub use readiness::{
-    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
-    fixed_settings, no_room, quorum, refused, servers_certificate, too_low, unarchived,
+    InstanceReadiness, Needs, Quorum, REPLAY_DELAYED, ReadinessChecker, Refused, Stream, Streamed,
+    clients_certificate, fixed_settings, no_room, quorum, refused, servers_certificate, too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
 pub use replay_delay::replay_delay;
+pub use replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
 pub use restart::{Run, current_run};
 pub use role_password::{accepts_login, set_role_password};
 pub use service::{Proven, is_shutdown_busy, recovery_work, sending_work, signal_children};
 pub use session::Session;
 pub use settings::{Setting, UpstreamSettings};
+pub use standby_name::Naming;
 pub use start_check::{START_CHECK_MAX, check_start};
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use storage::probe_storage;
-pub use switchover::{Primary, Successor, before_switchover};
+pub use switchover::{Primary, before_switchover};
 pub use switchover_standby::{Limits, Prospects, prospects};
 pub use timelines::{
     history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
 };
 pub use transactions::OpenTransaction;
+pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, program_major};
 pub use wal_end::{end_of_wal, last_whole_record};

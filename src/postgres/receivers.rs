@@ -8,16 +8,18 @@ use tokio::time::Instant;
 /// The largest lag of a receiver that a shutdown may wait for (G3). A network sends this amount in a fraction of a second.
 pub const BEHIND_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A shutdown aborts a base backup, so backups are excluded. `pg_receivewal` may never report a flush position.
+/// A shutdown aborts a base backup, so backups are excluded. The lag is the WAL that has not been sent, because some receivers
+/// confirm their position only every few seconds, or when the shutdown asks them to. A receiver that does not read stops its
+/// sender as soon as the socket's buffers are full.
 const MOST_BEHIND: &str = "\
-SELECT application_name::text, \
- pg_wal_lsn_diff(pg_current_wal_lsn(), coalesce(flush_lsn, write_lsn, sent_lsn))::bigint AS behind \
+SELECT format('%s (%s, PID %s)', coalesce(nullif(application_name, ''), usename), coalesce(host(client_addr), 'local'), pid), \
+ pg_wal_lsn_diff(pg_current_wal_flush_lsn(), sent_lsn)::bigint AS behind \
 FROM pg_stat_replication WHERE state <> 'backup' AND sent_lsn IS NOT NULL ORDER BY behind DESC LIMIT 1";
 
 /// A standby, a subscriber, or `pg_receivewal`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receiver {
-    /// The receiver's application name.
+    /// Describes the receiver to the operator.
     pub name: String,
     pub behind_bytes: u64,
 }

@@ -80,14 +80,6 @@ impl Connector {
 }
 
 impl Session {
-    /// Returns `cluster_name`, which a standby without `application_name` uses as its name.
-    pub async fn cluster_name(&mut self, deadline: Instant) -> Outcome<Option<String>> {
-        self.open(deadline).await?;
-        let row = self.row("SELECT current_setting('cluster_name')", &[], deadline).await?;
-        let name: String = row.try_get(0)?;
-        Ok(Some(name).filter(|name| !name.is_empty()))
-    }
-
     /// Returns the replication slot that the local standby requests from its upstream, if any.
     pub async fn slot_name(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.open(deadline).await?;

@@ -2,14 +2,20 @@
 
 use super::link::Connector;
 use super::outcome::Outcome;
-use super::receivers::Receiver;
+use super::receivers::{BEHIND_BYTES_MAX, Receiver};
 use super::session::Session;
+use super::sql::lsn;
+use crate::events::Lsn;
 use std::path::Path;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-/// `$1` is the application name of the standby that is to take over.
+/// How long a burst of WAL may keep a receiver behind.
+const BURST_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 const FACTS: &str = "\
-SELECT r.lag::bigint, r.replay::bigint, r.seconds, \
+SELECT pg_current_wal_flush_lsn() AS written, \
  (SELECT count(*) FROM pg_prepared_xacts) AS prepared, \
  a.open, a.oldest, \
  (SELECT count(*) FROM pg_ls_archive_statusdir() s WHERE s.name LIKE '%.ready') AS unarchived, \
@@ -18,27 +24,13 @@ SELECT r.lag::bigint, r.replay::bigint, r.seconds, \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
   AND NOT s.temporary AND j ->> 'failover' IS DISTINCT FROM 'true' ORDER BY 1) AS logical \
 FROM (SELECT count(*) AS open, extract(epoch FROM max(clock_timestamp() - xact_start))::float8 AS oldest \
-  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a \
- LEFT JOIN (SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), flush_lsn) AS lag, \
-  pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) AS replay, extract(epoch FROM replay_lag)::float8 AS seconds \
-  FROM pg_stat_replication WHERE application_name = $1 AND state = 'streaming' ORDER BY flush_lsn DESC LIMIT 1) r ON true";
-
-/// The standby that is to take over, as its primary sees it.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Successor {
-    /// The bytes that the standby has not flushed.
-    pub behind_bytes: u64,
-    /// The bytes that the standby has not replayed.
-    pub to_replay_bytes: u64,
-    /// The replay lag in seconds, or `None` if no WAL is being written.
-    pub replay_lag_s: Option<f64>,
-}
+  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a";
 
 /// The state of a primary before a switchover.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Primary {
-    /// `None` if no standby streams under that name.
-    pub successor: Option<Successor>,
+    /// The end of the flushed WAL.
+    pub written: Lsn,
     pub prepared: u64,
     /// The number of open client transactions, and the age of the oldest.
     pub open: u64,
@@ -54,30 +46,24 @@ pub struct Primary {
 }
 
 /// Queries the primary that `connector` points at, over a new connection.
-pub async fn before_switchover(
-    connector: Connector,
-    successor_streams_as: &str,
-    deadline: Instant,
-) -> Outcome<Primary> {
+pub async fn before_switchover(connector: Connector, deadline: Instant) -> Outcome<Primary> {
     let mut session = Session::new(connector, Path::new(""));
-    session.open(deadline).await?;
-    let row = session.row(FACTS, &[&successor_streams_as], deadline).await?;
+    let until = Instant::now() + BURST_MAX;
+    let mut most_behind = session.most_behind(deadline).await?;
+    while most_behind.as_ref().is_some_and(|r| r.behind_bytes > BEHIND_BYTES_MAX) && Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
+        most_behind = session.most_behind(deadline).await?;
+    }
+    let row = session.row(FACTS, &[], deadline).await?;
     let count = |column| row.try_get::<_, i64>(column).map(i64::unsigned_abs);
-    let lag: Option<i64> = row.try_get(0)?;
-    let replay: Option<i64> = row.try_get(1)?;
-    let replay_lag_s: Option<f64> = row.try_get(2)?;
     Ok(Primary {
-        successor: lag.zip(replay).map(|(behind, replay)| Successor {
-            behind_bytes: u64::try_from(behind).unwrap_or(0),
-            to_replay_bytes: u64::try_from(replay).unwrap_or(0),
-            replay_lag_s,
-        }),
+        written: lsn(&row, "written")?.unwrap_or_default(),
         prepared: count("prepared")?,
         open: count("open")?,
         oldest_s: row.try_get("oldest")?,
         unarchived: count("unarchived")?,
         failover_slots: row.try_get("failover")?,
         other_logical_slots: row.try_get("logical")?,
-        most_behind: session.most_behind(deadline).await?,
+        most_behind,
     })
 }

@@ -14,7 +14,18 @@ const FACTS: &str = "\
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() <> 'not paused' ELSE false END, \
  (SELECT count(*) FROM pg_stat_replication WHERE state <> 'backup' AND sent_lsn IS NOT NULL), \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j \
-  WHERE j ->> 'synced' = 'true' AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL)";
+  WHERE j ->> 'synced' = 'true' AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL), \
+ current_setting('primary_slot_name'), \
+ array_remove(regexp_split_to_array(lower(coalesce(current_setting('synchronized_standby_slots', true), '')), '[\\s,\"]+'), ''), \
+ ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' AND active)";
+
+/// PostgreSQL lists only the backups that use the replication protocol. The others are recognized by the session that began
+/// them.
+const BACKUPS: &str = "\
+SELECT format('%s (%s, PID %s)', coalesce(nullif(application_name, ''), usename), coalesce(host(client_addr), 'local'), pid) \
+FROM pg_stat_activity WHERE pid IN (SELECT pid FROM pg_stat_progress_basebackup) OR backend_type = 'client backend' \
+ AND (query ~* 'pg_(backup_start|start_backup)\\s*\\(' OR application_name ~* '^(pgbackrest \\[backup|barman_backup)') \
+ORDER BY pid";
 
 /// The last line in the configuration files takes effect, whether or not PostgreSQL has read it yet.
 const AFTER_RESTART: &str = "\
@@ -32,6 +43,14 @@ pub struct Prospects {
     pub receivers: u64,
     /// The primary's failover slots that this server has synchronized and could continue (PostgreSQL 17).
     pub synced_slots: Vec<String>,
+    /// The slot through which this server streams or would stream. Empty if it uses none.
+    pub primary_slot_name: String,
+    /// The slots that logical decoding waits for while this server is the primary (PostgreSQL 17).
+    pub synchronized_standby_slots: Vec<String>,
+    /// The physical slots that are in use on this server.
+    pub active_slots: Vec<String>,
+    /// Describes the base backups that are being taken from this server.
+    pub backups: Vec<String>,
     pub limits: Limits,
     /// The values that the settings would have after a restart.
     pub limits_after_restart: Limits,
@@ -49,11 +68,16 @@ pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prosp
         Err(OperationError::Failed(_)) => Limits::new(),
         other => other?,
     };
+    let backups = session.rows(BACKUPS, deadline).await?;
     let after = |(name, value): (&String, &u64)| (name.clone(), *in_files.get(name).unwrap_or(value));
     Ok(Prospects {
         replay_paused: row.try_get(0)?,
         receivers: row.try_get::<_, i64>(1)?.unsigned_abs(),
         synced_slots: row.try_get(2)?,
+        primary_slot_name: row.try_get(3)?,
+        synchronized_standby_slots: row.try_get(4)?,
+        active_slots: row.try_get(5)?,
+        backups: backups.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?,
         limits_after_restart: limits.iter().map(after).collect(),
         limits,
     })

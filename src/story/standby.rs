@@ -10,7 +10,7 @@ pub(super) fn configured(scene: &Scene<'_>, standby: &StandbySettings) -> Descri
         Some(_) => "rejoins automatically by a rewind",
     };
     let upstream = standby.upstreams.get(usize::from(scene.words.settings.me.0)).copied().flatten();
-    let upstream = upstream.map_or_else(
+    let upstream = upstream.filter(|upstream| *upstream != scene.words.settings.me).map_or_else(
         || "it has no configured upstream".to_owned(),
         |upstream| format!("its configured upstream is {}", scene.words.name(upstream)),
     );

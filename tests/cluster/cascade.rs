@@ -29,6 +29,11 @@ fn a_standby_streams_from_another_while_that_one_follows_the_primary() {
     assert_eq!(set("upstream=node2").0, 0);
     streams_from(&cluster, three, two);
 
+    assert_eq!(set("upstream=").0, 0);
+    streams_from(&cluster, three, one);
+    assert_eq!(set("upstream=node2").0, 0);
+    streams_from(&cluster, three, two);
+
     two.kill_node().unwrap();
     streams_from(&cluster, three, one);
     two.start_postgres().unwrap();

@@ -27,6 +27,7 @@ mod operator_cli;
 mod partition;
 mod pause;
 mod pgbouncer;
+mod planned_work;
 mod postgres_versions;
 mod readiness;
 mod receiver_end;

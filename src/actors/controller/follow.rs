@@ -5,7 +5,7 @@ use super::commands::ended;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
 use crate::events::{Answer, CommandRun, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
-use crate::postgres::{CommandEnd, ConnInfo, Followed, Obstacle, OperationError};
+use crate::postgres::{CommandEnd, Followed, Obstacle, OperationError};
 use tokio::time::Instant;
 
 impl Tools {
@@ -85,9 +85,7 @@ impl Tools {
         }
     }
 
-    /// Returns the current or former `primary_conninfo` of the local standby, and the name under which it streams. The standby
-    /// keeps its own name, because `synchronous_standby_names` may list it. A standby that never had a name uses this member's
-    /// name.
+    /// Returns the current or former `primary_conninfo` of the local standby, and the name under which it streams next.
     pub(super) async fn standby_name(&self) -> (String, String) {
         let mut session = self.session.lock().await;
         let now = session.read_upstream_settings(self.until(QUERY_TIMEOUT)).await.ok();
@@ -95,11 +93,10 @@ impl Tools {
         let saved =
             || self.upstream.borrow().as_ref().map(|settings| settings.primary_conninfo.value.clone());
         let former = now.or_else(saved).unwrap_or_default();
-        let name = match ConnInfo::application_name_of(&former) {
-            Some(name) => Some(name),
-            None => session.cluster_name(self.until(QUERY_TIMEOUT)).await.ok().flatten(),
-        };
-        (former, name.unwrap_or_else(|| self.config.name.clone()))
+        // The operation that comes next reports why PostgreSQL could not be queried.
+        let naming = session.naming(self.until(QUERY_TIMEOUT)).await.unwrap_or_default();
+        let name = naming.name(&former, &self.config.name);
+        (former, name)
     }
 
     async fn await_streaming(

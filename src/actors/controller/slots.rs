@@ -3,7 +3,7 @@
 
 use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::events::MemberId;
-use crate::postgres::{ConnInfo, Connector, NO_SLOT, OperationError};
+use crate::postgres::{ConnInfo, Connector, NO_SLOT, OperationError, WalReceiver};
 use slog::{info, warn};
 use std::time::Duration;
 
@@ -34,6 +34,13 @@ impl Tools {
             Err(_) => None,
         };
         let Some(name) = name.filter(|name| name != NO_SLOT) else { return Slot::Kept };
+        // The slot's current user may be this standby, under a name that it will not keep.
+        let answer = self.session.lock().await.ask(self.until(QUERY_TIMEOUT)).await.ok();
+        let receiver = answer.and_then(|answer| answer.receiver).filter(WalReceiver::streams);
+        let sender = receiver.and_then(|receiver| receiver.sender_host.zip(receiver.sender_port));
+        if sender.is_some_and(|(host, port)| conninfo.has_server(&host, port)) {
+            return Slot::Kept;
+        }
         let member = self.standby_name().await.1;
         let made = match Connector::new(conninfo.clone()) {
             Ok(there) => there.provide_slot(&name, &member, self.until(SLOT_TIMEOUT)).await,

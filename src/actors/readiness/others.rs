@@ -7,14 +7,23 @@ use super::{ROUND, ReadinessConfig, SOON, new_finding, postgres_of};
 use crate::core::MemberView;
 use crate::events::{MemberId, ReadinessFinding};
 use crate::postgres::{
-    self, ConnInfo, Connector, InstanceReadiness, ReadinessChecker, Refused, Stream, Streamed,
+    self, ConnInfo, Connector, Instance, InstanceReadiness, ReadinessChecker, Refused, Stream, Streamed,
 };
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The name of the check that finds a local setting lower than on another standby.
 pub const LOWER_SETTING: &str = "lower-setting";
+
+/// The name of the check that finds a member's connection string that leads to another instance.
+pub const WRONG_INSTANCE: &str = "wrong-instance";
+
+/// Asks a member's daemon which instance it operates. The result is `None` if that is unknown.
+pub type InstanceOf = Rc<dyn Fn(MemberId) -> Pin<Box<dyn Future<Output = Option<Instance>>>>>;
 
 /// The timeout for a query, and for a replication connection.
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -22,12 +31,16 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Another member's PostgreSQL.
 #[derive(Clone)]
 struct Other {
+    id: MemberId,
     name: String,
     connector: Connector,
     /// The source of `primary_conninfo` and the standby that would stream; `None` on a witness.
     stream: Option<(ConnInfo, Stream)>,
     /// Whether `follow_command`, rather than pgfo itself, points PostgreSQL at its upstream.
     follows_by_command: bool,
+    instance_of: InstanceOf,
+    /// The last instance that the member's daemon confirmed as its own.
+    confirmed: Rc<Cell<Option<Instance>>>,
 }
 
 /// One check of another member.
@@ -56,7 +69,7 @@ enum Answer {
 }
 
 impl Others {
-    pub(super) fn new(config: &ReadinessConfig) -> Self {
+    pub(super) fn new(config: &ReadinessConfig, instance_of: InstanceOf) -> Self {
         let name = |m: &MemberId| config.names.get(usize::from(m.0)).cloned().unwrap_or_default();
         let other = |(m, connector): (&MemberId, &Connector)| {
             let stream = config.operator.as_ref().and_then(|o| {
@@ -65,7 +78,19 @@ impl Others {
                 Some((conninfo.clone(), Stream { bin_dir, data_dir, name }))
             });
             let follows_by_command = config.operator.as_ref().is_some_and(|o| o.follow_command.is_some());
-            (*m, Other { name: name(m), connector: connector.clone(), stream, follows_by_command })
+            let (connector, instance_of, confirmed) = (connector.clone(), instance_of.clone(), Rc::default());
+            (
+                *m,
+                Other {
+                    id: *m,
+                    name: name(m),
+                    connector,
+                    stream,
+                    follows_by_command,
+                    instance_of,
+                    confirmed,
+                },
+            )
         };
         let members = config.targets.connectors.iter().filter(|(m, _)| **m != config.targets.me);
         Self { members: members.map(other).collect(), tried: BTreeMap::new(), started: Instant::now() }
@@ -133,6 +158,9 @@ impl Other {
             }
         };
         checker.close();
+        if let Some(wrong) = self.wrong_instance(own, there.instance).await {
+            return wrong;
+        }
         let mut found = Vec::new();
         // A setting that is lower than on the primary has already paused replay, and is reported as that.
         for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
@@ -199,6 +227,35 @@ impl Other {
             }
         }
         Answer::Checked(found)
+    }
+
+    /// Checks that the connection string leads to the member's own instance. `localhost`, for example, does not.
+    async fn wrong_instance(&self, own: Option<&InstanceReadiness>, found: Instance) -> Option<Answer> {
+        let name = &self.name;
+        let finding = |target: &str| {
+            let what = format!(
+                "the conninfo of {name} leads to {target}, so this member could neither monitor nor follow {name}"
+            );
+            let remedy = format!(
+                "run `pgfo member set {name} conninfo=…` with a host and port that lead to {name} from every host"
+            );
+            new_finding(WRONG_INSTANCE, false, what, remedy)
+        };
+        if own.is_some_and(|own| own.instance == found) {
+            return Some(Answer::Checked(vec![finding("this member's own PostgreSQL")]));
+        }
+        // Another check reports an instance of another cluster.
+        if self.confirmed.get() == Some(found)
+            || own.is_some_and(|own| own.instance.system_id != found.system_id)
+        {
+            return None;
+        }
+        if (self.instance_of)(self.id).await? == found {
+            self.confirmed.set(Some(found));
+            return None;
+        }
+        // The instance may have been restarted between the two answers.
+        Some(Answer::NotYet(finding("another PostgreSQL instance")))
     }
 
     fn answered(&self, because: Refused, check: &str, what: impl Fn(&str) -> String, hint: bool) -> Answer {

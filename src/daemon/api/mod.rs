@@ -12,3 +12,4 @@ pub mod restart;
 pub mod status;
 pub mod switchover;
 pub mod sync;
+pub mod trial;

@@ -1,5 +1,7 @@
 //! The daemon's answer to `pgfo switchover`. `--json` prints it.
 
+use super::call::Call;
+use crate::postgres::Unlogged;
 use serde::{Deserialize, Serialize};
 
 /// The result of one check.
@@ -16,7 +18,7 @@ pub struct Check {
 
 impl Check {
     pub fn of(check: &str, says: String, forbids: bool) -> Self {
-        Self { check: check.to_owned(), says, forbids, note: false }
+        Self { check: check.to_owned(), says: crate::events::printable(says), forbids, note: false }
     }
 
     pub fn fine(check: &str, says: String) -> Self {
@@ -45,4 +47,13 @@ pub struct Answer {
     pub last: Option<u64>,
     /// Whether the primary was asked to start the switchover.
     pub begins: bool,
+}
+
+/// Returns the unlogged relations of a member's PostgreSQL, by database.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListUnlogged {}
+
+impl Call for ListUnlogged {
+    const NAME: &'static str = "list-unlogged";
+    type Reply = Vec<Unlogged>;
 }

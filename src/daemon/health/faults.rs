@@ -10,7 +10,7 @@ use super::readiness;
 use super::renumbered::removed_primary;
 use super::serving::unserved;
 use crate::core::MemberView;
-use crate::core::instances::{Diverged, divergence_of};
+use crate::core::instances::{Diverged, divergence_of, postgres_of};
 use crate::daemon::api::status::{HealthFault, Member, Role, State};
 use crate::events::{MemberId, Unelectable};
 use crate::rejoin::RejoinState;
@@ -229,6 +229,17 @@ fn of_member(
         }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
             Some(why) => Some(HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
+            // A readiness finding names the sender.
+            None if readiness::has_wrong_upstream(view, id) => None,
+            // A hint names the delay. It is a fault only if no other standby receives the primary's WAL meanwhile.
+            None if readiness::awaits_its_delay(view, id) => {
+                let streams = |other| postgres_of(view, other).is_some_and(|p| p.streaming);
+                let what = format!(
+                    "{so} until its recovery_min_apply_delay has passed, and no other standby streams"
+                );
+                (has_primary && !view.settings.ids().any(streams))
+                    .then(|| HealthFault::new(Heading::NotStreaming, what))
+            }
             // Without a primary there is nothing to stream from, and the missing primary is already reported.
             None => has_primary.then(|| HealthFault::new(Heading::NotStreaming, so)),
         },

@@ -3,11 +3,13 @@
 
 use super::components::{COMMAND, GUARD, POOLER};
 use super::duplicates;
+use crate::actors::{WRONG_INSTANCE, WRONG_UPSTREAM};
 use crate::core::MemberView;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
 use crate::daemon::unit::monitor;
 use crate::daemon::{certificate, credentials};
 use crate::events::{MemberId, ReadinessFinding};
+use crate::postgres::REPLAY_DELAYED;
 use crate::runbook::Heading;
 
 /// Returns every finding with the member that reported it.
@@ -60,7 +62,10 @@ fn heading(check: &str) -> Heading {
         POOLER => Heading::PoolerLost,
         certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
         "upkeep" | "role" => Heading::DaemonTrouble,
-        "login" | "login-elsewhere" | "replication" | "other-cluster" => Heading::LoginRefused,
+        "login" | "login-elsewhere" | "replication" | "other-cluster" | WRONG_INSTANCE => {
+            Heading::LoginRefused
+        }
+        WRONG_UPSTREAM => Heading::NotStreaming,
         "disk-full" => Heading::DiskFull,
         "archive" => Heading::ArchiveFails,
         _ => Heading::FailoverWouldFail,
@@ -85,11 +90,22 @@ pub(crate) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
     all(view).any(|(m, one)| m == member && one.check == "login")
 }
 
+/// Returns whether a standby's WAL receiver is connected to a server other than the primary or its configured upstream.
+pub(crate) fn has_wrong_upstream(view: &MemberView, member: MemberId) -> bool {
+    all(view).any(|(m, one)| m == member && one.check == WRONG_UPSTREAM && !one.hint)
+}
+
+/// Returns whether a standby has no WAL receiver because it waits for `recovery_min_apply_delay`.
+pub(crate) fn awaits_its_delay(view: &MemberView, member: MemberId) -> bool {
+    all(view).any(|(m, one)| m == member && one.check == REPLAY_DELAYED)
+}
+
 /// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
 pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
     let needed = |one: &ReadinessFinding, any: &[&str]| any.iter().any(|part| one.what.contains(part));
     let why = |one: &ReadinessFinding| match one.check.as_str() {
         GUARD => Some("its guard is missing"),
+        WRONG_UPSTREAM => Some("it does not stream from the primary"),
         COMMAND if needed(one, &["promote_command", "validation_command"]) => {
             Some("a configured command is missing")
         }

@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::control::{Command, ControlError};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::requests::{Done, Receipt};
+use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::PauseRequest;
@@ -21,6 +22,7 @@ pub(crate) struct Commands {
     pub(crate) sequencer: Addr<Sequencer>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) peers: Peers,
+    pub(crate) calls: Calls,
     pub(crate) start_checks: StartChecks,
 }
 
@@ -60,7 +62,7 @@ impl Commands {
         match command.clone() {
             Command::Switchover { to, drain_ms, dry_run } => {
                 let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
-                switchover::switch_over(request, known, config).await
+                switchover::switch_over(request, known, config, &self.calls).await
             }
             Command::Pause { lasts_ms, by, reason } => {
                 pause::pause(PauseRequest { lasts: Nanos::from_millis(lasts_ms), by, why: reason }, view)

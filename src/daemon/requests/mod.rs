@@ -19,3 +19,4 @@ mod restart;
 mod socket;
 pub(super) mod switchover;
 mod switchover_checks;
+pub(super) mod switchover_facts;

@@ -2,26 +2,25 @@
 //! nothing.
 
 use super::goal::{self, Delivery, Goal, Prepared, Step};
-use super::switchover_checks::Seen;
-use crate::actors::{LOWER_SETTING, postgres_of};
+use super::switchover_facts::Facts;
+use crate::actors::LOWER_SETTING;
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::api::status::SwitchoverSeen;
 use crate::daemon::api::switchover::{Answer, Check};
+use crate::daemon::calls::Calls;
 use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
+use crate::daemon::health::readiness::has_wrong_upstream;
 use crate::daemon::member_list::unknown;
-use crate::daemon::settings;
-use crate::events::{MemberId, NoSwitchover, OperatorRequest, Term, Unelectable};
-use crate::postgres::{before_switchover, prospects};
+use crate::events::{Heartbeat, MemberId, NoSwitchover, OperatorRequest, Preference, Term, Unelectable};
 use crate::story::{no_switchover, went_on};
+use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Timeout for the queries to the PostgreSQL instances.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A standby that streams again is reported within two heartbeats: one triggers the probe, and the next carries the result.
 const HEARD_HEARTBEATS: u64 = 3;
 const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,6 +39,7 @@ pub(super) async fn switch_over(
     request: SwitchoverRequest,
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
     config: &Config,
+    calls: &Calls,
 ) -> Result<Prepared, ControlError> {
     let named = match &request.to {
         None => None,
@@ -59,24 +59,16 @@ pub(super) async fn switch_over(
             "`pgfo status` shows why; electing a new primary does not require a switchover",
         ));
     };
-    let mut checks = Vec::new();
-    let to = match view.successor_for(named) {
-        Ok(to) => Some(to),
-        Err(why) => {
-            checks.push(Check::forbids("successor", no_switchover(&view.settings, &why)));
-            None
+    let (to, checks) = match view.successor_for(named) {
+        Ok(preferred) => {
+            let candidates = named.map_or_else(|| candidates(view), |named| vec![named]);
+            let facts = Facts::gather(view, config, calls, primary, &candidates).await;
+            let checker = Checker { view, primary, drain: request.drain, facts };
+            let (to, checks) = checker.choose(preferred, candidates).await;
+            (Some(to), checks)
         }
+        Err(why) => (None, vec![Check::forbids("successor", no_switchover(&view.settings, &why))]),
     };
-    if let Some(to) = to {
-        checks.push(Check::fine(
-            "successor",
-            format!("{} is streaming and can be promoted", view.settings.name(to)),
-        ));
-        add_readiness_findings(view, primary, to, &mut checks);
-        checks.extend(
-            asked(view, config, primary, to, request.drain).await.unwrap_or_else(|check| vec![check]),
-        );
-    }
     let begins = !request.dry_run && checks.iter().all(|check| !check.forbids);
     let name = |m: MemberId| view.settings.name(m).to_owned();
     let term = view.announced_term().0;
@@ -86,6 +78,85 @@ pub(super) async fn switch_over(
     let Some(to) = to.filter(|_| begins) else { return Ok(Prepared::only(receipt)) };
     let asked = OperatorRequest::SwitchOver { to: Some(to), drain: request.drain };
     Ok(Prepared::new(receipt, asked, Goal::Switchover { term: Term(term), to, last }))
+}
+
+/// Returns the standbys that may take over without being named.
+fn candidates(view: &MemberView) -> Vec<MemberId> {
+    let is_automatic = |member: MemberId| {
+        let electable = if member == view.me() {
+            Some(view.electable())
+        } else {
+            view.heartbeat(member).map(|h| h.electable)
+        };
+        electable != Some(Err(Unelectable::Manual)) && preference(view, member).priority > 0
+    };
+    view.settings.ids().filter(|m| view.successor_for(Some(*m)).is_ok() && is_automatic(*m)).collect()
+}
+
+fn preference(view: &MemberView, member: MemberId) -> Preference {
+    match member == view.me() {
+        true => view.preference(),
+        false => view.heartbeat(member).map(Heartbeat::preference).unwrap_or_default(),
+    }
+}
+
+/// Runs the checks for the possible successors.
+struct Checker<'a> {
+    view: &'a MemberView,
+    primary: MemberId,
+    drain: Nanos,
+    facts: Facts,
+}
+
+impl Checker<'_> {
+    /// Returns the best candidate that passes the checks, or else the best one, together with its checks. Candidates rank by
+    /// their lag, and those that have caught up by their preference.
+    async fn choose(&self, preferred: MemberId, mut candidates: Vec<MemberId>) -> (MemberId, Vec<Check>) {
+        candidates.sort_by_key(|m| (self.facts.lag_of(*m), Reverse(preference(self.view, *m)), *m));
+        let name = |member| self.view.settings.name(member);
+        let mut refused: Vec<(MemberId, Vec<Check>)> = Vec::new();
+        let mut chosen = None;
+        for to in candidates {
+            let checks = self.checks(to).await;
+            if checks.iter().all(|check| !check.forbids) {
+                chosen = Some((to, checks));
+                break;
+            }
+            refused.push((to, checks));
+        }
+        let (to, mut checks) = match chosen {
+            Some(chosen) => chosen,
+            None if refused.is_empty() => (preferred, self.checks(preferred).await),
+            None => refused.remove(0),
+        };
+        for (other, theirs) in &refused {
+            let own = theirs.iter().find(|check| check.forbids && !checks.contains(check));
+            let why = own.map(|check| format!("{} was not chosen: {}", name(*other), check.says));
+            checks.extend(why.map(|why| Check::note("choice", why)));
+        }
+        if to != preferred && refused.iter().all(|(other, _)| *other != preferred) {
+            let why = format!(
+                "{} was not chosen, because it is further behind or does not answer",
+                name(preferred)
+            );
+            checks.push(Check::note("choice", why));
+        }
+        (to, checks)
+    }
+
+    /// Returns all checks for a switchover to `to`. Append a new check here.
+    #[allow(clippy::unused_async, reason = "a check may call the successor")]
+    async fn checks(&self, to: MemberId) -> Vec<Check> {
+        let Self { view, primary, drain, facts } = self;
+        let name = view.settings.name(to);
+        let mut checks = vec![match has_wrong_upstream(view, to) {
+            true => Check::forbids("successor", format!("{name} does not stream from the primary")),
+            false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
+        }];
+        add_readiness_findings(view, *primary, to, &mut checks);
+        checks.extend(facts.checks(view, to, *drain));
+        checks
+    }
 }
 
 /// A switchover is done when a later term has a primary, which may be another member than `to`.
@@ -156,54 +227,4 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
             checks.push(if forbids { Check::forbids("foreseen", text) } else { Check::note("pooler", text) });
         }
     }
-}
-
-/// Runs the checks that need a query to PostgreSQL. All instances are queried concurrently. The error is the check for a
-/// required instance that does not answer.
-async fn asked(
-    view: &MemberView,
-    config: &Config,
-    primary: MemberId,
-    to: MemberId,
-    drain: Nanos,
-) -> Result<Vec<Check>, Check> {
-    let name = |member: MemberId| view.settings.name(member);
-    let mute = |check, member, why: &dyn std::fmt::Display| {
-        Check::forbids(check, format!("could not query PostgreSQL on {}: {why}", name(member)))
-    };
-    let connectors = settings::targets(config).map_err(|why| mute("primary", primary, &why))?.connectors;
-    let connector = |check, member| {
-        connectors
-            .get(&member)
-            .cloned()
-            .ok_or_else(|| mute(check, member, &"no conninfo is configured for it"))
-    };
-    let streams_as = view.readiness_of(to).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
-    let streams_as = streams_as.unwrap_or(name(to));
-    let deadline = Instant::now() + QUERY_TIMEOUT;
-    // A stopped instance reads its settings when it starts, and `pgfo status` reports any problem then.
-    let runs = |m: &MemberId| ![primary, to].contains(m) && postgres_of(view, *m).is_some_and(|p| p.alive);
-    let others = connectors.iter().filter(|(m, _)| runs(m));
-    let others: Vec<_> = others.map(|(m, c)| (*m, actix::spawn(prospects(c.clone(), deadline)))).collect();
-    let (old, new) = (connector("primary", primary)?, connector("successor", to)?);
-    let at_primary = async {
-        (before_switchover(old.clone(), streams_as, deadline).await, prospects(old, deadline).await)
-    };
-    let ((facts, old), successor) = tokio::join!(at_primary, prospects(new, deadline));
-    let mut seen = Seen {
-        primary: facts.map_err(|why| mute("primary", primary, &why))?,
-        old: (name(primary), old.map_err(|why| mute("primary", primary, &why))?),
-        to: (name(to), streams_as),
-        successor: successor.map_err(|why| mute("successor", to, &why))?,
-        others: Vec::new(),
-        drain,
-    };
-    let mut unseen = Vec::new();
-    for (member, answer) in others {
-        match answer.await.map_err(|why| why.to_string()).and_then(|a| a.map_err(|why| why.to_string())) {
-            Ok(other) => seen.others.push((name(member), other)),
-            Err(why) => unseen.push(Check::note("settings", mute("", member, &why).says)),
-        }
-    }
-    Ok([seen.checks(), unseen].concat())
 }

@@ -3,11 +3,12 @@
 
 use crate::core::Nanos;
 use crate::daemon::api::switchover::Check;
-use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects};
+use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
 use crate::story::grouped;
+use std::time::Duration;
 
-/// The largest acceptable replay lag in seconds. A promotion first replays the remaining WAL, and writes wait meanwhile.
-const REPLAY_LAG_S_MAX: f64 = 5.0;
+/// The longest acceptable time to replay the backlog. A promotion first replays the remaining WAL, and writes wait meanwhile.
+const REPLAY_MAX: Duration = Duration::from_secs(5);
 /// The largest acceptable number of unarchived WAL files. The shutdown gives the archiver half a second and a standby archives
 /// nothing, so a larger backlog would be missing from the archive.
 const UNARCHIVED_MAX: u64 = 16;
@@ -15,13 +16,18 @@ const UNARCHIVED_MAX: u64 = 16;
 /// The answers that the checks evaluate.
 pub(crate) struct Seen<'a> {
     pub(crate) primary: Primary,
-    /// The successor's name, and the `application_name` under which it streams.
-    pub(crate) to: (&'a str, &'a str),
+    /// The primary's unlogged relations, or why they are unknown.
+    pub(crate) unlogged: Result<Vec<Unlogged>, String>,
+    /// The successor's name.
+    pub(crate) to: &'a str,
+    pub(crate) progress: ReplayProgress,
     pub(crate) successor: Prospects,
     /// The current primary, with its name.
     pub(crate) old: (&'a str, Prospects),
     /// The other standbys that answered.
     pub(crate) others: Vec<(&'a str, Prospects)>,
+    /// The slots through which the other members will stream from the successor.
+    pub(crate) follower_slots: Vec<String>,
     pub(crate) drain: Nanos,
 }
 
@@ -30,45 +36,104 @@ impl Seen<'_> {
         let mut checks = vec![self.lag(), self.replay()];
         checks.extend(self.receivers());
         checks.extend([self.transactions(), self.prepared(), self.archive(), self.slots(), self.senders()]);
-        checks.push(self.settings());
+        checks.extend([self.settings(), self.unlogged(), self.backup()]);
+        checks.extend(self.decoding());
         checks
     }
 
     fn lag(&self) -> Check {
-        let to = self.to.0;
-        match &self.primary.successor {
-            None => Check::note("lag", format!("the primary does not report the replication lag of {to}")),
-            Some(s) => {
-                let text = format!("{to} is {} bytes behind", grouped(s.behind_bytes));
-                Check::of("lag", text, s.behind_bytes > BEHIND_BYTES_MAX)
-            }
-        }
+        let behind = self.progress.behind_bytes;
+        Check::of(
+            "lag",
+            format!("{} is {} bytes behind", self.to, grouped(behind)),
+            behind > BEHIND_BYTES_MAX,
+        )
     }
 
     fn replay(&self) -> Check {
-        let to = self.to.0;
+        let (to, progress) = (self.to, &self.progress);
         if self.successor.replay_paused {
             let text = format!("WAL replay is paused on {to}: run `SELECT pg_wal_replay_resume()` there");
             return Check::forbids("replay", text);
         }
-        let Some(s) = &self.primary.successor else {
-            return Check::fine("replay", format!("{to} is replaying WAL"));
+        let backlog = format!("{to} has {} bytes to replay", grouped(progress.backlog_bytes));
+        let event = progress.wait_event.as_deref().unwrap_or_default();
+        let (left, why) = match progress.time_left() {
+            Some(left) if left <= REPLAY_QUICK => return Check::fine("replay", backlog),
+            _ if event == "RecoveryApplyDelay" => {
+                let delay = progress.delay.as_secs_f64();
+                (progress.delay, format!("and delays replay by {delay:.1} s (recovery_min_apply_delay)"))
+            }
+            Some(left) => (left, format!("which would stop writes for about {:.1} s", left.as_secs_f64())),
+            None => {
+                let is_conflict =
+                    event.starts_with("RecoveryConflict") || ["relation", "BufferPin"].contains(&event);
+                let remedy = if is_conflict {
+                    "end the query that blocks it there"
+                } else {
+                    "see PostgreSQL's log there"
+                };
+                let observed = progress.observed.as_secs_f64();
+                (Duration::MAX, format!("and replay made no progress in {observed:.1} s: {remedy}"))
+            }
         };
-        // PostgreSQL keeps the last lag for a while after the standby has caught up.
-        let since = s.replay_lag_s.filter(|_| s.to_replay_bytes > 0).unwrap_or(0.0);
-        let text =
-            format!("{to} has {} bytes to replay, a replay lag of {since:.1} s", grouped(s.to_replay_bytes));
-        Check::of("replay", text, since > REPLAY_LAG_S_MAX)
+        let text = format!("{backlog}, {why}");
+        if left > REPLAY_MAX { Check::forbids("replay", text) } else { Check::note("replay", text) }
     }
 
     fn receivers(&self) -> Option<Check> {
-        let last = self.primary.most_behind.as_ref();
-        let last = last.filter(|r| r.behind_bytes > BEHIND_BYTES_MAX && r.name != self.to.1)?;
+        let last = self.primary.most_behind.as_ref().filter(|r| r.behind_bytes > BEHIND_BYTES_MAX)?;
         let (name, bytes) = (&last.name, grouped(last.behind_bytes));
         Some(Check::forbids(
             "receivers",
             format!("{name} is {bytes} bytes behind, and the primary's shutdown would wait for it"),
         ))
+    }
+
+    fn unlogged(&self) -> Check {
+        let describe = |Unlogged { database, names, more }: &Unlogged| match (names.join(", "), more) {
+            (names, _) if names.is_empty() => format!("some in database {database}"),
+            (names, 0) => format!("{names} in database {database}"),
+            (names, _) => format!("{names} and {more} more in database {database}"),
+        };
+        let text = match &self.unlogged {
+            Ok(found) if found.is_empty() => {
+                return Check::fine("unlogged", "there is no unlogged table".to_owned());
+            }
+            Ok(found) => format!(
+                "unlogged tables will be empty afterwards: {}; to keep their rows, run ALTER TABLE … SET LOGGED first",
+                found.iter().map(describe).collect::<Vec<_>>().join("; ")
+            ),
+            Err(why) => format!(
+                "unlogged tables would be emptied, and {} was not checked for them: {why}",
+                self.old.0
+            ),
+        };
+        Check::note("unlogged", text)
+    }
+
+    /// The shutdown aborts a backup of the primary, and the promotion invalidates a backup of the successor.
+    fn backup(&self) -> Check {
+        let sources = [(self.old.0, &self.old.1), (self.to, &self.successor)].into_iter();
+        let running =
+            sources.flat_map(|(name, at)| at.backups.iter().map(move |one| format!("{one} on {name}")));
+        match running.collect::<Vec<_>>().join(", ") {
+            running if running.is_empty() => Check::fine("backup", "no base backup is running".to_owned()),
+            running => Check::note("backup", format!("a running base backup will fail: {running}")),
+        }
+    }
+
+    /// Logical decoding from a failover slot waits for every slot in `synchronized_standby_slots`.
+    fn decoding(&self) -> Option<Check> {
+        let Prospects { synchronized_standby_slots: awaited, active_slots, .. } = &self.successor;
+        let unused =
+            awaited.iter().filter(|slot| !self.follower_slots.contains(slot) && !active_slots.contains(slot));
+        let (to, unused) = (self.to, unused.map(String::as_str).collect::<Vec<_>>().join(", "));
+        let text = format!(
+            "logical decoding from failover slots will stall: synchronized_standby_slots on {to} names {unused}, which no \
+             standby of {to} will use; change the setting there"
+        );
+        (!unused.is_empty()).then(|| Check::note("decoding", text))
     }
 
     fn transactions(&self) -> Check {
@@ -112,7 +177,7 @@ impl Seen<'_> {
     }
 
     fn slots(&self) -> Check {
-        let (to, Primary { failover_slots, other_logical_slots, .. }) = (self.to.0, &self.primary);
+        let (to, Primary { failover_slots, other_logical_slots, .. }) = (self.to, &self.primary);
         let lost = failover_slots.iter().filter(|slot| !self.successor.synced_slots.contains(slot));
         let lost: Vec<&str> = lost.map(String::as_str).collect();
         if !lost.is_empty() {
@@ -143,7 +208,7 @@ impl Seen<'_> {
     fn senders(&self) -> Check {
         let needed = self.old.1.receivers + self.successor.receivers;
         let has = self.successor.limits.get("max_wal_senders").copied().unwrap_or(0);
-        let text = format!("{} has {has} WAL senders for {needed} receivers", self.to.0);
+        let text = format!("{} has {has} WAL senders for {needed} receivers", self.to);
         match has < needed {
             true => Check::forbids("senders", format!("{text}: raise max_wal_senders")),
             false => Check::fine("senders", text),
@@ -152,7 +217,7 @@ impl Seen<'_> {
 
     /// The switchover restarts the former primary, but not the other standbys.
     fn settings(&self) -> Check {
-        let to = self.to.0;
+        let to = self.to;
         let others = self.others.iter().map(|(name, other)| (*name, &other.limits));
         for (member, limits) in [(self.old.0, &self.old.1.limits_after_restart)].into_iter().chain(others) {
             for (name, own) in limits {
@@ -173,10 +238,17 @@ impl Seen<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::Successor;
 
     /// Applies `change` to a healthy state, and returns the checks that block the switchover.
     fn forbidden(change: impl FnOnce(&mut Seen<'_>)) -> Vec<String> {
+        checks(change).into_iter().filter(|check| check.forbids).map(|check| check.check).collect()
+    }
+
+    fn warned(change: impl FnOnce(&mut Seen<'_>)) -> String {
+        checks(change).into_iter().filter(|check| check.note).map(|check| check.says).collect()
+    }
+
+    fn checks(change: impl FnOnce(&mut Seen<'_>)) -> Vec<Check> {
         let limits = [("max_connections".to_owned(), 100), ("max_wal_senders".to_owned(), 3)];
         let member = |receivers| Prospects {
             receivers,
@@ -184,17 +256,19 @@ mod tests {
             limits_after_restart: limits.clone().into(),
             ..Prospects::default()
         };
-        let successor = Some(Successor { behind_bytes: 0, to_replay_bytes: 0, replay_lag_s: None });
         let mut seen = Seen {
-            primary: Primary { successor, ..Primary::default() },
-            to: ("b", "b"),
+            primary: Primary::default(),
+            unlogged: Ok(Vec::new()),
+            to: "b",
+            progress: ReplayProgress::default(),
+            follower_slots: vec!["a".to_owned()],
             successor: member(1),
             old: ("a", member(2)),
             others: vec![("c", member(0))],
             drain: Nanos(0),
         };
         change(&mut seen);
-        seen.checks().into_iter().filter(|check| check.forbids).map(|check| check.check).collect()
+        seen.checks()
     }
 
     #[test]
@@ -203,10 +277,37 @@ mod tests {
         assert_eq!(forbidden(|s| s.successor.receivers = 2), ["senders"]);
         assert_eq!(forbidden(|s| s.primary.unarchived = UNARCHIVED_MAX), [""; 0]);
         assert_eq!(forbidden(|s| s.primary.unarchived = UNARCHIVED_MAX + 1), ["archive"]);
-        let lags =
-            |to_replay_bytes| Some(Successor { behind_bytes: 0, to_replay_bytes, replay_lag_s: Some(6.0) });
-        assert_eq!(forbidden(|s| s.primary.successor = lags(1)), ["replay"]);
-        assert_eq!(forbidden(|s| s.primary.successor = lags(0)), [""; 0], "it has caught up");
+        let observed = Duration::from_secs(1);
+        let replays = |backlog_bytes, replayed_bytes| ReplayProgress {
+            backlog_bytes,
+            replayed_bytes,
+            observed,
+            ..ReplayProgress::default()
+        };
+        assert_eq!(forbidden(|s| s.progress = replays(5_000, 1_000)), [""; 0]);
+        assert_eq!(forbidden(|s| s.progress = replays(5_001, 1_000)), ["replay"]);
+        assert_eq!(forbidden(|s| s.progress = replays(1, 0)), ["replay"]);
+        assert_eq!(forbidden(|s| s.progress.behind_bytes = BEHIND_BYTES_MAX + 1), ["lag"]);
+        let delayed = |seconds| ReplayProgress {
+            wait_event: Some("RecoveryApplyDelay".to_owned()),
+            delay: Duration::from_secs(seconds),
+            ..replays(1, 0)
+        };
+        assert_eq!(forbidden(|s| s.progress = delayed(5)), [""; 0]);
+        assert_eq!(forbidden(|s| s.progress = delayed(6)), ["replay"]);
+    }
+
+    #[test]
+    fn what_a_switchover_breaks_is_a_warning() {
+        assert_eq!(warned(|s| s.successor.synchronized_standby_slots = vec!["a".to_owned()]), "");
+        let stalls =
+            warned(|s| s.successor.synchronized_standby_slots = vec!["a".to_owned(), "b".to_owned()]);
+        assert!(stalls.contains("on b names b, which"), "{stalls}");
+        assert!(warned(|s| s.successor.backups = vec!["barman".to_owned()]).ends_with("barman on b"));
+        assert!(
+            warned(|s| s.unlogged = Err("too old".to_owned()))
+                .ends_with("a was not checked for them: too old")
+        );
     }
 
     #[test]

@@ -139,6 +139,7 @@ fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {
         sequencer: parts.sequencer.clone(),
         config: parts.configured.subscribe(),
         peers: parts.peers.clone(),
+        calls: parts.calls.clone(),
         start_checks: parts.start_checks.clone(),
     };
     let boot = crate::os::boot_id().context("could not read the kernel's boot ID")?;

@@ -94,6 +94,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         parts.readiness.subscribe(),
         own,
         parts.check_now.clone(),
+        crate::daemon::trial::instance_of(parts.calls.clone()),
         parts.sequencer.clone(),
         parts.observer(Actor::HeartbeatProber),
     );

@@ -9,6 +9,13 @@ pub(super) fn register(parts: &Parts) {
     register_sync(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
     parts.credentials.serve();
+    crate::daemon::trial::serve(
+        &parts.calls,
+        parts.view.clone(),
+        parts.configured.subscribe(),
+        parts.peers.clone(),
+    );
+    crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
 }
 
 fn register_sync(parts: &Parts) {

@@ -157,8 +157,8 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
         Some(p) if !p.alive && p.sealed => State::StoppedSealed,
         Some(p) if !p.alive => State::NotAnswering,
         Some(p) => match (p.in_recovery, p.streaming) {
-            (Some(true), true) => State::Streaming,
-            (Some(true), false) => State::NotStreaming,
+            (Some(true), true) if !readiness::has_wrong_upstream(view, member) => State::Streaming,
+            (Some(true), _) => State::NotStreaming,
             (Some(false), _) => State::Running,
             (None, _) => State::NoAnswerYet,
         },

@@ -11,8 +11,17 @@ use tokio::sync::watch;
 /// Runs for as long as the daemon does.
 pub(crate) async fn record(mut config: watch::Receiver<Config>, observer: Observer) {
     let mut recorded = None;
+    let mut had_upstream = false;
     loop {
-        let settings = Arc::new(standby_settings(&config.borrow_and_update()));
+        let mut settings = standby_settings(&config.borrow_and_update());
+        // M11 points a standby that is its own upstream at the primary, but leaves one without an upstream alone. A standby
+        // whose upstream was removed must return to the primary.
+        let me = config.borrow().me();
+        if let Some(upstream) = settings.upstreams.get_mut(usize::from(me.0)) {
+            had_upstream |= upstream.is_some();
+            *upstream = upstream.or(had_upstream.then_some(me));
+        }
+        let settings = Arc::new(settings);
         if recorded.replace(Arc::clone(&settings)).as_ref() != Some(&settings) {
             observer.report(Observation::StandbyConfigured(settings)).await;
         }

@@ -7,6 +7,7 @@ mod certificates;
 mod disk;
 mod kept;
 mod login;
+mod replication;
 mod rights;
 mod room;
 mod settings;
@@ -16,11 +17,13 @@ mod synchronous;
 pub use certificates::{clients_certificate, servers_certificate};
 pub use disk::{fixed_settings, no_room, unarchived};
 pub use login::{Refused, refused};
+pub use replication::REPLAY_DELAYED;
 pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};
+pub(super) use synchronous::lists;
 pub use synchronous::{Quorum, quorum};
 
-use super::conninfo::ConnInfo;
+use super::instance::{Instance, Sender};
 use super::link::{Connector, Link, LinkError};
 use super::settings::Setting;
 use crate::events::ReadinessFinding;
@@ -65,8 +68,14 @@ impl Check {
 }
 
 /// All checks, with one file for each kind.
-const TABLE: [&[Check]; 5] =
-    [&archive::CHECKS, &rights::CHECKS, &settings::CHECKS, &room::CHECKS, &kept::CHECKS];
+const TABLE: [&[Check]; 6] = [
+    &archive::CHECKS,
+    &rights::CHECKS,
+    &settings::CHECKS,
+    &room::CHECKS,
+    &kept::CHECKS,
+    &replication::CHECKS,
+];
 
 /// What the local PostgreSQL would need if this member became the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,8 +97,10 @@ pub struct InstanceReadiness {
     pub alike: BTreeMap<String, String>,
     /// Whether the server archives only as a primary, and is not a primary now.
     pub archives_no_more: bool,
-    /// The application name under which the server streams or would stream. If empty, the member's name is used.
-    pub streams_as: String,
+    pub instance: Instance,
+    /// The server from which the WAL receiver streams.
+    pub sender: Option<Sender>,
+    pub cluster_name: String,
     /// The server's `primary_conninfo`, from which the next value is derived.
     pub primary_conninfo: Setting,
     /// The standbys that commits would wait for if this server were the primary.
@@ -114,7 +125,8 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  CASE WHEN pg_has_role('pg_read_all_settings', 'USAGE') THEN current_setting('primary_conninfo') END, \
  CASE current_setting('ssl') WHEN 'on' THEN current_setting('ssl_cert_file') END, \
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots WHERE slot_type = 'physical'), \
- current_setting('primary_slot_name')";
+ current_setting('primary_slot_name'), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
+ (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming')";
 
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
 /// once.
@@ -194,7 +206,12 @@ impl ReadinessChecker {
             in_recovery: text(1) == "t",
             system_id: text(2),
             archives_no_more: text(5) == "t",
-            streams_as: ConnInfo::application_name_of(&text(8)).unwrap_or_else(|| text(7)),
+            instance: Instance {
+                system_id: text(2).parse::<i64>().unwrap_or_default().cast_unsigned(),
+                started: text(12).parse().unwrap_or_default(),
+            },
+            sender: sender(&text(13)),
+            cluster_name: text(7),
             synchronous_standby_names: text(6),
             certificate: text(9),
             primary_conninfo: Setting { value: text(8), set_by_alter_system: false },
@@ -220,6 +237,12 @@ impl ReadinessChecker {
         }
         rows
     }
+}
+
+fn sender(text: &str) -> Option<Sender> {
+    let mut words = text.splitn(3, ' ');
+    let (receiver_pid, port) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    Some(Sender { receiver_pid, port, host: words.next()?.to_owned() })
 }
 
 /// Returns the settings that are lower in `own` than in `theirs`. With such a setting, the local server could not follow the

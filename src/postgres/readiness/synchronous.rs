@@ -23,6 +23,11 @@ pub fn quorum(setting: &str, names: &[&str]) -> Option<Quorum> {
     (!words.is_empty()).then(|| Quorum { needed, listed: names.iter().filter(is_listed).count() })
 }
 
+/// Returns whether the setting lists this very name. A wildcard does not count.
+pub(in crate::postgres) fn lists(setting: &str, name: &str) -> bool {
+    words(setting).iter().any(|word| word.eq_ignore_ascii_case(name))
+}
+
 /// Splits the setting into words. A quoted word may contain any character.
 fn words(setting: &str) -> Vec<String> {
     let mut out = Vec::new();

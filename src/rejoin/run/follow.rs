@@ -2,7 +2,7 @@
 
 use super::{Done, Run, unused_stamp};
 use crate::events::rejoin::{Method, News, Step};
-use crate::postgres::{ConnInfo, NO_SLOT};
+use crate::postgres::{NO_SLOT, Naming};
 use crate::rejoin::archive::{Archive, setting};
 use crate::rejoin::comparison::HistoryRelation;
 use crate::rejoin::discard::Diverged;
@@ -68,12 +68,14 @@ impl Run<'_> {
         let job = self.job;
         let data = &job.data_dir;
         let former = settings::get(data, "primary_conninfo")?.unwrap_or_default();
-        // Keep the standby's current name, because `synchronous_standby_names` may list it. If PostgreSQL never ran here,
-        // `cluster_name` is only Debian's generic default.
-        let named = || setting(self.tools, data, "cluster_name", None).ok().filter(|name| !name.is_empty());
-        let own_name = || if data.join("postmaster.opts").exists() { named() } else { None };
-        let name =
-            ConnInfo::application_name_of(&former).or_else(own_name).unwrap_or_else(|| job.member.clone());
+        let read = |name| setting(self.tools, data, name, None).unwrap_or_default();
+        let naming = Naming {
+            cluster_name: read("cluster_name"),
+            synchronous_standby_names: read("synchronous_standby_names"),
+        };
+        // If PostgreSQL never ran here, no other member knows it by its `cluster_name`.
+        let naming = if data.join("postmaster.opts").exists() { naming } else { Naming::default() };
+        let name = naming.name(&former, &job.member);
         let conninfo = job.primary_connector.conninfo().to_primary_conninfo(&former, &name);
         let mut changes = vec![("primary_conninfo", Some(conninfo.as_str()))];
         let slot = settings::get(data, "primary_slot_name")?.filter(|slot| !slot.is_empty());

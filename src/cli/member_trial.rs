@@ -1,0 +1,183 @@
+//! Tries a member's new address or connection string from the other members, before `pgfo member` changes the member list.
+
+use super::call::call;
+use crate::config::{Config, Conninfo, PeerAddress};
+use crate::daemon::api::call::{Call, CallError};
+use crate::daemon::api::membership::Members;
+use crate::daemon::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
+use crate::events::ListedMember;
+use crate::exit::{Exit, Refusal};
+use crate::postgres::Instance;
+use std::time::Duration;
+
+/// The timeout for a member's reply. Its own attempt ends earlier.
+const REPLY_MAX: Duration = Duration::from_secs(8);
+
+/// The replies by member name.
+type Replies<'a, T> = Vec<(&'a str, Result<T, CallError>)>;
+
+/// One change of the member list.
+pub(super) struct Trial<'a> {
+    pub(super) config: &'a Config,
+    pub(super) members: &'a Members,
+    pub(super) wanted: &'a ListedMember,
+    /// Whether the operator expects that nothing answers yet.
+    pub(super) allow_unreachable: bool,
+}
+
+impl<'a> Trial<'a> {
+    /// Refuses a new address or connection string that does not lead to the member.
+    pub(super) fn run(&self) -> Result<(), Refusal> {
+        let ListedMember { name, address, conninfo, .. } = self.wanted;
+        let is_usable = |text: &String| Conninfo::new(text).is_ok_and(|conninfo| !conninfo.has_secret());
+        if !crate::config::is_name(name)
+            || PeerAddress::parse(address).is_err()
+            || !conninfo.iter().all(is_usable)
+        {
+            // The daemon refuses the entry, and explains why.
+            return Ok(());
+        }
+        let before = self.members.find(name).map(|listed| &listed.member);
+        if let Some(conninfo) = conninfo.as_ref().filter(|_| before.is_none_or(|b| b.conninfo != *conninfo)) {
+            self.judge("conninfo", "PostgreSQL", &self.try_conninfo(conninfo)?)?;
+        }
+        if before.is_none_or(|before| before.address != *address) {
+            let offer = OfferAddress { address: address.clone() };
+            let token = match before {
+                Some(_) => call(self.config, name, &offer, REPLY_MAX)?.ok().flatten(),
+                None => None,
+            };
+            let trial = TryAddress { member: name.clone(), address: address.clone(), token };
+            self.judge("address", "daemon", &self.ask(self.testers(), &trial)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the members that have joined.
+    fn joined(&self) -> Vec<&'a str> {
+        let joined = self.members.members.iter().filter(|m| !m.member.removed && (m.heard || m.registered));
+        joined.map(|m| m.member.name.as_str()).collect()
+    }
+
+    /// Returns the members that will use the new value. The only member of a cluster tries it itself.
+    fn testers(&self) -> Vec<&'a str> {
+        let mut testers = self.joined();
+        if testers.len() > 1 {
+            testers.retain(|name| *name != self.wanted.name);
+        }
+        testers
+    }
+
+    /// Calls the members concurrently.
+    fn ask<C: Call + Sync>(
+        &self,
+        members: Vec<&'a str>,
+        request: &C,
+    ) -> Result<Replies<'a, C::Reply>, Refusal>
+    where
+        C::Reply: Send,
+    {
+        let config = self.config;
+        std::thread::scope(|scope| {
+            let ask = |name| (name, scope.spawn(move || call(config, name, request, REPLY_MAX)));
+            let asked: Vec<_> = members.into_iter().map(ask).collect();
+            let replies = asked.into_iter().map(|(name, thread)| {
+                Ok((name, thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
+            });
+            replies.collect()
+        })
+    }
+
+    fn try_conninfo(&self, conninfo: &str) -> Result<Replies<'a, Tried>, Refusal> {
+        let found = self.ask(self.testers(), &TryConninfo { conninfo: conninfo.to_owned() })?;
+        let known = self.ask(self.joined(), &OwnInstance {})?.into_iter();
+        let known: Vec<_> = known.filter_map(|(name, own)| Some((name, own.ok()??))).collect();
+        let first = found.iter().find_map(|(_, reply)| reply.clone().ok()?.ok());
+        let tried = |reached: Result<Instance, String>| match reached {
+            Ok(instance) => identify(instance, &self.wanted.name, &known, first),
+            Err(why) => Tried::Unreachable(why),
+        };
+        Ok(found.into_iter().map(|(name, reply)| (name, reply.map(tried))).collect())
+    }
+
+    fn judge(&self, key: &str, target: &str, replies: &Replies<'_, Tried>) -> Result<(), Refusal> {
+        let name = &self.wanted.name;
+        let (mut wrong, mut unreached, mut reached) = (Vec::new(), Vec::new(), false);
+        for (from, reply) in replies {
+            match reply {
+                Ok(Tried::Right) => reached = true,
+                Ok(Tried::Wrong(what)) => wrong.push(format!("from {from}, it leads to {what}")),
+                Ok(Tried::Unreachable(why)) => unreached.push(format!("from {from}: {why}")),
+                Err(why @ (CallError::Unreachable | CallError::Unsupported)) => {
+                    anstream::eprintln!("pgfo: the {key} was not tried from {from}, because {why}");
+                }
+                Err(why) => unreached.push(format!("from {from}: {why}")),
+            }
+        }
+        let refuse = |found: &[String], remedy: &str| {
+            let found = crate::events::printable(found.join("; "));
+            let why = format!(
+                "nothing was changed, because the {key} does not lead to the {target} of {name}: {found}; {remedy}"
+            );
+            Err(Refusal { exit: Exit::Refused, why })
+        };
+        if !wrong.is_empty() {
+            return refuse(&wrong, &format!("use a value that leads to {name} from every host"));
+        }
+        if unreached.is_empty() {
+            return Ok(());
+        }
+        // The members would replace a primary that they cannot reach.
+        if !reached && self.members.primary.as_ref() == Some(name) {
+            return refuse(&unreached, "correct it, or run `pgfo switchover` before you move the primary");
+        }
+        if !self.allow_unreachable {
+            return refuse(
+                &unreached,
+                &format!("correct it, or add --allow-unreachable if the {target} is not running there yet"),
+            );
+        }
+        anstream::eprintln!(
+            "pgfo: the {key} does not lead to the {target} of {name} yet: {}",
+            unreached.join("; ")
+        );
+        Ok(())
+    }
+}
+
+/// Decides whether `found` is the instance of `member`. `known` has the instances that the members report as their own, and
+/// `first` is the instance that the first tester reached.
+fn identify(found: Instance, member: &str, known: &[(&str, Instance)], first: Option<Instance>) -> Tried {
+    match known.iter().find(|(_, instance)| *instance == found) {
+        Some((owner, _)) if *owner == member => Tried::Right,
+        Some((owner, _)) => Tried::Wrong(format!("the PostgreSQL of {owner}")),
+        None if known.iter().any(|(owner, _)| *owner == member) => {
+            Tried::Wrong("a PostgreSQL instance that is not a member".to_owned())
+        }
+        None if first != Some(found) => {
+            Tried::Wrong("another instance than from the other members".to_owned())
+        }
+        // The host may be waiting for `pgfo clone`.
+        None if known.iter().any(|(_, instance)| instance.system_id != found.system_id) => {
+            Tried::Unreachable("the instance there belongs to another cluster".to_owned())
+        }
+        None => Tried::Right,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conninfo_must_lead_to_the_members_own_instance() {
+        let run = |started| Instance { system_id: 7, started };
+        let known = [("a", run(1)), ("b", run(2))];
+        let of = |found, member| identify(found, member, &known, Some(found));
+        assert_eq!((of(run(2), "b"), of(run(3), "new")), (Tried::Right, Tried::Right));
+        assert_eq!(of(run(1), "new"), Tried::Wrong("the PostgreSQL of a".to_owned()));
+        assert!(matches!(of(run(3), "b"), Tried::Wrong(_)));
+        assert!(matches!(identify(run(3), "new", &known, Some(run(4))), Tried::Wrong(_)));
+        assert!(matches!(of(Instance { system_id: 8, started: 3 }, "new"), Tried::Unreachable(_)));
+    }
+}

@@ -1,0 +1,50 @@
+//! Tries an address that is not in the member list yet.
+
+use crate::peer::config::{LinkTiming, is_loopback};
+use crate::peer::dial::addresses;
+use crate::peer::handshake::{self, Hello};
+use crate::peer::stream::BoxedDuplex;
+use crate::peer::tls::{self, TlsMaterial};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Connects to `address` as the dialler would. `is_protected` says whether the members use TLS.
+///
+/// # Errors
+/// Returns why no connection was made.
+pub async fn connect_to(address: &str, is_protected: bool) -> Result<TcpStream, String> {
+    let timing = LinkTiming::default();
+    let mut failure = format!("{address} does not resolve to any IP address");
+    for remote in addresses(address, timing).await? {
+        if !is_protected && !is_loopback(remote.ip()) {
+            return Err(format!("{remote} is not on this host, and no TLS is configured"));
+        }
+        match timeout(timing.connect_timeout, crate::tcp::connect(remote)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(why)) => failure = format!("{remote}: {why}"),
+            Err(_) => failure = format!("{remote}: no response within {:?}", timing.connect_timeout),
+        }
+    }
+    Err(failure)
+}
+
+/// Returns the hello of the daemon at the other end. With TLS, that daemon must have the certificate of `member`.
+pub(super) async fn hello_of(
+    stream: TcpStream,
+    member: &str,
+    ours: &Hello,
+    material: Option<&TlsMaterial>,
+) -> Result<Hello, String> {
+    let exchange = async {
+        let mut stream: BoxedDuplex = match material {
+            None => Box::new(stream),
+            Some(material) => {
+                let name = tls::server_name(member, &ours.cluster).map_err(|why| why.to_string())?;
+                Box::new(material.connector.connect(name, stream).await.map_err(|why| why.to_string())?)
+            }
+        };
+        handshake::exchange_hellos(&mut stream, ours).await.map_err(|why| why.to_string())
+    };
+    let answer = timeout(LinkTiming::default().handshake_timeout, exchange).await;
+    answer.unwrap_or_else(|_| Err("it accepts the connection, but does not respond".to_owned()))
+}

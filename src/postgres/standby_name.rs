@@ -1,0 +1,68 @@
+//! Chooses the `application_name` under which a member streams from its next upstream.
+
+use super::conninfo::ConnInfo;
+use super::outcome::Outcome;
+use super::readiness::lists;
+use super::session::Session;
+use tokio::time::Instant;
+
+/// The settings that the name depends on, besides `primary_conninfo`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Naming {
+    pub cluster_name: String,
+    pub synchronous_standby_names: String,
+}
+
+impl Naming {
+    /// Returns the name of `member`, whose `primary_conninfo` is or was `former`. That is the operator's `application_name`, or
+    /// else the member name. `cluster_name` is used only where synchronous replication may depend on it.
+    pub fn name(&self, former: &str, member: &str) -> String {
+        let (cluster, synchronous) = (&self.cluster_name, &self.synchronous_standby_names);
+        let is_generic = is_debian_default(cluster);
+        // Earlier releases copied Debian's `cluster_name` into `application_name`.
+        let given = ConnInfo::application_name_of(former).filter(|name| !(is_generic && name == cluster));
+        // Each member's setting may list only the other members.
+        let may_be_listed = lists(synchronous, cluster) || !is_generic && !synchronous.is_empty();
+        let keeps = !cluster.is_empty() && may_be_listed && !lists(synchronous, member);
+        given.unwrap_or_else(|| if keeps { cluster.clone() } else { member.to_owned() })
+    }
+}
+
+/// Debian names every cluster `VERSION/NAME`, so the name is the same on all hosts.
+fn is_debian_default(cluster_name: &str) -> bool {
+    cluster_name.split_once('/').is_some_and(|(version, _)| version.parse::<u8>().is_ok())
+}
+
+impl Session {
+    /// Returns the settings that this server's name as a standby depends on.
+    pub async fn naming(&mut self, deadline: Instant) -> Outcome<Naming> {
+        self.open(deadline).await?;
+        let query = "SELECT current_setting('cluster_name'), current_setting('synchronous_standby_names')";
+        let row = self.row(query, &[], deadline).await?;
+        Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: row.try_get(1)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_streams_under_its_name_unless_the_operator_chose_another() {
+        for (former, cluster, synchronous, expected) in [
+            ("", "", "", "node1"),
+            ("", "15/main", "", "node1"),
+            ("", "15/main", "ANY 1 (node2, node3)", "node1"),
+            ("host=a application_name=15/main", "15/main", "*", "node1"),
+            ("host=a", "shop", "", "node1"),
+            ("", "shop", "ANY 1 (Node1, node2)", "node1"),
+            ("host=a application_name=mine", "15/main", "node1", "mine"),
+            ("", "15/main", "\"15/main\"", "15/main"),
+            ("", "pg1", "pg2, pg3", "pg1"),
+        ] {
+            let naming =
+                Naming { cluster_name: cluster.into(), synchronous_standby_names: synchronous.into() };
+            assert_eq!(naming.name(former, "node1"), expected, "{former:?} with {naming:?}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Finds the unlogged tables and sequences of the local primary, which are empty on any other member. This module changes
+//! nothing.
+
+use super::link::Connector;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use tokio::time::{Instant, timeout_at};
+
+/// The sequences of a table's columns are not listed separately.
+const RELATIONS: &str = "\
+SELECT format('%I.%I', n.nspname, c.relname), count(*) OVER () \
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relpersistence = 'u' AND (c.relkind = 'r' \
+ OR c.relkind = 'S' AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_class t ON t.oid = d.refobjid \
+  WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype IN ('a', 'i') AND t.relpersistence = 'u')) \
+ORDER BY c.relpages DESC, 1 LIMIT 5";
+
+/// The unlogged relations of one database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unlogged {
+    pub database: String,
+    /// The names of the largest relations. The list is empty if pgfo cannot connect to the database.
+    pub names: Vec<String>,
+    /// How many other relations there are.
+    pub more: usize,
+}
+
+/// Returns the databases that have unlogged relations. The files show which databases those are, so that the result also covers
+/// databases to which pgfo may not connect.
+pub async fn unlogged(
+    local: &Connector,
+    data_dir: &Path,
+    deadline: Instant,
+) -> Result<Vec<Unlogged>, String> {
+    let dir = data_dir.to_path_buf();
+    let scan =
+        timeout_at(deadline, tokio::task::spawn_blocking(move || databases_with_init_forks(&dir))).await;
+    let oids = scan.map_err(|_| "the data directory was not read in time")?.map_err(|why| why.to_string())?;
+    let oids = oids.map_err(|why| format!("could not read the data directory: {why}"))?;
+    if oids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let oids = oids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
+    let query = format!("SELECT datname FROM pg_database WHERE oid IN ({oids}) ORDER BY 1");
+    let databases = rows(local, &query, deadline).await?;
+    let mut found = Vec::new();
+    for database in databases.into_iter().flatten().flatten() {
+        let listed = match Connector::new(local.conninfo().in_database(&database)) {
+            Ok(there) => rows(&there, RELATIONS, deadline).await.ok(),
+            Err(_) => None,
+        };
+        // The files may belong to a table that is being created or dropped.
+        if listed.as_ref().is_some_and(Vec::is_empty) {
+            continue;
+        }
+        let listed = listed.unwrap_or_default();
+        let count = listed.first().and_then(|row| row.get(1)?.as_ref()?.parse::<usize>().ok()).unwrap_or(0);
+        let names: Vec<String> = listed.into_iter().filter_map(|row| row.into_iter().next()?).collect();
+        found.push(Unlogged { database, more: count.saturating_sub(names.len()), names });
+    }
+    Ok(found)
+}
+
+async fn rows(at: &Connector, query: &str, deadline: Instant) -> Result<Vec<Vec<Option<String>>>, String> {
+    let link = at.open(None, deadline).await.map_err(|why| why.to_string())?;
+    link.rows(query, deadline).await.map_err(|why| why.to_string())
+}
+
+/// Returns the OIDs of the databases that have an initialization fork in any tablespace. Only unlogged relations have one.
+fn databases_with_init_forks(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
+    let mut parents = vec![data_dir.join("base")];
+    for tablespace in entries(&data_dir.join("pg_tblspc"))? {
+        let versions = entries(&tablespace)?.into_iter();
+        parents.extend(versions.filter(|dir| name_of(dir).starts_with("PG_")));
+    }
+    let mut oids = BTreeSet::new();
+    for parent in parents {
+        for database in entries(&parent)? {
+            if let Ok(oid) = name_of(&database).parse()
+                && entries(&database)?.iter().any(|file| name_of(file).ends_with("_init"))
+            {
+                oids.insert(oid);
+            }
+        }
+    }
+    Ok(oids)
+}
+
+/// Lists a directory. A directory that was just dropped counts as empty.
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let listed = crate::os::if_there(std::fs::read_dir(dir))?;
+    listed.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn initialization_forks_are_found_in_every_tablespace() {
+        let data = tempfile::tempdir().unwrap();
+        for file in ["base/5/10", "base/6/11_init", "base/pgsql_tmp/x_init", "pg_tblspc/9/PG_15_1/7/12_init"]
+        {
+            let path = data.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        assert_eq!(databases_with_init_forks(data.path()).unwrap(), [6, 7].into());
+    }
+}
