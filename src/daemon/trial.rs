@@ -96,8 +96,10 @@ async fn try_address(call: &TryAddress, config: &Config, peers: &Peers) -> Tried
         };
     }
     let hello = match peers.hello_of(stream, &call.member).await {
-        Ok(hello) => hello,
-        Err(why) => return Tried::Wrong(format!("another daemon or program ({why})")),
+        Ok(Some(hello)) => hello,
+        Ok(None) => return Tried::Wrong(format!("a daemon without a valid certificate of {}", call.member)),
+        // A port forwarder accepts connections before the daemon behind it runs.
+        Err(why) => return Tried::Unreachable(format!("no pgfo daemon answers at {}: {why}", call.address)),
     };
     if (&hello.member, &hello.cluster) != (&call.member, &config.cluster.name) {
         return Tried::Wrong(format!("the daemon of {} in cluster {}", hello.member, hello.cluster));

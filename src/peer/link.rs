@@ -266,8 +266,12 @@ impl<M> PeerHandle<M> {
     }
 
     /// Returns the hello of the daemon at the other end of a new connection, which should be that of `member`. The member need
-    /// not be in the member list.
-    pub async fn hello_of(&self, stream: tokio::net::TcpStream, member: &str) -> Result<Hello, String> {
+    /// not be in the member list. Returns `None` if the daemon has no valid certificate of `member`.
+    pub async fn hello_of(
+        &self,
+        stream: tokio::net::TcpStream,
+        member: &str,
+    ) -> Result<Option<Hello>, String> {
         let material = self.owner.shared.tls();
         super::trial::hello_of(stream, member, &self.owner.config.hello, material.as_ref()).await
     }

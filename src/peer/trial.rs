@@ -28,23 +28,34 @@ pub async fn connect_to(address: &str, is_protected: bool) -> Result<TcpStream, 
     Err(failure)
 }
 
-/// Returns the hello of the daemon at the other end. With TLS, that daemon must have the certificate of `member`.
+/// Returns the hello of the daemon at the other end. Returns `None` if it has no valid certificate of `member`.
 pub(super) async fn hello_of(
     stream: TcpStream,
     member: &str,
     ours: &Hello,
     material: Option<&TlsMaterial>,
-) -> Result<Hello, String> {
+) -> Result<Option<Hello>, String> {
     let exchange = async {
         let mut stream: BoxedDuplex = match material {
             None => Box::new(stream),
             Some(material) => {
                 let name = tls::server_name(member, &ours.cluster).map_err(|why| why.to_string())?;
-                Box::new(material.connector.connect(name, stream).await.map_err(|why| why.to_string())?)
+                match material.connector.connect(name, stream).await {
+                    Ok(stream) => Box::new(stream),
+                    Err(why) if is_other_certificate(&why) => return Ok(None),
+                    Err(why) => return Err(why.to_string()),
+                }
             }
         };
-        handshake::exchange_hellos(&mut stream, ours).await.map_err(|why| why.to_string())
+        handshake::exchange_hellos(&mut stream, ours).await.map(Some).map_err(|why| why.to_string())
     };
     let answer = timeout(LinkTiming::default().handshake_timeout, exchange).await;
     answer.unwrap_or_else(|_| Err("it accepts the connection, but does not respond".to_owned()))
+}
+
+fn is_other_certificate(error: &std::io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref()),
+        Some(rustls::Error::InvalidCertificate(_))
+    )
 }

@@ -198,6 +198,8 @@ pub enum StartupWait {
     RetrieveRetryInterval,
     /// `RecoveryPause`.
     Paused,
+    /// `RecoveryApplyDelay`: the next commit is not due yet, because of `recovery_min_apply_delay`.
+    ApplyDelay,
     /// Anything else, such as I/O or a conflict with a query.
     Other,
 }
@@ -210,6 +212,7 @@ impl StartupWait {
             Some("RecoveryWalStream") => Self::WalStream,
             Some("RecoveryRetrieveRetryInterval") => Self::RetrieveRetryInterval,
             Some("RecoveryPause") => Self::Paused,
+            Some("RecoveryApplyDelay") => Self::ApplyDelay,
             Some(_) => Self::Other,
         }
     }

@@ -1,7 +1,7 @@
 //! Makes the local standby follow another primary. The state "streaming" alone is not success, because a standby that is past
 //! the fork reports it forever. This module only reports signs of divergence and must never decide what to do about them.
 
-use super::answer::WalReceiver;
+use super::answer::{StartupWait, WalReceiver};
 use super::archive;
 use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
@@ -24,6 +24,8 @@ const FIXED_UPSTREAM: &str = "primary_conninfo is set on PostgreSQL's command li
 
 /// The polling interval. A standby that is far behind is polled for a long time.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The polling interval while the standby waits for `recovery_min_apply_delay`, which may be hours.
+const DELAYED_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The server to follow. The type cannot be printed, because it may contain a password.
 pub struct FollowTarget {
@@ -111,7 +113,7 @@ impl Session {
         self.alter(&changes, deadline).await?;
         // A fixed `primary_conninfo` may name several hosts, or a host that follows the target by now.
         let fixed = !target.in_passing && self.upstream_is_fixed(deadline).await?;
-        let followed = match self.watch(target, fixed, &before, started, deadline).await {
+        let followed = match self.watch(target, fixed, &before, &retry_interval, started, deadline).await {
             Ok(followed @ Followed::Streaming { .. }) => followed,
             Ok(Followed::Diverged(_)) | Err(_) if fixed => {
                 return Err(OperationError::Failed(FIXED_UPSTREAM.to_owned()));
@@ -124,20 +126,22 @@ impl Session {
         Ok(followed)
     }
 
+    /// `own_retries` is the statement that restores `wal_retrieve_retry_interval`.
     async fn watch(
         &mut self,
         target: &FollowTarget,
         fixed: bool,
         before: &StandbyState,
+        own_retries: &str,
         started: Instant,
         deadline: Instant,
     ) -> Outcome<Followed> {
         let (mut receivers, mut last_pid, mut old_timeline, mut moved) =
             (0, before.receiver_pid, None, false);
-        let mut asked_archive = false;
+        let (mut asked_archive, mut interval) = (false, POLL_INTERVAL);
         loop {
             let state = async {
-                pause(deadline, POLL_INTERVAL, "the WAL receiver to stream on the new timeline").await?;
+                pause(deadline, interval, "the WAL receiver to stream on the new timeline").await?;
                 self.query_state(deadline).await
             };
             let state = match state.await {
@@ -152,6 +156,12 @@ impl Session {
                 }
             };
             moved |= state.replay > before.replay;
+            // PostgreSQL starts no WAL receiver until the delay has passed, so fast retries gain nothing.
+            let is_delayed = state.startup_wait == StartupWait::ApplyDelay && state.receiver.is_none();
+            if is_delayed && !target.in_passing && interval == POLL_INTERVAL {
+                interval = DELAYED_POLL_INTERVAL;
+                self.alter(&[own_retries.to_owned()], deadline).await?;
+            }
             if !asked_archive && started.elapsed() >= ARCHIVE_AFTER && !target.in_passing {
                 asked_archive = true;
                 self.ask_archive(target, &state, deadline).await?;

@@ -18,6 +18,8 @@ const FACTS: &str = "\
 SELECT pg_current_wal_flush_lsn() AS written, \
  (SELECT count(*) FROM pg_prepared_xacts) AS prepared, \
  a.open, a.oldest, \
+ ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' AND active \
+  AND pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn) > $1::bigint ORDER BY 1) AS unconfirmed, \
  (SELECT count(*) FROM pg_ls_archive_statusdir() s WHERE s.name LIKE '%.ready') AS unarchived, \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
   AND NOT s.temporary AND j ->> 'failover' = 'true' ORDER BY 1) AS failover, \
@@ -41,6 +43,8 @@ pub struct Primary {
     /// logical slots.
     pub failover_slots: Vec<String>,
     pub other_logical_slots: Vec<String>,
+    /// The active logical slots whose consumers have not confirmed more than [`BEHIND_BYTES_MAX`].
+    pub unconfirmed_slots: Vec<String>,
     /// The receiver of this primary's WAL that is furthest behind.
     pub most_behind: Option<Receiver>,
 }
@@ -54,7 +58,7 @@ pub async fn before_switchover(connector: Connector, deadline: Instant) -> Outco
         sleep(POLL_INTERVAL).await;
         most_behind = session.most_behind(deadline).await?;
     }
-    let row = session.row(FACTS, &[], deadline).await?;
+    let row = session.row(FACTS, &[&BEHIND_BYTES_MAX.cast_signed()], deadline).await?;
     let count = |column| row.try_get::<_, i64>(column).map(i64::unsigned_abs);
     Ok(Primary {
         written: lsn(&row, "written")?.unwrap_or_default(),
@@ -64,6 +68,7 @@ pub async fn before_switchover(connector: Connector, deadline: Instant) -> Outco
         unarchived: count("unarchived")?,
         failover_slots: row.try_get("failover")?,
         other_logical_slots: row.try_get("logical")?,
+        unconfirmed_slots: row.try_get("unconfirmed")?,
         most_behind,
     })
 }

@@ -61,6 +61,11 @@ fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
         };
     cluster.wait_until("node1 to stream under its name", within(20), streams).unwrap();
     await_output(&cluster, three, &["status"], 0, "delays replay by 1h");
+    let restored = || match two.query_one("SHOW wal_retrieve_retry_interval") {
+        Ok(interval) if interval != "100ms" => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until("node2 to have its own retry interval", within(10), restored).unwrap();
     support::finish(cluster);
 }
 

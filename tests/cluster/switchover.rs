@@ -107,6 +107,16 @@ fn a_logical_failover_slot_is_kept() {
         if code == 0 && text.contains("node2 has the failover slots reader") { Ok(()) } else { Err(text) }
     });
     copied.unwrap();
+    new.query("ALTER SYSTEM SET synchronized_standby_slots = 'node2'").unwrap();
+    new.query("SELECT pg_reload_conf()").unwrap();
+    let stalls = cluster.wait_until("the stalled decoding to be predicted", within(20), || {
+        let text = ready(old, "node2") + &old.status().map_err(|why| why.to_string())?.raw.to_string();
+        let said = ["synchronized_standby_slots on node2 names node2,", "names its own slot node2"];
+        if said.iter().all(|words| text.contains(words)) { Ok(()) } else { Err(text) }
+    });
+    stalls.unwrap();
+    new.query("ALTER SYSTEM RESET synchronized_standby_slots").unwrap();
+    new.query("SELECT pg_reload_conf()").unwrap();
     old.query("INSERT INTO orders VALUES (7)").unwrap();
     let (code, text) = switch_over(old, &[]);
     assert_eq!(code, 0, "{text}");

@@ -34,7 +34,7 @@ pub(crate) struct Seen<'a> {
 impl Seen<'_> {
     pub(crate) fn checks(&self) -> Vec<Check> {
         let mut checks = vec![self.lag(), self.replay()];
-        checks.extend(self.receivers());
+        checks.extend(self.receivers().or_else(|| self.consumers()));
         checks.extend([self.transactions(), self.prepared(), self.archive(), self.slots(), self.senders()]);
         checks.extend([self.settings(), self.unlogged(), self.backup()]);
         checks.extend(self.decoding());
@@ -88,6 +88,16 @@ impl Seen<'_> {
             "receivers",
             format!("{name} is {bytes} bytes behind, and the primary's shutdown would wait for it"),
         ))
+    }
+
+    /// A consumer that has all WAL may confirm it only when the shutdown asks, or never.
+    fn consumers(&self) -> Option<Check> {
+        let slots = self.primary.unconfirmed_slots.join(", ");
+        let text = format!(
+            "the consumers of the logical slots {slots} have not confirmed recent WAL; unless they do, the primary's shutdown \
+             is forced after a few seconds"
+        );
+        (!slots.is_empty()).then(|| Check::note("receivers", text))
     }
 
     fn unlogged(&self) -> Check {
@@ -303,6 +313,7 @@ mod tests {
         let stalls =
             warned(|s| s.successor.synchronized_standby_slots = vec!["a".to_owned(), "b".to_owned()]);
         assert!(stalls.contains("on b names b, which"), "{stalls}");
+        assert!(warned(|s| s.primary.unconfirmed_slots = vec!["cdc".to_owned()]).contains("slots cdc have"));
         assert!(warned(|s| s.successor.backups = vec!["barman".to_owned()]).ends_with("barman on b"));
         assert!(
             warned(|s| s.unlogged = Err("too old".to_owned()))
