@@ -131,10 +131,11 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
                     _ => set(&mut wanted, change)?,
                 }
             }
+            let wanted = tried(wanted, *allow_unreachable)?;
             if let Some(key) = key {
                 keys::set(config, name, key)?;
             }
-            tried(wanted, *allow_unreachable)?
+            wanted
         }
     };
     let timeout = Duration::from_nanos(args.timeout.0);

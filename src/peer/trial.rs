@@ -47,7 +47,7 @@ pub(super) async fn hello_of(
                 }
             }
         };
-        handshake::exchange_hellos(&mut stream, ours).await.map(Some).map_err(|why| why.to_string())
+        handshake::hello_of(&mut stream, ours).await.map(Some).map_err(|why| why.to_string())
     };
     let answer = timeout(LinkTiming::default().handshake_timeout, exchange).await;
     answer.unwrap_or_else(|_| Err("it accepts the connection, but does not respond".to_owned()))
