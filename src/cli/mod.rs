@@ -32,6 +32,7 @@ mod report;
 mod request;
 pub mod restart;
 pub mod rotate;
+mod standby_configuration;
 pub mod status;
 pub mod switchover;
 pub mod width;

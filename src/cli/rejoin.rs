@@ -7,6 +7,7 @@ mod reporter;
 mod turn;
 
 use super::request::submit;
+use super::standby_configuration::restore_if_emptied;
 use super::{Target, connect, load, owner};
 use crate::config::{Config, Postgres, read_duration};
 use crate::control::{Command, Request};
@@ -213,6 +214,9 @@ fn rejoin(
         now => refused(format!("{now} has taken over from {primary} in the meantime: run the command again")),
     };
     stop_standby(printer)?;
+    if plan.is_some() {
+        restore_if_emptied(config, postgres, &job, &mut |note| printer.report(&News::Note(note)));
+    }
     let mut done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
     // A start that was allowed just before the lock was taken may have happened only now. Nothing was changed, so retry.
     if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {

@@ -3,6 +3,7 @@
 mod cascade;
 mod commands;
 mod components;
+mod config_sync;
 mod copies;
 #[cfg(feature = "fault-injection")]
 mod daemon_killed;

@@ -22,6 +22,7 @@ use std::path::Path;
 pub(super) struct PrimaryConfiguration {
     snapshot: Snapshot,
     sharing: Sharing,
+    member: String,
     /// The host and the port at which the members reach this host's PostgreSQL, or `None` on a witness.
     server: Option<(String, u16)>,
 }
@@ -62,7 +63,7 @@ impl PrimaryConfiguration {
             }
         }
         let sharing = sections::sharing(snapshot.sections.as_deref().unwrap_or_default());
-        Ok(Self { snapshot, sharing, server })
+        Ok(Self { snapshot, sharing, member: invitation.member.clone(), server })
     }
 
     /// Returns whether this host keeps its own `pg_hba.conf`.
@@ -81,6 +82,7 @@ impl PrimaryConfiguration {
     fn plan(&self, data_dir: &Path, bin_dir: &Path) -> anyhow::Result<Plan> {
         let (host, port) = self.server.as_ref().context("the invitation names no PostgreSQL server")?;
         let target = Target::find(data_dir, bin_dir, Owner::named(USER)?)?;
+        let target = Target { member: self.member.clone(), ..target };
         let target = target.reached_at(host, *port, None, &self.snapshot);
         // pgfo's own rules admit the members.
         Plan::new(&self.snapshot, target, Purpose::NewStandby, &self.sharing, &[])

@@ -74,6 +74,7 @@ fn sync(call: &ApplySnapshot, config: &Config) -> Result<Synced, ControlError> {
     // A standby whose limits are too low does not start, and this is the remedy. During a rejoin, the directory has no data.
     if is_stopped && data_dir.join("PG_VERSION").exists() {
         let target = Target::find(data_dir, bin_dir, owner).map_err(failed)?;
+        let target = Target { member: config.node.name.clone(), is_held: true, ..target };
         let plan = Plan::new(&call.snapshot, target, Purpose::Sync, &config.sharing, &needed_logins(config));
         let mut synced = perform(call, config, &plan.map_err(failed)?, false, None);
         if synced.refused.is_none() {
@@ -105,6 +106,8 @@ fn sync_running(
         anyhow::ensure!(is_standby(server)?, "it is a primary itself; see `pgfo status`");
         let is_superuser = server.value("SHOW is_superuser")? == "on";
         target.auto_conf = if is_superuser { AutoConf::AlterSystem } else { AutoConf::ResetOnly };
+        target.member.clone_from(&config.node.name);
+        target.is_held = server.value("SHOW primary_conninfo")?.is_empty();
         let mut logins = needed_logins(config);
         let streaming = server.rows(STREAMING)?.into_iter();
         logins.extend(streaming.map(|[address, user]| Login {
@@ -118,6 +121,10 @@ fn sync_running(
     let running = Running { server, local, remote: remote.as_ref() };
     let is_unloaded = own.needs_reload || own.unloaded.len() > own.restart_pending().len();
     let mut synced = perform(call, config, &plan, is_unloaded, Some(&running));
+    if let Some(why) = synced.refused.as_mut().filter(|_| primary.member == config.node.name && call.dry_run)
+    {
+        why.push_str("; or reload PostgreSQL there yourself");
+    }
     let is_done = synced.has_work && synced.refused.is_none() && !call.dry_run;
     let after = is_done.then(|| Snapshot::read(&config.node.name, &Server::open(local)?, &LocalFiles));
     let after = after.transpose().context("the configuration was applied, but could not be read back")?;

@@ -58,11 +58,19 @@ pub(super) fn is_below(path: &str) -> bool {
 
 /// Returns a rule as one line without its secrets.
 pub(super) fn shown(rule: &Rule) -> String {
-    let field = |field: &Vec<String>| match unquoted(&field[0]).split_once('=') {
-        Some((option, _)) if is_secret_hba_option(option) => format!("{option}=********"),
-        _ => field.join(","),
-    };
-    rule.iter().map(field).collect::<Vec<_>>().join(" ")
+    let mut columns = Vec::new();
+    for field in rule {
+        let first = unquoted(&field[0]).to_ascii_lowercase();
+        let option = first.split('=').next().unwrap_or_default();
+        let is_suspect = first.contains('=') && ["pass", "secret"].iter().any(|word| option.contains(word));
+        if is_secret_hba_option(option) || is_suspect {
+            // A misquoted password continues in the next column.
+            columns.push(format!("{option}=********"));
+            break;
+        }
+        columns.push(field.join(","));
+    }
+    columns.join(" ")
 }
 
 pub(super) fn unquoted(token: &str) -> String {

@@ -7,7 +7,7 @@ use super::sections;
 use super::server::{Files, LocalFiles};
 use super::snapshot::{Snapshot, Value};
 use super::target::{AutoConf, Target};
-use super::values::truth;
+use super::values::{truth, with_standby_renamed};
 use crate::config::Sharing;
 use crate::postgres::{SettingScope, is_secret_setting};
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
@@ -18,6 +18,9 @@ use std::path::{Path, PathBuf};
 
 /// Debian's package configures this self-signed certificate, which no client trusts.
 const PACKAGE_CERTIFICATE: &str = "ssl-cert-snakeoil";
+
+/// The settings that pgfo replaces while it keeps a standby from receiving WAL.
+const HELD: [&str; 2] = ["restore_command", "wal_retrieve_retry_interval"];
 
 /// Why the configuration is copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +132,10 @@ impl Plan {
         logins: &[Login],
     ) -> anyhow::Result<Self> {
         let mut plan = Self::unchanged(target);
+        // As in the comparison, a key may differ if either file says so.
+        let mut allowed = sections::sharing(primary.sections.as_deref().unwrap_or_default());
+        allowed.may_differ.extend_from_slice(&sharing.may_differ);
+        let sharing = &allowed;
         let (lines, own) = plan.own_settings()?;
         let effective =
             |(name, value): (&String, &Value)| Some((name.clone(), value.effective()?.to_owned()));
@@ -187,6 +194,9 @@ impl Plan {
                 _ if sharing.lets_differ(name) && (from.is_some() || purpose == Purpose::Sync) => {
                     self.leave_out(name, "may_differ lists it");
                 }
+                _ if self.target.is_held && HELD.contains(&name.as_str()) => {
+                    self.leave_out(name, "it does not follow a primary now");
+                }
                 Some(reason) if is_chosen => self.leave_out(name, reason),
                 _ => {
                     in_files.insert(name.as_str(), self.change(name, have, want)?);
@@ -213,6 +223,12 @@ impl Plan {
                 ));
             } else {
                 wanted.insert(name.clone(), primary.settings.get(name).cloned().unwrap_or_default());
+            }
+        }
+        // After a failover, the member would otherwise wait for itself to confirm each commit.
+        if let Some(Value { file, altered, .. }) = wanted.get_mut("synchronous_standby_names") {
+            for names in file.iter_mut().chain(altered) {
+                *names = with_standby_renamed(names, &self.target.member, member);
             }
         }
         wanted.retain(|name, _| conf_file::is_name(name) && SettingScope::of(name).is_copied());

@@ -71,6 +71,9 @@ pub struct Snapshot {
     pub command_line: BTreeSet<String>,
     /// The settings that belong to the member's host.
     pub of_host: BTreeMap<String, String>,
+    /// Whether `port` comes from a file outside the directory of `postgresql.conf`, so that other hosts can use the same
+    /// `postgresql.conf`.
+    pub is_portable: bool,
     /// Whether a file may have changed since the last reload.
     pub needs_reload: bool,
     /// `pg_hba.conf`, or `None` if it could not be read.
@@ -162,6 +165,9 @@ impl Snapshot {
             }
             let file = PathBuf::from(file);
             let is_altered = file.ends_with(AUTO_CONF);
+            if name == "port" && !is_altered {
+                self.is_portable = !file.starts_with(self.files[0].with_file_name(""));
+            }
             match SettingScope::of(&name) {
                 SettingScope::Host(_) => _ = self.of_host.insert(name, value),
                 SettingScope::Managed(_) => {}

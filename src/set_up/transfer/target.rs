@@ -33,6 +33,10 @@ pub struct Target {
     pub hba_file: PathBuf,
     pub ident_file: PathBuf,
     pub auto_conf: AutoConf,
+    /// The name of the member.
+    pub member: String,
+    /// Whether pgfo may be keeping this instance from receiving WAL. The settings that it uses for that must not change.
+    pub is_held: bool,
     /// The host's settings for a new `postgresql.conf`, if there is none.
     pub first_settings: Vec<(String, String)>,
 }
@@ -68,6 +72,8 @@ impl Target {
             hba_file,
             ident_file,
             auto_conf: AutoConf::Edit,
+            member: String::new(),
+            is_held: false,
             first_settings: Vec::new(),
         }
     }

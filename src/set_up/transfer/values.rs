@@ -91,6 +91,21 @@ pub(super) fn list(value: &str) -> Vec<String> {
     elements.map(str::trim).filter(|element| !element.is_empty()).map(unquoted).collect()
 }
 
+/// Returns a value of `synchronous_standby_names` that lists `new` in place of `old`, unless it lists `new` already.
+pub(super) fn with_standby_renamed(value: &str, old: &str, new: &str) -> String {
+    let (rule, rest) = value.split_at(value.find('(').map_or(0, |at| at + 1));
+    let (names, end) = rest.split_at(rest.rfind(')').unwrap_or(rest.len()));
+    let is = |listed: &str, name: &str| listed.trim().trim_matches('"').eq_ignore_ascii_case(name);
+    if names.split(',').any(|listed| is(listed, new)) {
+        return value.to_owned();
+    }
+    let renamed = |listed: &str| match is(listed, old) && !old.is_empty() {
+        true => listed.replacen(listed.trim(), &format!("\"{new}\""), 1),
+        false => listed.to_owned(),
+    };
+    format!("{rule}{}{end}", names.split(',').map(renamed).collect::<Vec<_>>().join(","))
+}
+
 /// Returns an SQL literal that has the same meaning with `standard_conforming_strings` on or off.
 pub(super) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
@@ -108,6 +123,19 @@ pub(super) fn alter_system(name: &str, value: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_does_not_become_its_own_synchronous_standby() {
+        for (value, expected) in [
+            ("B", "\"a\""),
+            ("ANY 1 (c, \"b\")", "ANY 1 (c, \"a\")"),
+            ("1 (a,b)", "1 (a,b)"),
+            ("", ""),
+            ("bb", "bb"),
+        ] {
+            assert_eq!(with_standby_renamed(value, "b", "a"), expected);
+        }
+    }
 
     #[test]
     fn spellings_of_one_value_are_the_same() {

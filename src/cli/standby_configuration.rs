@@ -1,4 +1,4 @@
-//! Gives a member that is cloned the configuration that the primary has at this moment.
+//! Gives a member that is cloned or rebuilt the configuration that the primary has at this moment.
 
 use crate::cli::call::call;
 use crate::cli::difference;
@@ -6,13 +6,16 @@ use crate::config::{Config, Postgres};
 use crate::daemon::api::sync::ReadSnapshot;
 use crate::exit::Refusal;
 use crate::limited;
-use crate::postgres::{ConnInfo, Environment};
+use crate::os::if_there;
+use crate::postgres::{ConnInfo, Connector, Environment};
+use crate::rejoin::Job;
+use crate::set_up::conf_file::AUTO_CONF;
 use crate::set_up::files::{self, Owner};
-use crate::set_up::sources::Source;
 use crate::set_up::transfer::{
     Plan, Purpose, Snapshot, Target, apply, backup_directory, needed_logins, sections,
 };
 use anyhow::Context as _;
+use rustix::process::{getegid, geteuid};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -22,22 +25,42 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The member that is cloned.
 pub(super) struct Member<'a> {
     pub(super) config: &'a Config,
-    /// The path of `pgfo.toml`.
-    pub(super) file: &'a Path,
     pub(super) dry_run: bool,
     pub(super) allow_missing: bool,
 }
 
 /// Reads the primary's configuration. Its daemon needs no privilege for the files, but is reached only through the local daemon.
-pub(super) fn read(config: &Config, primary: &Source) -> Result<Snapshot, Refusal> {
-    let name = &primary.name;
+pub(super) fn read(config: &Config, name: &str, connector: &Connector) -> Result<Snapshot, Refusal> {
     if let Ok(Ok(snapshot)) = call(config, name, &ReadSnapshot {}, CALL_TIMEOUT) {
         return Ok(snapshot);
     }
-    Snapshot::fetch(&config.cluster.name, name, &primary.connector).map_err(|why| {
-        let remedy = "--keep-configuration copies only the data";
-        Refusal::refused(format!("could not read the configuration of {name}: {why:#}; {remedy}"))
-    })
+    Snapshot::fetch(&config.cluster.name, name, connector)
+        .map_err(|why| Refusal::refused(format!("could not read the configuration of {name}: {why:#}")))
+}
+
+/// Configures a member whose data directory was emptied, together with the settings in it, before a rejoin rebuilds it. A
+/// failure does not stop the rebuild, which then falls back on the files in the base backup.
+pub(super) fn restore_if_emptied(
+    config: &Config,
+    postgres: &Postgres,
+    job: &Job,
+    note: &mut dyn FnMut(String),
+) {
+    if ["PG_VERSION", AUTO_CONF].iter().any(|name| job.data_dir.join(name).exists()) {
+        return;
+    }
+    let member = Member { config, dry_run: false, allow_missing: true };
+    let restored =
+        read(config, &job.primary, &job.primary_connector).and_then(|primary| match primary.is_portable {
+            true => Ok(()),
+            false => member.configure(postgres, &primary, note),
+        });
+    if let Err(refusal) = restored {
+        note(format!(
+            "the primary's configuration was not copied; check `pgfo config diff` afterwards: {}",
+            refusal.why
+        ));
+    }
 }
 
 impl Member<'_> {
@@ -55,9 +78,12 @@ impl Member<'_> {
         let remote = config.this_member().conninfo.as_ref().map(|own| parsed(own.expose())).transpose()?;
         let local = local.hosts().first().context("postgres.conninfo names no server")?;
         let host = remote.as_ref().and_then(|remote| remote.hosts().first()).unwrap_or(local);
-        let owner =
-            Owner::of(data_dir).with_context(|| format!("could not examine {}", data_dir.display()))?;
+        let this_user = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() };
+        let owner = if_there(Owner::of(data_dir))
+            .with_context(|| format!("could not examine {}", data_dir.display()))?;
+        let owner = owner.unwrap_or(this_user);
         let target = Target::find(data_dir, &postgres.bin_directory, owner)?;
+        let target = Target { member: config.node.name.clone(), ..target };
         let socket_dir = local.is_socket().then_some(local.name.as_str());
         let target = target.reached_at(&host.name, local.port, socket_dir, primary);
         let plan = Plan::new(primary, target, Purpose::NewStandby, &config.sharing, &needed_logins(config))?;
@@ -84,10 +110,11 @@ impl Member<'_> {
     /// Gives `pgfo.toml` the primary's cluster-wide sections. A member's permission for changes is never granted remotely.
     pub(super) fn merge_sections(
         &self,
+        file: &Path,
         primary: &Snapshot,
         note: &mut dyn FnMut(String),
     ) -> anyhow::Result<()> {
-        let (file, name) = (self.file.canonicalize()?, &primary.member);
+        let (file, name) = (file.canonicalize()?, &primary.member);
         let theirs =
             primary.sections.as_ref().with_context(|| format!("could not read pgfo.toml on {name}"))?;
         let own = crate::text::decode(&limited::read(&file)?).map_err(|why| anyhow::anyhow!("{why}"))?;

@@ -1,9 +1,8 @@
 //! `pgfo clone`: copies the primary's configuration and the cluster's data to this member, and prepares it as a standby,
 //! without starting it.
 
-mod configuration;
-
 use super::rejoin::output::ProgressPrinter;
+use super::standby_configuration as configuration;
 use super::{Target, load, owner, pipe, rejoin};
 use crate::config::{Config, Conninfo, Postgres, read_duration};
 use crate::core::Nanos;
@@ -143,11 +142,12 @@ fn clone(
     }
     let lock = (!args.dry_run).then(|| Lock::take(&job.state_dir)).transpose()?;
     if !args.keep_configuration {
-        let (member, snapshot) = (member(args, config), configuration::read(config, primary)?);
+        let (member, snapshot) =
+            (member(args, config), configuration::read(config, &primary.name, &primary.connector)?);
         let mut note = |note| printer.report(&News::Note(note));
         member.configure(postgres, &snapshot, &mut note)?;
         if !args.keep_sections
-            && let Err(why) = member.merge_sections(&snapshot, &mut note)
+            && let Err(why) = member.merge_sections(&args.target.config, &snapshot, &mut note)
         {
             note(sections_not_copied(&why));
         }
@@ -176,9 +176,9 @@ fn clone(
     Ok(())
 }
 
-fn member<'a>(args: &'a CloneArgs, config: &'a Config) -> configuration::Member<'a> {
+const fn member<'a>(args: &CloneArgs, config: &'a Config) -> configuration::Member<'a> {
     let (dry_run, allow_missing) = (args.dry_run, args.copy.allow_missing);
-    configuration::Member { config, file: &args.target.config, dry_run, allow_missing }
+    configuration::Member { config, dry_run, allow_missing }
 }
 
 fn is_roots(file: &Path) -> bool {
@@ -189,8 +189,9 @@ fn merge_sections_as_root(args: &CloneArgs, config: &Config) {
     let mut note = |note| anstream::eprintln!("- {note}");
     let merged = sources(config).and_then(|sources| {
         let primary = sources.primary().map_err(anyhow::Error::msg)?;
-        let snapshot = configuration::read(config, primary).map_err(|why| anyhow::anyhow!(why.why))?;
-        member(args, config).merge_sections(&snapshot, &mut note)
+        let snapshot = configuration::read(config, &primary.name, &primary.connector)
+            .map_err(|why| anyhow::anyhow!(why.why))?;
+        member(args, config).merge_sections(&args.target.config, &snapshot, &mut note)
     });
     if let Err(why) = merged {
         note(sections_not_copied(&why));
