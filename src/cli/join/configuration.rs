@@ -107,7 +107,11 @@ impl PrimaryConfiguration {
             .insert("configuration".to_owned(), serde_json::to_value(&difference).context("invalid text")?);
         let accepted = difference.missing.iter().filter(|_| allow_missing);
         difference.notes.iter().chain(accepted).for_each(|note| report.warn(difference::printable(note)));
-        difference.refusal(allow_missing).map_or(Ok(()), |why| Err(Refusal::refused(why)))
+        let Some(mut why) = difference.refusal(allow_missing) else { return Ok(()) };
+        if why.contains(&*data_dir.to_string_lossy()) && !data_dir.join("PG_VERSION").exists() {
+            why.push_str("\n  Create the PostgreSQL instance before you add files to its data directory.");
+        }
+        Err(Refusal::refused(why))
     }
 
     /// Writes PostgreSQL's configuration. A standby that already runs applies it; any other instance must be stopped.

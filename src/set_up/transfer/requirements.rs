@@ -60,7 +60,7 @@ impl Requirements<'_> {
         let mut missing = self.libraries();
         missing.extend(self.files()?);
         let locales = locales()?;
-        let lacking = LOCALES.into_iter().filter(|name| !has_locale(&locales, self.value(name)));
+        let lacking = LOCALES.into_iter().filter(|name| !has_locale(locales.as_ref(), self.value(name)));
         let lacking: BTreeMap<&str, &str> = lacking.map(|name| (self.value(name), name)).collect();
         for (locale, name) in &lacking {
             missing.push(format!("the locale {locale}, which {name} names, is missing: {INSTALL_LOCALE}"));
@@ -82,7 +82,7 @@ impl Requirements<'_> {
     pub(super) fn of_data(&self) -> anyhow::Result<(Vec<String>, Option<String>)> {
         let (locales, mut missing) = (locales()?, Vec::new());
         for (locale, database) in
-            self.primary.locales.iter().filter(|(locale, _)| !has_locale(&locales, locale))
+            self.primary.locales.iter().filter(|(locale, _)| !has_locale(locales.as_ref(), locale))
         {
             missing
                 .push(format!("the locale {locale} of the database {database} is missing: {INSTALL_LOCALE}"));
@@ -302,8 +302,8 @@ fn locales() -> anyhow::Result<Option<BTreeSet<String>>> {
     Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).lines().map(locale_key).collect()))
 }
 
-fn has_locale(locales: &Option<BTreeSet<String>>, name: &str) -> bool {
-    name.is_empty() || locales.as_ref().is_none_or(|locales| locales.contains(&locale_key(name)))
+fn has_locale(locales: Option<&BTreeSet<String>>, name: &str) -> bool {
+    name.is_empty() || locales.is_none_or(|locales| locales.contains(&locale_key(name)))
 }
 
 fn locale_key(name: &str) -> String {
