@@ -31,6 +31,7 @@ mod sequencer;
 mod service;
 mod stop_progress;
 mod storage;
+mod task_findings;
 mod unidentified;
 mod watchdog;
 
@@ -51,7 +52,7 @@ pub use observer::{Observe, Observer};
 pub use peers::{Envelope, listen_to_peers};
 pub use periodic::sleep_about;
 pub use pooler_drivers::{PoolerDrivers, PoolersSeen};
-pub use poolers::Poolers;
+pub use poolers::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, could_lead};
 pub use postmaster::watch_postmaster;
 pub use prober::{HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
 pub use readiness::{
@@ -63,4 +64,5 @@ pub use role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
 pub use sequencer::{GetLog, GetView, RecordLogger, Sequencer, SequencerConfig};
 pub use service::ServiceLimits;
 pub use storage::StorageWatch;
+pub use task_findings::TaskFindings;
 pub use watchdog::Watchdog;

@@ -1,16 +1,20 @@
 //! Drives the connection poolers: while this member is the primary, every pooler points to it. The drivers share nothing, so a
 //! dead pooler does not delay the others. Nothing here can delay a decision.
 
+mod lookout;
+
 use super::observer::Observer;
 use super::poolers::{Order, Poolers};
 use super::sequencer::{GetView, Sequencer};
+use super::task_findings::TaskFindings;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::events::{Observation, PoolerAction, PoolerReport};
 use crate::pooler::{
-    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle,
+    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle, try_file,
 };
 use actix::Addr;
-use slog::{Logger, error};
+use lookout::Lookout;
+use slog::{Logger, error, warn};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,6 +47,7 @@ pub struct PoolerDrivers {
     pub sequencer: Addr<Sequencer>,
     pub observer: Observer,
     pub seen: watch::Sender<PoolersSeen>,
+    pub findings: TaskFindings,
     pub logger: Logger,
 }
 
@@ -69,6 +74,8 @@ impl PoolerDrivers {
                     sleep(POLL_INTERVAL).await;
                 }
             }
+            // The old drivers withdraw their findings before the new ones report theirs.
+            drivers.shutdown().await;
         }
     }
 }
@@ -85,12 +92,31 @@ struct Driver {
     /// The last problem that was reported.
     trouble: Option<Trouble>,
     next_check: Instant,
+    /// Whether the last order paused the clients.
+    has_paused: bool,
+    lookout: Lookout,
 }
 
 impl Driver {
     fn new(pooler: Pooler, shared: PoolerDrivers) -> Self {
         let next_check = Instant::now();
-        Self { pooler, shared, console: None, moved: None, waiting: None, trouble: None, next_check }
+        let lookout = Lookout::new(
+            pooler.clone(),
+            shared.poolers.clone(),
+            shared.findings.clone(),
+            shared.logger.clone(),
+        );
+        Self {
+            pooler,
+            shared,
+            console: None,
+            moved: None,
+            waiting: None,
+            trouble: None,
+            next_check,
+            has_paused: false,
+            lookout,
+        }
     }
 
     async fn drive(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
@@ -99,13 +125,48 @@ impl Driver {
                 order = orders.recv() => match order {
                     None => return,
                     Some(Order::CheckPrimary) => self.next_check = Instant::now(),
+                    Some(Order::TrySuccessor(done)) => self.try_successor(done).await,
                     Some(Order::Prepare(done)) => self.prepare(done).await,
                     Some(Order::Pause(until, done)) => self.pause(until, done).await,
                 },
                 () = sleep_until(self.next_check) => {
                     let pause = self.check().await;
                     self.next_check = Instant::now() + pause;
+                    if pause >= RECHECK_INTERVAL && orders.is_empty() {
+                        self.look_out().await;
+                    }
                 }
+            }
+        }
+    }
+
+    async fn look_out(&mut self) {
+        let revoked = self.shared.poolers.revoked();
+        let Ok(view) = self.shared.sequencer.send(GetView).await else { return };
+        let mandate = leads_until(&view).map(|until| Mandate { until, revoked });
+        // A member that has just become the primary redirects the pooler first.
+        if mandate.is_some() && self.console.is_none() && self.trouble.is_none() {
+            self.next_check = Instant::now();
+            return;
+        }
+        self.lookout.look(&view, mandate.filter(|_| self.trouble.is_none()).as_ref()).await;
+    }
+
+    /// Loads the successor's file into the paused pooler. If the outcome is unknown, the switchover goes on.
+    async fn try_successor(&mut self, done: oneshot::Sender<Option<String>>) {
+        if !std::mem::take(&mut self.has_paused) || done.is_closed() {
+            return;
+        }
+        let Ok(view) = self.shared.sequencer.send(GetView).await else { return };
+        let Some(name) = view.successor().map(|to| view.settings.name(to)) else { return };
+        let (mandate, there) = (self.mandate().await, self.pooler.toward(name));
+        let (Some(console), Some(there), Some(mandate)) = (&self.console, there, mandate) else { return };
+        match try_file(console, &self.pooler, &there, &mandate).await {
+            Ok(wrong) => _ = done.send(self.lookout.note_trial(name, wrong)),
+            Err(trouble) => {
+                warn!(self.shared.logger, "could not try the successor's file in a pooler";
+                    "pooler" => &self.pooler.address, "why" => %trouble);
+                self.part_after(&trouble);
             }
         }
     }
@@ -208,12 +269,15 @@ impl Driver {
     async fn pause(&mut self, until: Instant, done: oneshot::Sender<()>) {
         let begun = Instant::now();
         self.next_check = begun + RECHECK_INTERVAL;
+        self.has_paused = false;
         let mandate = self.mandate().await;
         // A delayed order would take effect when PostgreSQL is already stopping.
         if done.is_closed() || begun >= until {
             return;
         }
         let paused = match (&mut self.console, &mandate) {
+            // RESUME might reach another process than PAUSE.
+            _ if self.lookout.has_several_processes() => Err(Trouble::SeveralProcesses),
             (Some(console), Some(mandate)) => pause(console, &self.pooler, mandate, until).await,
             (_, None) => Err(Trouble::NotLeading),
             (None, _) => {
@@ -223,6 +287,8 @@ impl Driver {
         let action = match paused {
             Ok(done @ (Paused::All | Paused::ButSome)) => {
                 self.next_check = begun + PAUSED_MAX;
+                self.has_paused = true;
+                self.lookout.look_soon();
                 PoolerAction::Paused { all: done == Paused::All }
             }
             Ok(Paused::ByOthers) => {

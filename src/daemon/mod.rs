@@ -9,6 +9,7 @@ pub mod listen;
 pub mod local_postgres;
 mod logging;
 mod member_list;
+mod poolers;
 mod record_log;
 mod requests;
 pub mod settings;

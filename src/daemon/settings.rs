@@ -188,7 +188,16 @@ pub(crate) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
     let here = conninfo(here.expose(), &config.node.name)?;
     let driven = |pooler: &crate::config::Pooler| {
         let address = pooler.address.to_string();
-        let console = pooler.console(CONSOLE).and_then(|text| connector(&text));
+        let login =
+            pooler.console(CONSOLE).and_then(|text| ConnInfo::parse(&text, &Environment::of_process()));
+        let console = login.and_then(|login| Connector::new(login.or_passfile_of(&here)));
+        let mut others = BTreeMap::new();
+        for member in config.membership.members().iter().filter(|m| m.name != config.node.name) {
+            if let Some(text) = &member.conninfo {
+                let there = conninfo(text.expose(), &member.name)?;
+                others.insert(member.name.clone(), (pooler.file_of(&member.name), there));
+            }
+        }
         Ok(Pooler {
             connector: console
                 .with_context(|| format!("conninfo of the pooler {address}"))?
@@ -197,6 +206,7 @@ pub(crate) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
             databases: pooler.databases.clone(),
             file: pooler.file_of(&config.node.name),
             here: here.clone(),
+            others,
         })
     };
     config.poolers.iter().map(driven).collect()

@@ -165,6 +165,13 @@ async fn resume(console: &Console, pooler: &Pooler, now: &Sight, mandate: &Manda
     Ok(())
 }
 
+/// Resumes the clients that pgfo paused, without redirecting them.
+pub async fn release(console: &Console, pooler: &Pooler, mandate: &Mandate) -> Result<(), Trouble> {
+    let now = Sight::of(console, pooler).await?;
+    resume(console, pooler, &now, mandate).await?;
+    console.set("conffile", &Mark::Moving.put_on(&now.file), mandate).await
+}
+
 /// Reverts the settings that are only useful while the clients move to the new primary.
 pub async fn settle(
     console: &Console,

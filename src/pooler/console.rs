@@ -5,7 +5,7 @@ use super::error::Trouble;
 use crate::os;
 use crate::postgres::{Connector, Link};
 use pgfo_replay::BootNanos;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,13 +34,15 @@ impl Mandate {
 #[derive(Debug)]
 pub struct Console {
     link: Link,
+    /// The value of `conffile`, and the unused wildcard databases that were seen with it since the last command, by name.
+    pub(super) seen: RefCell<(String, BTreeMap<String, BTreeMap<String, String>>)>,
 }
 
 impl Console {
     /// Connects to the console and logs in.
     pub async fn open(connector: &Connector) -> Result<Self, Trouble> {
         let opened = connector.open(None, Instant::now() + LOGIN_MAX).await;
-        Ok(Self { link: opened.map_err(|error| Trouble::of_login(&error))? })
+        Ok(Self { link: opened.map_err(|error| Trouble::of_login(&error))?, seen: RefCell::default() })
     }
 
     /// Returns whether the connection is closed.
@@ -52,6 +54,12 @@ impl Console {
     pub(super) async fn show(&self, what: &'static str) -> Result<Vec<BTreeMap<String, String>>, Trouble> {
         let asked = self.link.table(&format!("SHOW {what}"), Instant::now() + ANSWER_MAX).await;
         asked.map_err(|error| Trouble::of_command(&error, false))
+    }
+
+    /// Sends a command that affects no client, and therefore needs no mandate.
+    pub(super) async fn probe(&self, command: &str) -> Result<(), Trouble> {
+        let reported = self.link.rows(command, Instant::now() + ANSWER_MAX).await;
+        reported.map(drop).map_err(|error| Trouble::of_command(&error, false))
     }
 
     /// Sends a command that the console answers immediately.
@@ -66,6 +74,7 @@ impl Console {
         until: Instant,
     ) -> Result<(), Trouble> {
         mandate.ensure_valid()?;
+        self.seen.take();
         let reported = self.link.rows(command, until).await;
         reported.map(drop).map_err(|error| Trouble::of_command(&error, true))
     }

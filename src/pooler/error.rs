@@ -28,6 +28,9 @@ pub enum Trouble {
     /// This many clients are still active on connections to the former primary, which does not close them.
     #[error("{0} connections are still waiting for the former primary")]
     LeftBehind(usize),
+    /// Connections to the address reach different processes, so a command reaches only one of them.
+    #[error("several processes share this address (so_reuseport), and a command reaches only one of them")]
+    SeveralProcesses,
     /// This member's lease has expired. The next primary continues the action.
     #[error("this member's lease has expired")]
     NotLeading,
@@ -72,6 +75,11 @@ impl Trouble {
         !matches!(self, Self::Declined(_) | Self::Elsewhere(_) | Self::LeftBehind(_) | Self::NotLeading)
     }
 
+    /// Returns whether the pooler does not respond at all.
+    pub const fn is_down(&self) -> bool {
+        matches!(self, Self::Unreachable(_) | Self::Refused(_) | Self::TimedOut(_) | Self::Unknown(_))
+    }
+
     /// Returns the machine-readable kind.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -83,6 +91,7 @@ impl Trouble {
             Self::Declined(_) => "declined",
             Self::Elsewhere(_) => "leads elsewhere",
             Self::LeftBehind(_) => "clients left behind",
+            Self::SeveralProcesses => "several processes",
             Self::NotLeading => "not leading",
         }
     }
@@ -95,8 +104,8 @@ impl Trouble {
             }
             Self::Refused(_) => "start PgBouncer on that host, or correct address in [[pooler]]",
             Self::Login(_) => {
-                "add pgfo's user to PgBouncer's admin_users and auth_file, and add its password for database \
-                 pgbouncer to .pgpass on this host"
+                "add pgfo's user to PgBouncer's admin_users and auth_file, with the password of the database role; \
+                 or add another password for database pgbouncer to ~/.pgpass on this host"
             }
             Self::Declined(_) => "see PgBouncer's log for details",
             Self::Elsewhere(_) => {
@@ -106,6 +115,10 @@ impl Trouble {
             Self::LeftBehind(_) => {
                 "restart PgBouncer if these clients cannot wait; set tcp_keepidle, tcp_keepintvl and \
                  tcp_user_timeout so that PgBouncer closes such connections itself"
+            }
+            Self::SeveralProcesses => {
+                "run one process, or add an IP address of its own to listen_addr of each process, and write one \
+                 [[pooler]] section for each of these addresses"
             }
             Self::NotLeading => "the current primary takes over this task",
         }

@@ -7,14 +7,17 @@
 mod actions;
 mod console;
 mod error;
+mod proof;
 mod state;
 
-pub use actions::{Paused, left_behind, pause, point_here, settle};
+pub use actions::{Paused, left_behind, pause, point_here, release, settle};
 pub use console::{Console, Mandate};
 pub use error::Trouble;
+pub use proof::{Activity, is_paused_as_a_whole, prove, try_file};
 pub use state::{Database, Mark, Sight};
 
 use crate::postgres::{ConnInfo, Connector};
+use std::collections::BTreeMap;
 
 /// The name of the database that provides the admin console.
 pub const CONSOLE: &str = "pgbouncer";
@@ -31,9 +34,17 @@ pub struct Pooler {
     pub file: String,
     /// The connection string of this member's PostgreSQL.
     pub here: ConnInfo,
+    /// `file` and `here` of each other data member, by name.
+    pub others: BTreeMap<String, (String, ConnInfo)>,
 }
 
 impl Pooler {
+    /// Returns the pooler as another member would point it at itself.
+    pub fn toward(&self, member: &str) -> Option<Self> {
+        let (file, here) = self.others.get(member)?.clone();
+        Some(Self { file, here, ..self.clone() })
+    }
+
     /// Returns whether a database belongs to the cluster.
     fn has(&self, database: &str) -> bool {
         if self.databases.is_empty() {

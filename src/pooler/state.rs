@@ -2,7 +2,7 @@
 //! point at.
 
 use super::Pooler;
-use super::console::Console;
+use super::console::{Console, command};
 use super::error::Trouble;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,8 +76,7 @@ impl Sight {
         let seconds = seconds.filter_map(|text| text.parse::<f64>().ok()).fold(0.0, f64::max);
         // Limits the wait to one day.
         let login_retry = (Duration::from_secs_f64(seconds.clamp(0.0, 86_400.0)), default);
-        let databases = console.show("DATABASES").await?;
-        let databases = databases.iter().filter_map(database).filter(|d| pooler.has(&d.name)).collect();
+        let databases = databases(console, pooler, value("conffile", "value")).await?;
         Ok(Self { mark, file, databases, login_retry })
     }
 
@@ -111,6 +110,37 @@ impl Sight {
             Trouble::Elsewhere(format!("its configuration file is {} instead of {}", self.file, pooler.file))
         })
     }
+}
+
+/// Returns the cluster's databases. PgBouncer lists a database of a wildcard entry (`*`) only while it is in use. `RECONNECT`
+/// makes it list the database for a moment, and affects no client of an unused database. The result is remembered, because
+/// PgBouncer logs that command.
+async fn databases(console: &Console, pooler: &Pooler, conffile: String) -> Result<Vec<Database>, Trouble> {
+    let (seen_with, mut hidden) = console.seen.take();
+    // Another member may have resumed a database.
+    hidden.retain(|_, row| seen_with == conffile && database(row).is_some_and(|d| !d.paused));
+    let listed = async || -> Result<BTreeMap<_, _>, Trouble> {
+        let named = |row: BTreeMap<String, String>| Some((row.get("name")?.clone(), row));
+        Ok(console.show("DATABASES").await?.into_iter().filter_map(named).collect())
+    };
+    let mut rows = listed().await?;
+    hidden.retain(|name, _| !rows.contains_key(name) && pooler.databases.contains(name));
+    for name in pooler.databases.iter().filter(|name| !rows.contains_key(*name)) {
+        // PgBouncer's maintenance may hide the database again between the two commands.
+        for _ in 0..3 {
+            if hidden.contains_key(name) {
+                break;
+            }
+            match console.probe(&command("RECONNECT", Some(name))).await {
+                Err(Trouble::Declined(_)) => break,
+                other => other?,
+            }
+            hidden.extend(listed().await?.remove_entry(name));
+        }
+    }
+    rows.extend(hidden.clone());
+    console.seen.replace((conffile, hidden));
+    Ok(rows.values().filter_map(database).filter(|d| pooler.has(&d.name)).collect())
 }
 
 fn database(row: &BTreeMap<String, String>) -> Option<Database> {

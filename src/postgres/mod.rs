@@ -19,6 +19,7 @@ mod host_specific;
 mod instance;
 mod leftovers;
 mod link;
+mod member_slots;
 mod obstacle;
 mod outcome;
 mod passwords;
@@ -73,6 +74,9 @@ pub use host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, i
 pub use instance::{Instance, Sender};
 pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
 pub use link::{Connector, Link, LinkError};
+pub use member_slots::{
+    ServerSlots, SlotChange, SlotState, primary_slot_name, streamed_up_to, valid_slot_name,
+};
 pub use obstacle::{Obstacle, obstacle_of};
 pub use outcome::{OperationError, Outcome};
 pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};

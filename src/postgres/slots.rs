@@ -11,8 +11,6 @@ use tokio_postgres::types::ToSql;
 /// A WAL sender notices within a millisecond that its receiver has closed the connection.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SLOT_NAME: &str = "SELECT current_setting('primary_slot_name')";
-const IDLE: &str = "SELECT slot_name::text FROM pg_replication_slots \
- WHERE slot_type = 'physical' AND NOT active AND pg_is_in_recovery()";
 const DROP: &str = "SELECT pg_drop_replication_slot($1)";
 const DROP_IDLE: &str = "WITH dropped AS MATERIALIZED (SELECT pg_drop_replication_slot(slot_name) \
  FROM pg_replication_slots WHERE slot_name = $1 AND slot_type = 'physical' AND NOT active) \
@@ -23,11 +21,6 @@ const CREATE: &str = "SELECT pg_create_physical_replication_slot($1, true)";
 /// The state of one slot, and the application that uses it.
 const STATE_QUERY: &str = "SELECT coalesce(s.wal_status = 'lost', false), r.application_name FROM pg_replication_slots s \
  LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid WHERE s.slot_name = $1";
-/// The slots of the members that stream from this server, and the slot that this server itself used before its promotion. A
-/// standby may have any application name, but other WAL receivers report no replay position.
-const OF_MEMBERS: &str = "SELECT s.slot_name::text FROM pg_replication_slots s JOIN pg_stat_replication r \
- ON r.pid = s.active_pid WHERE r.application_name = ANY($1) OR r.replay_lsn IS NOT NULL \
- UNION SELECT current_setting('primary_slot_name') WHERE NOT pg_is_in_recovery()";
 
 /// Failover slots (PostgreSQL 17 and later) that this server created while it was a primary. A standby cannot create one, and
 /// the slots that it copies from its primary are `synced`. Leftover slots retain WAL, and prevent the primary's slots from
@@ -58,9 +51,17 @@ impl Connector {
                 return Ok(false);
             }
             // The slot has lost its WAL, so no standby can stream from it any more.
-            ask(&link, DROP, &[&name], deadline).await?;
+            ask(&link, DROP_IDLE, &[&name], deadline).await?;
         }
-        ask(&link, CREATE, &[&name], deadline).await.map(|_| true)
+        match ask(&link, CREATE, &[&name], deadline).await {
+            // That server's daemon has just created the slot.
+            Err(OperationError::Failed(_))
+                if !ask(&link, STATE_QUERY, &[&name], deadline).await?.is_empty() =>
+            {
+                Ok(false)
+            }
+            created => created.map(|_| true),
+        }
     }
 
     /// Drops the physical replication slot `name` on this server, after the WAL sender that used it has exited.
@@ -71,12 +72,6 @@ impl Connector {
         }
         ask(&link, DROP, &[&name], deadline).await.map(drop)
     }
-
-    /// Returns the slots that `members` use to stream from this server, and the slot that this primary used as a standby.
-    pub async fn slots_of(&self, members: &[String], deadline: Instant) -> Outcome<Vec<String>> {
-        let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
-        names(&ask(&link, OF_MEMBERS, &[&members], deadline).await?)
-    }
 }
 
 impl Session {
@@ -86,12 +81,6 @@ impl Session {
         let row = self.row(SLOT_NAME, &[], deadline).await?;
         let name: String = row.try_get(0)?;
         Ok(Some(name).filter(|name| !name.is_empty()))
-    }
-
-    /// Returns the unused physical replication slots of the local standby. Returns none on a primary.
-    pub async fn idle_slots(&mut self, deadline: Instant) -> Outcome<Vec<String>> {
-        self.open(deadline).await?;
-        names(&self.rows(IDLE, deadline).await?)
     }
 
     /// Returns the failover slots that the local standby has left from its time as a primary.

@@ -197,8 +197,8 @@ fn wait_slots(cluster: &Cluster, node: &Node, wanted: &str) {
     found.unwrap();
 }
 
-/// Standbys that use replication slots follow the new primary through slots with the same names. The former primary drops its
-/// old slots when it returns, so that they do not fill its disk.
+/// Standbys that use replication slots follow the new primary through slots with the same names. The former primary keeps them
+/// as copies when it returns.
 #[test]
 fn standbys_with_replication_slots_follow() {
     let cluster = healthy(support::quick_cluster().data(3));
@@ -216,7 +216,7 @@ fn standbys_with_replication_slots_follow() {
 
     old.start_postgres().unwrap();
     wait_followed(&cluster, new, &["node1", other], within(30));
-    wait_slots(&cluster, old, "");
+    wait_slots(&cluster, old, "node2 false, node3 false");
     finish(&cluster);
 }
 

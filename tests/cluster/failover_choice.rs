@@ -87,10 +87,9 @@ fn what_a_priority_zero_standby_has_more_is_fetched_first() {
     let said = std::fs::read_to_string(ahead.dir().join("postgres.log")).unwrap();
     assert!(said.contains("pg_create_physical_replication_slot"), "{said}");
     let dropped = cluster.wait_until("the slot to be dropped", within(10), || {
-        match ahead.query_one("SELECT count(*) FROM pg_replication_slots").unwrap().as_str() {
-            "0" => Ok(()),
-            other => Err(format!("{other} slots")),
-        }
+        // Afterwards, node3 keeps a slot of that name for the primary, and advances it.
+        let said = std::fs::read_to_string(ahead.dir().join("postgres.log")).unwrap();
+        if said.contains("pg_drop_replication_slot($1)") { Ok(()) } else { Err(said) }
     });
     dropped.unwrap();
     finish(&cluster);

@@ -19,6 +19,7 @@ mod forced_adoption;
 mod histories;
 mod identity;
 mod log_lost;
+mod member_slots;
 mod membership;
 mod no_failover;
 mod no_promotion;

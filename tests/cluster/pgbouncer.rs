@@ -4,7 +4,7 @@ use crate::support::pooled::{Clients, PgBouncer, Step, login};
 use crate::support::{self, within};
 use pgfo::core::BootNanos;
 use pgfo::lab::testbed::{Builder, Cluster, Node, Signal};
-use pgfo::pooler::{Console, Mandate, Pooler, Sight, Trouble, point_here};
+use pgfo::pooler::{Console, Mandate, Pooler, Sight, Trouble, point_here, prove};
 use pgfo::postgres::{ConnInfo, Connector, Environment};
 use std::path::Path;
 use std::rc::Rc;
@@ -188,6 +188,114 @@ fn a_pause_is_ended_by_the_member_that_made_it() {
     support::finish(cluster);
 }
 
+/// Waits until the status of `node` is unhealthy and contains `words`.
+fn await_finding(cluster: &Cluster, node: &Node, words: &str) {
+    let found = cluster.wait_until(words, within(45), || {
+        let (code, text) =
+            support::pgfo(node, &["status", "--config", &node.config_file().to_string_lossy()]);
+        let flat = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        if code == 1 && flat.contains(words) { Ok(()) } else { Err(text) }
+    });
+    found.unwrap();
+}
+
+#[test]
+fn a_switchover_never_leaves_a_pooler_paused() {
+    let cluster = cluster(support::quick_cluster().data(2).witness(1));
+    let (first, second) = (cluster.node("node1"), cluster.node("node2"));
+    let pooler = PgBouncer::start(&cluster, "pooler", first);
+    let configure = |node: &Node, section: &str| {
+        let text = std::fs::read_to_string(node.config_file()).unwrap();
+        let text = text.split("\n[[pooler]]").next().unwrap();
+        std::fs::write(node.config_file(), format!("{text}\n{section}")).unwrap();
+        support::signal(node.daemon_pid().unwrap(), Signal::HUP);
+    };
+    let refused = |words: &str| {
+        let config = first.config_file().to_string_lossy().into_owned();
+        let (code, said) = support::pgfo(first, &["switchover", "--config", &config, "--to", "node2"]);
+        let flat = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(code != 0 && flat.contains(words), "exit code {code}: {said}");
+        pooler.session().query("INSERT INTO pooled VALUES (1)", QUERY_MAX).unwrap();
+    };
+    std::fs::rename(pooler.path("node2.ini"), pooler.path("aside.ini")).unwrap();
+
+    configure(first, &pooler.section());
+    await_finding(&cluster, first, "node2 has no [[pooler]] section");
+    refused("node2 has no [[pooler]] section");
+
+    configure(second, &pooler.section().replace("user=pgfo", "user=pgfo password=wrong"));
+    await_finding(&cluster, first, "node2: this member could not redirect PgBouncer");
+    refused("could not log in");
+
+    // The primary finds the missing file while the pooler is idle, and again before it stops PostgreSQL.
+    configure(second, &pooler.section());
+    await_finding(&cluster, first, "cannot be redirected to node2");
+    refused("correct that file");
+    std::fs::rename(pooler.path("aside.ini"), pooler.path("node2.ini")).unwrap();
+    switch_over(first, "node2");
+    pooler.session().query("INSERT INTO pooled VALUES (2)", QUERY_MAX).unwrap();
+
+    // The new primary does not resume the clients, so the former primary does.
+    configure(second, "");
+    await_states(&cluster, second, &[]);
+    pooler.ask("PAUSE");
+    pooler.read("./node1.ini");
+    configure(first, &pooler.section());
+    pooler.session().query("INSERT INTO pooled VALUES (3)", QUERY_MAX).unwrap();
+    support::finish(cluster);
+}
+
+#[test]
+fn wildcards_pauses_and_shared_ports_are_recognized() {
+    let cluster = support::cluster().data(1).build().unwrap();
+    let port = cluster.node("node1").postgres_port().unwrap();
+    let mut bouncer = PgBouncer::start(&cluster, "pooler", cluster.node("node1"));
+    bouncer.kill();
+    let file = bouncer.path("node1.ini");
+    let text = std::fs::read_to_string(&file).unwrap().replace("postgres = ", "* = ");
+    std::fs::write(&file, text).unwrap();
+    let common = std::fs::read_to_string(bouncer.path("common.ini")).unwrap();
+    std::fs::write(bouncer.path("common.ini"), common + "so_reuseport = 1\nstats_users = app\n").unwrap();
+    bouncer.run(&cluster);
+    bouncer.read("node1.ini");
+    let info = |text: &str| ConnInfo::parse(text, &Environment::of_process()).unwrap();
+    let pooler = |console: ConnInfo| Pooler {
+        address: "PgBouncer".to_owned(),
+        connector: Connector::new(console).unwrap().without_settings(),
+        databases: vec!["postgres".to_owned()],
+        file: file.to_string_lossy().into_owned(),
+        here: info(&format!("host=127.0.0.1 port={port}")),
+        others: std::collections::BTreeMap::new(),
+    };
+    // The password comes from the password file of the member's own connection string.
+    let member = info(&format!("host=a passfile={}", bouncer.path("pgpass").display()));
+    let admin = pooler(
+        info(&format!("host=127.0.0.1 port={} user=pgfo dbname=pgbouncer", bouncer.port))
+            .or_passfile_of(&member),
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let is_paused = |pooler: &Pooler| runtime.block_on(prove(pooler)).map(|(_, is_paused)| is_paused);
+
+    let unused =
+        runtime.block_on(async { Sight::of(&prove(&admin).await.unwrap().0, &admin).await.unwrap() });
+    assert_eq!(unused.elsewhere(&admin), None);
+    assert_eq!(is_paused(&admin), Ok(false), "so_reuseport with one process is fine");
+    bouncer.ask("PAUSE");
+    assert_eq!(is_paused(&admin), Ok(true));
+    bouncer.ask("RESUME");
+    let reader = pooler(info(&format!("{} user=app", login(bouncer.port, "pgbouncer"))));
+    assert!(matches!(is_paused(&reader), Err(Trouble::Login(_))));
+
+    let mut twin = bouncer.twin();
+    twin.run(&cluster);
+    let several =
+        cluster.wait_until("the second process to be found", within(20), || match is_paused(&admin) {
+            Err(Trouble::SeveralProcesses) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    several.unwrap();
+}
+
 #[test]
 fn no_member_waits_for_ever_or_reconnects_in_vain() {
     let cluster = support::cluster().data(1).build().unwrap();
@@ -204,6 +312,7 @@ fn no_member_waits_for_ever_or_reconnects_in_vain() {
             databases: databases.iter().map(|name| (*name).to_owned()).collect(),
             file: path(name),
             here: info(&format!("host=127.0.0.1 port={port}")),
+            others: std::collections::BTreeMap::new(),
         };
         runtime.block_on(async {
             let console = Console::open(&pooler.connector).await.unwrap();

@@ -330,8 +330,6 @@ async fn a_standby_without_its_replication_slot_does_not_stream() {
     let followed = done(session.follow(&target, Some(&old), deadline(20_000)).await);
     assert!(matches!(followed, Followed::Streaming { .. }), "{followed:?}");
     assert!(!done(there.provide_slot("n2", "n2", deadline(20_000)).await));
-    let moved = done(there.slots_of(&["n2".to_owned()], deadline(20_000)).await);
-    assert!(moved.contains(&"n2".to_owned()), "{moved:?}");
     let taken = there.provide_slot("n2", "n3", deadline(20_000)).await;
     assert!(
         matches!(&taken, Err(OperationError::Failed(why)) if why.contains("\"n2\" is using the slot")),

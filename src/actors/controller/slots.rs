@@ -70,7 +70,7 @@ impl Tools {
         }
     }
 
-    /// Drops the slots on the local standby, a former primary, whose members now stream from the new primary. These slots would
+    /// Drops the slots of removed members on a primary, and the failover slots that a former primary has left. These slots would
     /// retain WAL until the disk is full.
     pub(super) async fn drop_left_slots(&self) {
         let Some(winner) = self.winner() else { return };
@@ -79,23 +79,6 @@ impl Tools {
             return self.drop_slots_of_removed().await;
         }
         self.drop_leftover_failover_slots(conninfo).await;
-        let idle = self.session.lock().await.idle_slots(self.until(QUERY_TIMEOUT)).await;
-        // A failed query is repeated in a minute.
-        let Some(idle) = idle.ok().filter(|idle| !idle.is_empty()) else { return };
-        let Ok(there) = Connector::new(conninfo.clone()) else { return };
-        let members: Vec<String> = self.config.upstreams.values().map(|(name, _)| name.clone()).collect();
-        let Some(moved) = there.slots_of(&members, self.until(QUERY_TIMEOUT)).await.ok() else { return };
-        for slot in idle.iter().filter(|slot| moved.contains(slot)) {
-            match self.session.lock().await.drop_slot(slot, self.until(QUERY_TIMEOUT)).await {
-                Ok(()) => {
-                    info!(self.logger, "dropped a replication slot whose standby now has a different upstream"; "slot" => slot);
-                }
-                Err(why) => {
-                    warn!(self.logger, "an unused replication slot retains WAL and could not be dropped: drop it manually";
-                        "slot" => slot, "why" => %why);
-                }
-            }
-        }
     }
 
     /// Drops the slots that `pgfo join` created for members that have since been removed. No standby needs that WAL any more.

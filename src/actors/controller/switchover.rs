@@ -87,8 +87,11 @@ impl Tools {
     }
 
     pub(super) async fn switch_over(&self, until: BootNanos) {
-        self.poolers.pause().await;
-        let failure = match self.seal_primary(until).await {
+        let sealed = async {
+            self.poolers.pause().await?;
+            self.seal_primary(until).await
+        };
+        let failure = match sealed.await {
             Err(why) => Some(SwitchoverFailure::GoesOn { why }),
             Ok(postmaster) => self.stop_cleanly(&postmaster).await.err(),
         };

@@ -13,6 +13,7 @@ use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, GuardError};
 use crate::set_up::systemd;
 use actix::Addr;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub(crate) struct OwnParts {
     pub(crate) storage: StorageWatch,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
+    /// The findings of the background tasks, by subject.
+    pub(crate) tasks: watch::Receiver<BTreeMap<String, Vec<ReadinessFinding>>>,
     /// The findings about the systemd units that start PostgreSQL (L11).
     pub(crate) units: watch::Receiver<Vec<ReadinessFinding>>,
     pub(crate) peers: certificate::Peers,
@@ -68,6 +71,7 @@ impl OwnParts {
                 changed = self.poolers.changed() => if changed.is_err() { return },
                 Ok(()) = self.units.changed() => {}
                 () = self.credentials.changed.notified() => {}
+                Ok(()) = self.tasks.changed() => {}
                 changed = self.guard.changed(), if has_guard => match changed {
                     Ok(()) => tokio::time::sleep(GUARD_BACK).await,
                     Err(_) => has_guard = false,
@@ -111,6 +115,7 @@ impl OwnParts {
                 format!("check {}, then restart the daemon there", config.log.directory.display()),
             )
         }));
+        found.extend(self.tasks.borrow_and_update().values().flatten().cloned());
         let poolers = self.poolers.borrow_and_update().clone();
         found.extend(poolers.into_iter().filter_map(|(pooler, trouble)| {
             let trouble = trouble?;

@@ -3,7 +3,7 @@
 
 use super::components::{COMMAND, GUARD, POOLER};
 use super::duplicates;
-use crate::actors::{WRONG_INSTANCE, WRONG_UPSTREAM};
+use crate::actors::{POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM};
 use crate::core::MemberView;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
 use crate::daemon::unit::monitor;
@@ -59,7 +59,7 @@ fn heading(check: &str) -> Heading {
         COMMAND => Heading::CommandFails,
         duplicates::CHECK => Heading::DuplicateMember,
         credentials::CHECK => Heading::RotationUnfinished,
-        POOLER => Heading::PoolerLost,
+        POOLER | POOLER_AHEAD => Heading::PoolerLost,
         certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
         "upkeep" | "role" => Heading::DaemonTrouble,
         "login" | "login-elsewhere" | "replication" | "other-cluster" | WRONG_INSTANCE => {

@@ -3,7 +3,7 @@
 
 use super::goal::{self, Delivery, Goal, Prepared, Step};
 use super::switchover_facts::Facts;
-use crate::actors::LOWER_SETTING;
+use crate::actors::{LOWER_SETTING, POOLER_AHEAD};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
@@ -15,6 +15,7 @@ use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::readiness::has_wrong_upstream;
 use crate::daemon::member_list::unknown;
+use crate::daemon::poolers;
 use crate::events::{Heartbeat, MemberId, NoSwitchover, OperatorRequest, Preference, Term, Unelectable};
 use crate::story::{no_switchover, went_on};
 use std::cmp::Reverse;
@@ -63,7 +64,8 @@ pub(super) async fn switch_over(
         Ok(preferred) => {
             let candidates = named.map_or_else(|| candidates(view), |named| vec![named]);
             let facts = Facts::gather(view, config, calls, primary, &candidates).await;
-            let checker = Checker { view, primary, drain: request.drain, facts };
+            let checker =
+                Checker { view, primary, drain: request.drain, facts, calls, dry_run: request.dry_run };
             let (to, checks) = checker.choose(preferred, candidates).await;
             (Some(to), checks)
         }
@@ -106,6 +108,8 @@ struct Checker<'a> {
     primary: MemberId,
     drain: Nanos,
     facts: Facts,
+    calls: &'a Calls,
+    dry_run: bool,
 }
 
 impl Checker<'_> {
@@ -145,9 +149,8 @@ impl Checker<'_> {
     }
 
     /// Returns all checks for a switchover to `to`. Append a new check here.
-    #[allow(clippy::unused_async, reason = "a check may call the successor")]
     async fn checks(&self, to: MemberId) -> Vec<Check> {
-        let Self { view, primary, drain, facts } = self;
+        let Self { view, primary, drain, facts, calls, dry_run } = self;
         let name = view.settings.name(to);
         let mut checks = vec![match has_wrong_upstream(view, to) {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
@@ -155,6 +158,7 @@ impl Checker<'_> {
         }];
         add_readiness_findings(view, *primary, to, &mut checks);
         checks.extend(facts.checks(view, to, *drain));
+        checks.extend(poolers::switchover_checks(calls, view, (*primary, to), *dry_run).await);
         checks
     }
 }
@@ -219,7 +223,10 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
     for member in [to, primary] {
         let all = view.readiness_of(member).into_iter().flat_map(|f| &f.found);
         // Settings are compared separately, against the values that the former primary will restart with.
-        for found in all.filter(|found| !found.hint && found.check != LOWER_SETTING) {
+        // The successor proves again that it can redirect the poolers.
+        for found in
+            all.filter(|found| !found.hint && ![LOWER_SETTING, POOLER_AHEAD].contains(&&*found.check))
+        {
             let text = format!("{}: {found}", view.settings.name(member));
             // The clients of a failing pooler are cut off with or without a switchover, and the clients of the other poolers
             // need not be affected.

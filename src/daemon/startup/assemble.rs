@@ -96,6 +96,7 @@ fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Resu
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
         poolers: parts.poolers_seen.subscribe(),
+        pooler_drivers: parts.poolers.clone(),
         peers: parts.peers.clone(),
         listening,
         notes: parts.notes.clone(),

@@ -13,6 +13,7 @@ use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
 use crate::daemon::tasks::history::HistoryWatch;
+use crate::daemon::tasks::member_slots::MemberSlots;
 use crate::daemon::tasks::own_settings;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
@@ -68,9 +69,14 @@ pub(super) fn drive_poolers(parts: &Parts) {
         sequencer: parts.sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
         seen: parts.poolers_seen.clone(),
+        findings: parts.task_findings.clone(),
         logger: parts.logger.clone(),
     };
     spawn_vital("pooler drivers", &parts.logger, drivers.run(parts.driven.subscribe()));
+    let (calls, findings) = (parts.calls.clone(), parts.task_findings.clone());
+    let comparing =
+        crate::daemon::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
+    spawn_vital("pooler comparison", &parts.logger, comparing);
 }
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.
@@ -82,6 +88,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         upkeep: keeper.trouble(),
         storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),
+        tasks: parts.task_findings.subscribe(),
         units: check_units(config, &parts.path)?,
         peers: parts.peers.clone(),
         credentials: Rc::clone(&parts.credentials),
@@ -153,6 +160,14 @@ pub(super) fn maintain_postgres(
         logger: logger.clone(),
     };
     spawn_vital("WAL archive check", logger, gap.run());
+
+    let slots = MemberSlots {
+        config: configured.subscribe(),
+        view: parts.view.clone(),
+        findings: parts.task_findings.clone(),
+        logger: logger.clone(),
+    };
+    spawn_vital("member slots", logger, slots.run());
 }
 
 /// Exits the process if an actor stops or hangs.

@@ -16,6 +16,7 @@ pub(super) fn register(parts: &Parts) {
         parts.peers.clone(),
     );
     crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
+    crate::daemon::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
 }
 
 fn register_sync(parts: &Parts) {

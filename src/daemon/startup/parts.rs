@@ -6,6 +6,7 @@ use crate::actors::{
     Clock, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher, Envelope,
     GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
+    TaskFindings,
 };
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob};
@@ -55,6 +56,7 @@ pub(super) struct Parts {
     pub(super) notes: Notes,
     pub(super) poolers: Poolers,
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
+    pub(super) task_findings: TaskFindings,
     pub(super) rejoins: Rejoins,
     pub(super) start_checks: StartChecks,
     pub(super) request_feed: RequestFeed,
@@ -212,6 +214,7 @@ impl Parts {
             guard,
             notes,
             poolers,
+            task_findings: TaskFindings::default(),
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
             start_checks,

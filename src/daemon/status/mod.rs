@@ -4,7 +4,7 @@ mod checks;
 mod report;
 mod snapshot;
 
-use crate::actors::{GuardSeen, Notes, PoolersSeen};
+use crate::actors::{GuardSeen, Notes, Poolers, PoolersSeen};
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::api::handle::StatusSource;
@@ -39,6 +39,7 @@ pub(crate) struct Status {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) guard: watch::Receiver<GuardSeen>,
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
+    pub(crate) pooler_drivers: Poolers,
     pub(crate) peers: Peers,
     pub(crate) listening: Listening,
     pub(crate) notes: Notes,
@@ -94,6 +95,7 @@ impl Status {
     async fn run_checks(&self) {
         // The findings arrive in time for the next request: an operator who fixes something asks again.
         self.check_now.notify_one();
+        self.pooler_drivers.recheck();
         if self.snapshot().is_stale() {
             let mut updates = self.view.clone();
             updates.mark_unchanged();

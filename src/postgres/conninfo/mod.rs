@@ -324,6 +324,18 @@ impl ConnInfo {
         text
     }
 
+    /// Returns the same connection string with the password file of `other`, if it names no password file and finds no password.
+    pub fn or_passfile_of(mut self, other: &Self) -> Self {
+        let has_none = |host| matches!(self.password_for(host), Ok(None));
+        if let Some(file) = other.get("passfile")
+            && self.get("passfile").is_none()
+            && self.hosts.iter().all(has_none)
+        {
+            self.parameters.insert("passfile".to_owned(), file.to_owned());
+        }
+        self
+    }
+
     /// Returns the same connection string for another database on that server.
     pub fn in_database(&self, dbname: &str) -> Self {
         let mut other = self.clone();

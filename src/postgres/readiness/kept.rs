@@ -18,9 +18,9 @@ pub(super) const CHECKS: [Check; 3] = [
         "slot-keeps-wal",
         "SELECT format('replication slot %s keeps more than %s of WAL and is inactive', slot_name, pg_size_pretty((2 \
          ^ floor(log(2, kept)))::bigint)), format('reconnect the standby or client that used it; if that is gone \
-         permanently, run on this member: SELECT pg_drop_replication_slot(%L). max_slot_wal_keep_size is %s: it \
+         permanently, drop the slot, on the primary if it exists there: SELECT pg_drop_replication_slot(%L). max_slot_wal_keep_size is %s: it \
          limits the WAL that slots may keep', slot_name, current_setting('max_slot_wal_keep_size')) FROM (SELECT \
-         slot_name, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE \
+         slot_name, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN (pg_control_checkpoint()).redo_lsn ELSE \
          pg_current_wal_lsn() END, restart_lsn) AS kept FROM pg_replication_slots WHERE NOT active AND restart_lsn \
          IS NOT NULL) s WHERE kept >= 256 * 1024 * 1024",
     )
@@ -29,7 +29,8 @@ pub(super) const CHECKS: [Check; 3] = [
         "slot-lost-wal",
         "SELECT format('replication slot %s has lost WAL that it still needs: max_slot_wal_keep_size is %s', \
          slot_name, current_setting('max_slot_wal_keep_size')), 'a standby that used this slot needs a new base \
-         backup, unless the WAL archive has the missing WAL' FROM pg_replication_slots WHERE wal_status = 'lost'",
+         backup, unless the WAL archive has the missing WAL' FROM pg_replication_slots WHERE wal_status = 'lost' \
+         AND (slot_type = 'logical' OR NOT pg_is_in_recovery())",
     )
     .hint(),
 ];

@@ -2,7 +2,7 @@
 
 use super::Check;
 
-pub(super) const CHECKS: [Check; 2] = [
+pub(super) const CHECKS: [Check; 1] = [
     Check::new(
         "wal-senders",
         "SELECT format('too few WAL senders are free: %s of %s are in use, and %s other members would stream from \
@@ -11,15 +11,5 @@ pub(super) const CHECKS: [Check; 2] = [
          current_setting('max_wal_senders')::int AS most, (SELECT count(*) FROM pg_stat_replication) AS used) s \
          WHERE most - used < {followers} - CASE WHEN pg_is_in_recovery() THEN 0 ELSE {streaming} END",
     )
-    .lasting(),
-    Check::new(
-        "replication-slots",
-        "SELECT format('too few replication slots are free: %s of %s are in use, and %s other members would each \
-         need one; they would stream without a slot', used, most, {followers}), 'raise max_replication_slots and \
-         restart PostgreSQL, or drop unused slots: SELECT * FROM pg_replication_slots' FROM (SELECT \
-         current_setting('max_replication_slots')::int AS most, (SELECT count(*) FROM pg_replication_slots) AS used) \
-         s WHERE pg_is_in_recovery() AND current_setting('primary_slot_name') <> '' AND most - used < {followers}",
-    )
-    .hint()
     .lasting(),
 ];

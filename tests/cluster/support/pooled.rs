@@ -64,6 +64,16 @@ impl PgBouncer {
         listens.unwrap();
     }
 
+    /// Returns the path of a file in PgBouncer's directory.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    /// Returns a second, stopped process with the same files and port.
+    pub(crate) fn twin(&self) -> Self {
+        Self { port: self.port, dir: self.dir.clone(), process: None }
+    }
+
     /// Kills the process.
     pub(crate) fn kill(&mut self) {
         let mut process = self.process.take().unwrap();

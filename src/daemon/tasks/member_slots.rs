@@ -1,0 +1,342 @@
+//! Keeps a replication slot for every other data member on the local PostgreSQL, so that this member has the WAL that they need
+//! if it becomes the primary. A standby copies the positions of the primary's slots. The primary advances the slots of members
+//! that stream without them. A cluster in which no member uses a slot gets none.
+
+use crate::actors::{TaskFindings, postgres_of, sleep_about};
+use crate::config::{Config, Member};
+use crate::core::MemberView;
+use crate::daemon::settings;
+use crate::events::{Announcement, Lsn, MemberId, ReadinessFinding};
+use crate::postgres::{Link, ServerSlots, SlotChange, primary_slot_name, streamed_up_to, valid_slot_name};
+use crate::rejoin::slot_name;
+use crate::{limited, os};
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use slog::{Logger, info, warn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between attempts to read the slot name of a member whose PostgreSQL does not respond.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// A failure is reported once it has occurred in so many rounds in a row. A restart or a failover causes fewer.
+const FAILURES_REPORTED: u32 = 3;
+/// The file in the log directory that holds [`Saved`].
+const FILE_NAME: &str = "member-slots.json";
+const CHECK: &str = "member-slots";
+
+/// What outlasts the daemon. A member that is down cannot be asked for its slot name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    /// The `primary_slot_name` of each member that has one.
+    names: BTreeMap<String, String>,
+    /// The local slots that this member has created or advanced. It drops them when no member needs them any more.
+    kept: BTreeSet<String>,
+}
+
+pub(crate) struct MemberSlots {
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) findings: TaskFindings,
+    pub(crate) logger: Logger,
+}
+
+#[derive(Default)]
+struct State {
+    saved: Saved,
+    /// The content of the file.
+    written: Saved,
+    /// For each member, when its PostgreSQL had loaded the configuration that its slot name was read from. After a failed
+    /// attempt, also the time of the next one.
+    read_at: BTreeMap<MemberId, (Option<i64>, Option<Instant>)>,
+    /// The connections to the local PostgreSQL and to the primary.
+    links: BTreeMap<MemberId, Link>,
+}
+
+/// What a member needs of the local slot that has its name.
+#[derive(Clone, Copy)]
+enum Need {
+    From(Lsn),
+    /// The slot stays as it is.
+    Unknown,
+    Nothing,
+}
+
+impl MemberSlots {
+    /// Runs for as long as the daemon does.
+    pub(crate) async fn run(self) {
+        let saved = self.load().unwrap_or_else(|why| {
+            warn!(self.logger, "could not read the members' slot names; asking the members again"; "why" => format!("{why:#}"));
+            Saved::default()
+        });
+        let mut state = State { written: saved.clone(), saved, ..State::default() };
+        let mut failures = 0;
+        loop {
+            sleep_about(INTERVAL).await;
+            let failure = self.round(&mut state).await.err();
+            failures = if failure.is_some() { failures + 1 } else { 0 };
+            if failure.is_some() {
+                state.links.clear();
+            }
+            let finding = failure.filter(|_| failures >= FAILURES_REPORTED).map(|why| ReadinessFinding {
+                hint: false,
+                check: CHECK.to_owned(),
+                what: format!("this member may not retain the WAL that the others need after a failover: {why:#}"),
+                remedy: "if all replication slots are in use, raise max_replication_slots and restart PostgreSQL, or \
+                         drop unused slots; otherwise see PostgreSQL's log"
+                    .to_owned(),
+            });
+            self.findings.set(CHECK, finding.into_iter().collect());
+        }
+    }
+
+    fn file(&self) -> PathBuf {
+        self.config.borrow().log.directory.join(FILE_NAME)
+    }
+
+    fn load(&self) -> anyhow::Result<Saved> {
+        let bytes = os::if_there(limited::read(self.file()))?;
+        Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?.unwrap_or_default())
+    }
+
+    async fn save(&self, state: &mut State) -> anyhow::Result<()> {
+        if state.saved != state.written {
+            let (file, bytes) = (self.file(), serde_json::to_vec(&state.saved)?);
+            let writing = tokio::task::spawn_blocking(move || os::write_whole(&file, &bytes, 0o600));
+            writing.await?.with_context(|| format!("could not write {}", self.file().display()))?;
+            state.written = state.saved.clone();
+        }
+        Ok(())
+    }
+
+    async fn round(&self, state: &mut State) -> anyhow::Result<()> {
+        let Some(winner) = settled_winner(&self.view.borrow()) else {
+            state.links.clear();
+            return Ok(());
+        };
+        self.read_names(state).await;
+        if state.saved == Saved::default() {
+            state.links.clear();
+            return self.save(state).await;
+        }
+        let config = self.config.borrow().clone();
+        let me = config.me();
+        state.saved.names.retain(|name, _| data_members(&config).any(|(_, m)| m.name == *name));
+        state.links.retain(|member, link| [me, winner.primary].contains(member) && !link.is_closed());
+        let local = self.slots_of(me, state).await.context("could not read the local replication slots")?;
+        if local.in_recovery == (winner.primary == me) {
+            return Ok(());
+        }
+        let needs = self.needs(&config, &winner, &local, state).await?;
+        let mut changes = Vec::new();
+        let removed = config.membership.members().iter().filter(|m| m.removed).map(|m| default_name(&m.name));
+        for name in state.saved.kept.iter().cloned().chain(removed).collect::<BTreeSet<_>>() {
+            if matches!(needs.get(&name), None | Some(Need::Nothing)) {
+                match local.slots.get(&name) {
+                    None => _ = state.saved.kept.remove(&name),
+                    Some(slot) if slot.in_use => {}
+                    Some(_) => changes.push((name, vec![SlotChange::Drop])),
+                }
+            }
+        }
+        for (name, need) in needs {
+            match need {
+                Need::From(needed) if local.slots.get(&name).is_none_or(|slot| !slot.in_use) => {
+                    state.saved.kept.insert(name.clone());
+                    changes.push((name.clone(), local.changes(&name, needed)));
+                }
+                // A former primary still has the slot from which the member streamed.
+                Need::Nothing
+                    if local.slots.get(&name).is_some_and(|slot| !slot.in_use)
+                        && !state.saved.kept.contains(&name) =>
+                {
+                    changes.push((name, vec![SlotChange::Drop]));
+                }
+                _ => {}
+            }
+        }
+        // A full disk must not keep the slots from advancing.
+        let saved = self.save(state).await;
+        let link = state.links.get(&me).context("the local connection is closed")?;
+        self.apply(link, changes).await.and(saved)
+    }
+
+    /// Applies the changes of every slot, also if those of another slot fail.
+    async fn apply(&self, link: &Link, changes: Vec<(String, Vec<SlotChange>)>) -> anyhow::Result<()> {
+        let mut outcome = Ok(());
+        for (name, changes) in changes {
+            for change in changes {
+                if let Err(why) = change.apply(link, &name, deadline()).await {
+                    let verb = match change {
+                        SlotChange::Create => "create",
+                        SlotChange::Drop => "drop",
+                        SlotChange::Advance(_) => "advance",
+                    };
+                    outcome = outcome
+                        .and(Err(anyhow::anyhow!("could not {verb} the replication slot {name}: {why}")));
+                    break;
+                }
+                match change {
+                    SlotChange::Create => {
+                        info!(self.logger, "created a replication slot that retains WAL for another member"; "slot" => &name)
+                    }
+                    SlotChange::Drop => {
+                        info!(self.logger, "dropped the unused replication slot of another member"; "slot" => &name)
+                    }
+                    SlotChange::Advance(_) => {}
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Returns the need of each other member, by slot name.
+    async fn needs(
+        &self,
+        config: &Config,
+        winner: &Announcement,
+        local: &ServerSlots,
+        state: &mut State,
+    ) -> anyhow::Result<BTreeMap<String, Need>> {
+        let mut needs = BTreeMap::new();
+        if state.saved.names.is_empty() || config.this_member().removed {
+            return Ok(needs);
+        }
+        let primary = match local.in_recovery {
+            true => Some(
+                self.slots_of(winner.primary, state)
+                    .await
+                    .context("could not read the primary's replication slots")?,
+            ),
+            false => None,
+        };
+        let mut others: Vec<_> = data_members(config).filter(|(id, _)| *id != config.me()).collect();
+        // The primary does not use its `primary_slot_name`, so a standby with the same name takes precedence.
+        others.sort_by_key(|(id, _)| *id != winner.primary);
+        for (id, member) in others {
+            let own = state.saved.names.get(&member.name);
+            let name = own.cloned().unwrap_or_else(|| default_name(&member.name));
+            // The operator has not chosen to retain an unlimited amount of WAL for a member without a slot.
+            let may_create = own.is_some() || local.is_limited;
+            let need = match &primary {
+                Some(primary) if primary.in_recovery => Need::Unknown,
+                // After a failover, pg_rewind takes the former primary back to the last checkpoint that both have.
+                Some(_) if id == winner.primary => {
+                    if may_create {
+                        Need::From(local.redo)
+                    } else {
+                        continue;
+                    }
+                }
+                Some(primary) => match primary.slots.get(&name).and_then(|slot| slot.retains) {
+                    Some(position) => Need::From(position),
+                    // The slot here is the original, not a copy.
+                    None if member.upstream.as_ref() == Some(&config.node.name) => Need::Unknown,
+                    None => Need::Nothing,
+                },
+                None => match local.slots.get(&name) {
+                    Some(slot) if slot.in_use => Need::Unknown,
+                    None if !may_create => continue,
+                    _ => self.streamed(id, winner).await.map_or(Need::Unknown, Need::From),
+                },
+            };
+            needs.insert(name, need);
+        }
+        Ok(needs)
+    }
+
+    /// Returns up to which position a member has the primary's WAL, if it is streaming.
+    async fn streamed(&self, member: MemberId, winner: &Announcement) -> Option<Lsn> {
+        let timeline = winner.lineage.timeline;
+        let reported = postgres_of(&self.view.borrow(), member);
+        if let Some(postgres) = reported {
+            let is_of_cluster =
+                postgres.timeline == Some(timeline) && postgres.system_id == Some(winner.system_id);
+            return postgres.received.filter(|_| postgres.streaming && is_of_cluster);
+        }
+        // PostgreSQL may be streaming although its daemon is down. If it does not respond, the slot stays where it is.
+        streamed_up_to(&self.connect(member).await.ok()?, timeline, deadline()).await.ok()?
+    }
+
+    /// Reads the slot name of each member whose PostgreSQL has loaded its configuration since the last time.
+    async fn read_names(&self, state: &mut State) {
+        let due: Vec<_> = {
+            let (config, view) = (self.config.borrow(), self.view.borrow());
+            let due = |(id, member): (MemberId, &Member)| {
+                let loaded = view.readiness_of(id).map(|readiness| readiness.loaded);
+                let is_due = state.read_at.get(&id).is_none_or(|(read, retry_at)| {
+                    *read != loaded || retry_at.is_some_and(|at| Instant::now() >= at)
+                });
+                is_due.then(|| (id, member.name.clone(), loaded))
+            };
+            data_members(&config).filter_map(due).collect()
+        };
+        for (id, member, loaded) in due {
+            // The readiness checks report a member that cannot be queried.
+            let name =
+                async { primary_slot_name(&self.connect(id).await.ok()?, deadline()).await.ok()? }.await;
+            state.read_at.insert(id, (loaded, name.is_none().then(|| Instant::now() + RETRY_INTERVAL)));
+            match name.as_deref().map(valid_slot_name) {
+                Some(Some(name)) => _ = state.saved.names.insert(member, name.to_owned()),
+                Some(None) => _ = state.saved.names.remove(&member),
+                None => {}
+            }
+        }
+    }
+
+    async fn slots_of(&self, member: MemberId, state: &mut State) -> anyhow::Result<ServerSlots> {
+        let link = match state.links.remove(&member) {
+            Some(link) => link,
+            None => self.connect(member).await?,
+        };
+        let slots = ServerSlots::of(&link, deadline()).await.map_err(|why| anyhow::anyhow!("{why}"))?;
+        state.links.insert(member, link);
+        Ok(slots)
+    }
+
+    async fn connect(&self, member: MemberId) -> anyhow::Result<Link> {
+        let connector = settings::targets(&self.config.borrow())?.connectors.remove(&member);
+        let connector = connector.context("the member has no conninfo")?;
+        connector.open(Some(QUERY_TIMEOUT), deadline()).await.map_err(|why| anyhow::anyhow!("{why}"))
+    }
+}
+
+/// Returns the primary, unless a failover is in progress or the local PostgreSQL is not a running part of the cluster.
+fn settled_winner(view: &MemberView) -> Option<Announcement> {
+    let winner = view.announced()?;
+    let is_frozen = view.voting.freeze.as_ref().is_some_and(|freeze| freeze.term > winner.term);
+    let runs = view.answer().is_some_and(|answer| answer.system_id == winner.system_id);
+    let has_primary = crate::core::instances::is_primary(view, winner.primary);
+    (runs && has_primary && !is_frozen && !view.is_unidentified()).then_some(*winner)
+}
+
+fn data_members(config: &Config) -> impl Iterator<Item = (MemberId, &Member)> {
+    config.membership.iter().filter(|(_, member)| !member.removed && member.conninfo.is_some())
+}
+
+/// Returns the name that `pgfo join` gives to a member's slot.
+fn default_name(member: &str) -> String {
+    valid_slot_name(&slot_name("pgfo", member)).unwrap_or_default().to_owned()
+}
+
+fn deadline() -> Instant {
+    Instant::now() + QUERY_TIMEOUT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_release_0_3_is_read() {
+        let recorded = r#"{"names":{"node2":"pgfo_node2"},"kept":["pgfo_node1"]}"#;
+        let saved: Saved = serde_json::from_str(recorded).unwrap();
+        assert_eq!((saved.names["node2"].as_str(), saved.kept.len()), ("pgfo_node2", 1));
+        assert_eq!(serde_json::to_string(&saved).unwrap(), recorded);
+    }
+}
