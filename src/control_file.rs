@@ -3,7 +3,6 @@
 //! pgfo never writes the file.
 
 use crate::events::{Lsn, SystemId};
-use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
@@ -33,7 +32,7 @@ impl ControlFile {
     /// Returns an error if the file cannot be read, and [`ErrorKind::InvalidData`] if it is not a control file.
     pub fn read(data_dir: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
-        let file = File::open(data_dir.join("global/pg_control"))?;
+        let file = crate::limited::open(&data_dir.join("global/pg_control"))?.0;
         file.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
         if bytes.len() < BYTES_MIN || bytes.len() as u64 > BYTES_MAX {
             return Err(io::Error::new(

@@ -135,7 +135,7 @@ impl Names {
     }
 
     fn keep_in(&self, file: PathBuf, trouble: Trouble) {
-        match std::fs::read_to_string(&file) {
+        match crate::limited::read_to_string(&file) {
             Ok(text) => {
                 let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
                 for (name, addresses) in text.lines().filter_map(|line| line.split_once(' ')) {

@@ -290,6 +290,24 @@ fn texts_and_identifiers_use_no_private_words() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+/// A path may name a huge file, a device or a FIFO. Only the kernel's files in /proc are known to end.
+#[test]
+fn files_are_read_with_a_size_limit() {
+    let unbounded = ["fs::read(", "fs::read_to_string(", ".read_to_end(", ".read_to_string(", "pem_file"];
+    let mut found = Vec::new();
+    for path in files("src", ".rs").into_iter().filter(|path| !path.ends_with("tests.rs")) {
+        let lines = code(&path);
+        for pair in lines.windows(2) {
+            let ((_, before), (at, line)) = (&pair[0], &pair[1]);
+            let is_bounded = line.contains("/proc") || line.contains(".take(") || before.contains(".take(");
+            if unbounded.iter().any(|call| line.contains(call)) && !is_bounded {
+                found.push(format!("{}:{at}", path.display()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "read these files with `crate::limited`: {found:#?}");
+}
+
 /// `cargo install --git` requires that exactly one package in the repository has an executable.
 #[test]
 fn there_is_one_program_to_install() {

@@ -9,5 +9,4 @@ use pgfo_daemon::{allocator, daemon, exit, peer};
 use pgfo_log::{analysis, detection, log, retention};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-#[allow(unused_imports)]
 use pgfo_system::{control, control_file, journal, limited, os, runbook, text};

@@ -9,5 +9,4 @@ pub mod set_up;
 
 use pgfo_core::{core, events};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
-#[allow(unused_imports)]
 use pgfo_system::{limited, os, restore_command, runbook, text};

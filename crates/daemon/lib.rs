@@ -16,5 +16,4 @@ use pgfo_core::{core, events};
 use pgfo_log::{analysis, log, retention};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
-#[allow(unused_imports)]
 use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, runbook, tcp, text};

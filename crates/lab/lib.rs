@@ -11,5 +11,4 @@ use pgfo_log::{analysis, detection, log};
 use pgfo_postgres::postgres;
 use pgfo_simulator::simulator;
 use pgfo_story::story;
-#[allow(unused_imports)]
 use pgfo_system::{limited, os, text};

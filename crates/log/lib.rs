@@ -11,4 +11,4 @@ pub mod retention;
 
 use pgfo_core::{core, events};
 use pgfo_story::story;
-use pgfo_system::{control, os, runbook};
+use pgfo_system::{control, limited, os, runbook};

@@ -11,5 +11,4 @@ pub mod rejoin;
 
 use pgfo_core::{core, events};
 use pgfo_story::story;
-#[allow(unused_imports)]
 use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, tcp, text};

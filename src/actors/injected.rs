@@ -106,7 +106,7 @@ fn requested_fault(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok()?;
     match value.strip_prefix('@') {
         None => Some(value),
-        Some(file) => std::fs::read_to_string(file).ok(),
+        Some(file) => crate::limited::read_to_string(file).ok(),
     }
 }
 

@@ -52,7 +52,7 @@ fn may_be_exported(path: &Path) -> bool {
     let is_called_so = path.extension().is_some_and(|ending| ending == "pgfo" || ending == "log");
     let begins_as_one = || {
         let mut beginning = [0; FLAT_MAGIC.len()];
-        match std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut beginning)) {
+        match crate::limited::open(path).and_then(|(mut file, _)| file.read_exact(&mut beginning)) {
             Ok(()) => beginning == *FLAT_MAGIC,
             Err(error) => error.kind() != std::io::ErrorKind::UnexpectedEof,
         }

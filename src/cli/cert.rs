@@ -382,7 +382,7 @@ fn with_certificate<T>(
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = crate::limited::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 

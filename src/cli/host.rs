@@ -76,7 +76,7 @@ pub(super) fn conninfo(host: &str, port: u16) -> String {
 /// # Errors
 /// Returns an error if the configuration was not written by pgfo or is invalid.
 pub(super) fn configured() -> Result<Option<Config>, Refusal> {
-    let Ok(text) = std::fs::read_to_string(CONFIG) else { return Ok(None) };
+    let Ok(text) = crate::limited::read_to_string(CONFIG) else { return Ok(None) };
     if text.lines().next().and_then(|line| line.strip_prefix("# ")) != Some(FIRST_LINE) {
         let why = format!("{CONFIG} exists and was not written by pgfo, so this host is already set up");
         return Err(Refusal::refused(format!("{why}; to start over, move that file away")));
@@ -164,7 +164,7 @@ pub(super) fn write_password(password: &str) -> anyhow::Result<()> {
 
 /// Returns the password that an earlier run or a rotation wrote. A pooler's console may have another one.
 pub(super) fn password() -> Option<String> {
-    let text = std::fs::read_to_string(PASSWORDS).ok()?;
+    let text = crate::limited::read_to_string(PASSWORDS).ok()?;
     let line = text.lines().find(|line| !line.starts_with('#') && !line.contains(":pgbouncer:"))?;
     line.rsplit(':').next().map(str::to_owned)
 }

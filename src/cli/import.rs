@@ -10,8 +10,8 @@ use crate::postgres::{ConnInfo, Connector, Environment};
 use crate::text::decode;
 use anyhow::Context as _;
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -102,17 +102,15 @@ fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
 /// Reads a text file of bounded size.
 fn read(path: &Path) -> Result<String, String> {
     let reported = |why: String| format!("{}: {why}", path.display());
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(|error| reported(format!("could not read the file: {error}")))?;
-    file.take(FILE_BYTES_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| reported(format!("could not read the file: {error}")))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(reported(format!(
-            "the file is larger than {} MB, which is too large for a configuration",
-            FILE_BYTES_MAX >> 20
-        )));
-    }
+    let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX).map_err(|error| {
+        reported(match error.kind() {
+            ErrorKind::FileTooLarge => format!(
+                "the file is larger than {} MB, which is too large for a configuration",
+                FILE_BYTES_MAX >> 20
+            ),
+            _ => format!("could not read the file: {error}"),
+        })
+    })?;
     decode(&bytes).map_err(|error| reported(error.to_string()))
 }
 
@@ -140,7 +138,7 @@ fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String>
 /// Finds PostgreSQL's bin directory for a data directory: first in the packages' locations, then in PATH.
 fn programs(data: &Path) -> Option<PathBuf> {
     let version =
-        std::fs::read_to_string(data.join("PG_VERSION")).ok().map(|version| version.trim().to_owned());
+        crate::limited::read_to_string(data.join("PG_VERSION")).ok().map(|version| version.trim().to_owned());
     // Only PostgreSQL's user can read PG_VERSION, but packages name the data directory after the version.
     let named = || {
         data.iter()

@@ -170,7 +170,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     report.changed = after.edition != before.edition;
     let list = written_list(&config, after.edition)?;
     let invitation = Invitation {
-        ca: std::fs::read_to_string(args.authority.join("ca.crt"))
+        ca: crate::limited::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
@@ -216,7 +216,7 @@ fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitat
         );
     }
     let clients =
-        std::fs::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
+        crate::limited::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
     let mut access = Access::written(&clients).unwrap_or_default();
     access.local_role |= !instance.admits_owner()?;
     let clients =

@@ -99,9 +99,7 @@ fn without_version(data: &Path) -> Doubt {
 }
 
 fn read(path: &Path) -> std::io::Result<String> {
-    use std::io::Read as _;
-    let mut text = Vec::new();
-    std::fs::File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut text)?;
+    let text = crate::limited::read_at_most(path, TEXT_BYTES_MAX)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 

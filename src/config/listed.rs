@@ -30,7 +30,7 @@ pub fn members_file(directory: &Path) -> PathBuf {
 pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
     // The file inside the directory exists only if the file next to it could not be written.
     for path in places(directory).into_iter().rev() {
-        match std::fs::read(&path) {
+        match crate::limited::read(&path) {
             Ok(text) => return Ok(Some(serde_json::from_slice(&text)?)),
             // Code that needs the directory reports that it is missing.
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
@@ -67,7 +67,7 @@ const COPY: &str = "pgfo.members.json";
 /// Reads the copy if it lists this member. The data may have been restored on a host outside that cluster.
 pub(super) fn read_copy(data: &Path, me: &Member) -> io::Result<Option<MemberList>> {
     let path = data.join(COPY);
-    let text = match std::fs::read(&path) {
+    let text = match crate::limited::read(&path) {
         Ok(text) => text,
         // A process that is not allowed to read the file is not the daemon, because the daemon wrote it.
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
@@ -86,7 +86,7 @@ pub fn copy_members(data: &Path, list: Option<&MemberList>) -> io::Result<()> {
     let Some(list) = list else { return remove(&path) };
     let text = serde_json::to_vec_pretty(list)?;
     // During a rewind the data directory is moved aside. It comes back with the new primary's copy.
-    if !data.is_dir() || std::fs::read(&path).is_ok_and(|there| there == text) {
+    if !data.is_dir() || crate::limited::read(&path).is_ok_and(|there| there == text) {
         return Ok(());
     }
     write_whole(&path, &text, 0o600)

@@ -52,7 +52,6 @@ pub use writer::ConfigWriter;
 use crate::events::MemberId;
 use crate::text::{decode, odd_in_line};
 use finding::{ConfigFault, Findings, locate};
-use std::io::Read as _;
 use std::path::Path;
 use toml::de::DeTable;
 
@@ -66,23 +65,16 @@ impl Config {
     /// # Errors
     /// Returns [`ConfigErrors`] with all errors, in file order.
     pub fn load(path: &Path) -> Result<(Self, Vec<Warning>), ConfigErrors> {
-        let mut bytes = Vec::new();
-        let read =
-            std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        if let Err(error) = read {
-            let remedy = "specify a readable configuration file with --config";
-            return Err(about_file(
-                path,
-                "",
-                ConfigFault::new(format!("could not read the file: {error}"), remedy),
-            )
-            .into());
-        }
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            let problem = format!("the file is larger than {}", ByteCount(FILE_BYTES_MAX));
-            let fault = ConfigFault::new(problem, "specify the configuration file with --config");
-            return Err(about_file(path, "", fault).into());
-        }
+        let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX).map_err(|error| {
+            let fault = if error.kind() == std::io::ErrorKind::FileTooLarge {
+                let problem = format!("the file is larger than {}", ByteCount(FILE_BYTES_MAX));
+                ConfigFault::new(problem, "specify the configuration file with --config")
+            } else {
+                let remedy = "specify a readable configuration file with --config";
+                ConfigFault::new(format!("could not read the file: {error}"), remedy)
+            };
+            ConfigErrors::from(about_file(path, "", fault))
+        })?;
         match decode(&bytes) {
             Ok(text) => Self::parse(path, &text).and_then(|loaded| in_force(path, loaded)),
             Err(error) => {

@@ -4,8 +4,8 @@
 
 use crate::os::if_there;
 use crate::restore_command::sealed;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
+use std::fs::OpenOptions;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -79,10 +79,7 @@ pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
 }
 
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let Some(file) = if_there(File::open(path))? else { return Ok(None) };
-    let mut text = Vec::new();
-    file.take(AUTO_CONF_BYTES_MAX).read_to_end(&mut text)?;
-    Ok(Some(text))
+    if_there(crate::limited::read_at_most(path, AUTO_CONF_BYTES_MAX))
 }
 
 /// Returns the name and value of a line `name = value` or `name value`.

@@ -114,7 +114,10 @@ impl<E: DeserializeOwned> LogReader<E> {
     fn open_flat(path: &Path) -> Result<Self, ReadError> {
         let io_error = |error| ReadError::Io { path: path.to_path_buf(), error };
         let mut magic = Vec::new();
-        let file = File::open(path).map_err(io_error)?;
+        let (file, metadata) = crate::limited::open(path).map_err(io_error)?;
+        if !metadata.is_file() {
+            return Err(ReadError::NotALog { path: path.to_path_buf() });
+        }
         (&file).take(FLAT_MAGIC.len() as u64).read_to_end(&mut magic).map_err(io_error)?;
         // A file that is truncated or altered within its magic is a damaged log. Any other file is not a log.
         let alike = magic.iter().zip(FLAT_MAGIC).filter(|(a, b)| a == b).count();

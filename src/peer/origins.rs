@@ -35,7 +35,7 @@ pub(crate) fn load(file: &Path, members: &[PeerMember], shared: &HubShared) {
 }
 
 fn read(file: &Path) -> io::Result<Stored> {
-    match os::if_there(std::fs::read(file))? {
+    match os::if_there(crate::limited::read(file))? {
         Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
         None => Ok(Stored::new()),
     }

@@ -278,7 +278,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(content(path, "PEM", &"not a regular file, or too large"));
     }
-    let bytes = fs::read(path).map_err(read_error)?;
+    let bytes = crate::limited::read(path).map_err(read_error)?;
     // The text around the PEM sections may be in any encoding.
     Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }

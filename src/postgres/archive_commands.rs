@@ -30,7 +30,8 @@ pub async fn archived_history(
     timeline: Timeline,
 ) -> Result<Option<Vec<(Timeline, Lsn)>>, String> {
     let fetched = fetch(data_dir, restore_command, &history_name(timeline), HISTORY_MAX).await?;
-    let text = fetched.map(|file| std::fs::read(&file.0)).transpose().map_err(|why| why.to_string())?;
+    let text =
+        fetched.map(|file| crate::limited::read(&file.0)).transpose().map_err(|why| why.to_string())?;
     Ok(text.map(|text| parse_history(&String::from_utf8_lossy(&text))))
 }
 

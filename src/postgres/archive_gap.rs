@@ -52,7 +52,9 @@ impl ArchiveGap {
 
     /// Reads the stored state. Returns the empty state if the file does not exist.
     pub fn load(data_dir: &Path) -> io::Result<Self> {
-        let Some(text) = if_there(fs::read(data_dir.join(Self::FILE)))? else { return Ok(Self::default()) };
+        let Some(text) = if_there(crate::limited::read(data_dir.join(Self::FILE)))? else {
+            return Ok(Self::default());
+        };
         Ok(serde_json::from_slice(&text)?)
     }
 

@@ -210,7 +210,7 @@ pub(super) fn lines_to(data_dir: &Path, timeline: Timeline) -> Option<Vec<Timeli
 pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
     let path = data_dir.join("pg_wal").join(format!("{:08X}.history", timeline.0));
     let small = std::fs::metadata(&path).is_ok_and(|m| m.len() <= HISTORY_BYTES_MAX);
-    small.then(|| std::fs::read_to_string(&path).ok()).flatten()
+    small.then(|| crate::limited::read_to_string(&path).ok()).flatten()
 }
 
 /// Returns the parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, oldest first.

@@ -156,8 +156,8 @@ impl<'a> Trial<'a> {
     /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.
     fn trial_port(&self) -> Result<String, Stop> {
         let configured = self.setting("port")?;
-        let pid_file =
-            if_there(fs::read_to_string(self.data_dir.join("postmaster.pid")))?.unwrap_or_default();
+        let pid_file = if_there(crate::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
+            .unwrap_or_default();
         // The default may be overridden by PGPORT in the environment of a unit.
         if configured != DEFAULT_PORT && pid_file.lines().nth(3).is_some_and(|port| port.trim() != configured)
         {
@@ -235,7 +235,7 @@ impl<'a> Trial<'a> {
             if !entry.path().is_dir() {
                 continue;
             }
-            let state = if_there(fs::read(entry.path().join("state")))?.unwrap_or_default();
+            let state = if_there(crate::limited::read(entry.path().join("state")))?.unwrap_or_default();
             if state.get(SLOT_PERSISTENCY) == Some(&[0; 4]) {
                 slots += 1;
                 logical = logical.or((state[SLOT_DATABASE] != [0; 4]).then(|| entry.file_name()));
@@ -323,7 +323,7 @@ fn text_of(mut file: File) -> io::Result<String> {
     use std::io::{Read as _, Seek as _};
     let mut bytes = Vec::new();
     file.rewind()?;
-    file.read_to_end(&mut bytes)?;
+    file.take(crate::limited::BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

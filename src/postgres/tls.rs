@@ -171,7 +171,7 @@ fn pem(key: &'static str, path: &Path) -> Result<Vec<u8>, ConnInfoError> {
         let what = "is not an absolute path; use a path that begins with \"/\" (\"~\" is not expanded)";
         return Err(bad(key, path, what.to_owned()));
     }
-    let bytes = std::fs::read(path).map_err(|e| bad(key, path, e.to_string()))?;
+    let bytes = crate::limited::read(path).map_err(|e| bad(key, path, e.to_string()))?;
     Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 

@@ -52,7 +52,7 @@ pub(super) fn take(
     }
     // An interrupted run left a partial copy in the tablespaces, under a different name.
     let made = room.path().join(MADE);
-    for left in std::fs::read_to_string(&made).unwrap_or_default().lines().map(Path::new) {
+    for left in crate::limited::read_to_string(&made).unwrap_or_default().lines().map(Path::new) {
         copy::remove(left).map_err(at("could not remove the leftovers of an earlier run in", left))?;
     }
     let mut places = String::new();

@@ -47,7 +47,7 @@ impl DivergenceMark {
     pub fn read(data_dir: &Path) -> std::io::Result<Option<Self>> {
         let unreadable =
             |_| Self { why: format!("its data directory contains the file {MARK_FILE}"), fork: None };
-        let text = if_there(std::fs::read(data_dir.join(MARK_FILE)))?;
+        let text = if_there(crate::limited::read(data_dir.join(MARK_FILE)))?;
         Ok(text.map(|text| serde_json::from_slice(&text).unwrap_or_else(unreadable)))
     }
 

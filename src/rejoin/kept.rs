@@ -36,8 +36,8 @@ pub(super) fn report(kept: &Path, loss: &Loss, removed: &Removed) -> Result<(), 
 
 /// Returns the report that an earlier run wrote.
 pub(super) fn reported(kept: &Path) -> Result<Option<Loss>, RejoinError> {
-    let text =
-        if_there(fs::read(kept.join(REPORT))).map_err(at("could not read the loss report in", kept))?;
+    let text = if_there(crate::limited::read(kept.join(REPORT)))
+        .map_err(at("could not read the loss report in", kept))?;
     let loss = text.map(|text| serde_json::from_slice(&text)).transpose();
     loss.map_err(at("could not read the loss report in", kept))
 }

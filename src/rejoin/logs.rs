@@ -68,7 +68,7 @@ fn replaced_directories(data: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
 pub(super) fn put_back(room: &Room) -> Result<(), RejoinError> {
     let (note, aside) = (room.path().join(ORIGIN), room.path().join(FILES));
     let restore = || -> io::Result<()> {
-        let Some(origin) = if_there(fs::read(&note))? else { return Ok(()) };
+        let Some(origin) = if_there(crate::limited::read(&note))? else { return Ok(()) };
         if aside.exists() {
             let origin = Path::new(OsStr::from_bytes(&origin));
             copy::make_dir(origin)?;

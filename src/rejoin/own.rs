@@ -76,7 +76,7 @@ impl Own {
 pub(super) fn history_in(data: &Path, timeline: Timeline) -> Result<History, RejoinError> {
     let file = data.join(format!("pg_wal/{:08X}.history", timeline.0));
     // The first timeline has no history file.
-    let text = if timeline.0 == 1 { Ok(String::new()) } else { std::fs::read_to_string(&file) };
+    let text = if timeline.0 == 1 { Ok(String::new()) } else { crate::limited::read_to_string(&file) };
     Ok(histories::read(&text.map_err(at("could not read", &file))?, timeline))
 }
 

@@ -126,7 +126,7 @@ pub(super) fn without_inspection(
 
 /// Returns the position at which recovery begins, for data that was rewound or copied and has not been started since.
 pub(super) fn begins_at(data: &Path) -> Option<Lsn> {
-    let label = std::fs::read_to_string(data.join(FRESH)).ok()?;
+    let label = crate::limited::read_to_string(data.join(FRESH)).ok()?;
     label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.parse().ok()
 }
 

@@ -112,7 +112,8 @@ pub(super) fn note(data: &Path, room: &Room) -> Result<(), RejoinError> {
 /// the control file are restored.
 pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
     let (work, before) = (room.work(), room.before());
-    let list = fs::read_to_string(before.join(FILES)).map_err(at("could not read", &before.join(FILES)))?;
+    let list = crate::limited::read_to_string(before.join(FILES))
+        .map_err(at("could not read", &before.join(FILES)))?;
     let known: BTreeMap<&str, u64> = list
         .lines()
         .filter_map(|line| line.split_once(' ').and_then(|(n, p)| Some((p, n.parse().ok()?))))

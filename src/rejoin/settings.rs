@@ -39,7 +39,7 @@ fn is(key: &[u8], name: &str) -> bool {
 
 fn read(data_dir: &Path) -> Result<String, RejoinError> {
     let path = data_dir.join(AUTO_CONF);
-    let text = if_there(std::fs::read_to_string(&path)).map_err(at("could not read", &path))?;
+    let text = if_there(crate::limited::read_to_string(&path)).map_err(at("could not read", &path))?;
     Ok(text.unwrap_or_default())
 }
 

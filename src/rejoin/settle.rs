@@ -58,7 +58,7 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     let started = tools.run("pg_ctl", &start, &[], &mut |_| {}, &mut |_| {});
     let restored =
         || restore_last_start(data_dir).map_err(at("could not restore the last start options in", data_dir));
-    let words = || last_words(&std::fs::read_to_string(&log).unwrap_or_default());
+    let words = || last_words(&crate::limited::read_to_string(&log).unwrap_or_default());
     if started.end != CommandEnd::Exited(0) {
         restored()?;
         let why = format!("recovery of the old data failed: {}; see {log_name}", words());

@@ -47,7 +47,7 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn load(state_dir: &Path) -> io::Result<Option<Self>> {
-        let Some(text) = if_there(std::fs::read(state_dir.join(STATE)))? else { return Ok(None) };
+        let Some(text) = if_there(crate::limited::read(state_dir.join(STATE)))? else { return Ok(None) };
         Ok(Some(serde_json::from_slice(&text)?))
     }
 
@@ -126,10 +126,13 @@ impl Lock {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path)
         };
-        let mut file = open().map_err(at("could not open", &path))?;
+        let file = open().map_err(at("could not open", &path))?;
         if rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             let mut text = String::new();
-            file.read_to_string(&mut text).map_err(at("could not read", &path))?;
+            (&file)
+                .take(crate::limited::BYTES_MAX)
+                .read_to_string(&mut text)
+                .map_err(at("could not read", &path))?;
             let holders = holders(&file).map_err(at("could not find the processes that hold", &path))?;
             let owner = text.trim().parse().ok().map(ProcessId);
             if let Some(pid) = owner.filter(|pid| holders.contains(pid)) {

@@ -65,7 +65,8 @@ pub(super) fn adopt_those_of_primary(
 /// Returns the timeline on which recovery begins.
 fn first_timeline(tools: &Tools, data: &Path) -> Result<Timeline, RejoinError> {
     let path = data.join(FRESH);
-    let label = crate::os::if_there(std::fs::read_to_string(&path)).map_err(at("could not read", &path))?;
+    let label =
+        crate::os::if_there(crate::limited::read_to_string(&path)).map_err(at("could not read", &path))?;
     let of_label =
         |label: String| label.lines().find_map(|line| line.strip_prefix("START TIMELINE: ")?.parse().ok());
     let control = ControlData::read(tools, data)?.timeline;

@@ -112,7 +112,7 @@ pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()
     let edited = || -> io::Result<()> {
         let path: PathBuf = path.canonicalize()?;
         let meta = fs::metadata(&path)?;
-        let before = fs::read(&path)?;
+        let before = crate::limited::read(&path)?;
         let after = edit(&before);
         if before == after {
             return Ok(());

@@ -72,7 +72,7 @@ pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
 
 fn postmaster(pid: i32) -> Option<Instance> {
     let proc = PathBuf::from(format!("/proc/{pid}"));
-    if !names_postgres(&fs::read_to_string(proc.join("comm")).ok()?) {
+    if !names_postgres(&crate::limited::read_to_string(proc.join("comm")).ok()?) {
         return None;
     }
     let data_dir = fs::read_link(proc.join("cwd")).ok()?;
@@ -80,7 +80,7 @@ fn postmaster(pid: i32) -> Option<Instance> {
     if cwd_inode(pid).ok()? != (meta.dev(), meta.ino()) {
         return None;
     }
-    let text = fs::read_to_string(data_dir.join("postmaster.pid")).ok()?;
+    let text = crate::limited::read_to_string(data_dir.join("postmaster.pid")).ok()?;
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     if lines.first()?.parse() != Ok(pid) {
         return None;

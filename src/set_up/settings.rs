@@ -199,7 +199,7 @@ pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyh
         bail!("{}", fixed.join("\n"));
     }
     let clients = access.rules();
-    let there = std::fs::read(&server.hba_file).unwrap_or_default();
+    let there = crate::limited::read(&server.hba_file).unwrap_or_default();
     Ok(Changes {
         config_file: server.config_file.clone(),
         settings,

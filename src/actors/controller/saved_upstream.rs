@@ -17,7 +17,7 @@ pub(super) fn save(dir: &Path, settings: &UpstreamSettings) -> io::Result<()> {
 
 /// Reads the saved settings. Returns `None` if there are none.
 pub(super) fn load(dir: &Path) -> io::Result<Option<UpstreamSettings>> {
-    let Some(text) = if_there(std::fs::read(dir.join(NAME)))? else { return Ok(None) };
+    let Some(text) = if_there(crate::limited::read(dir.join(NAME)))? else { return Ok(None) };
     // The parser's own error message would quote a value.
     let bad =
         |_| io::Error::new(io::ErrorKind::InvalidData, "the file does not contain valid saved settings");

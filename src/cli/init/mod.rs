@@ -411,7 +411,7 @@ impl HostState {
             // This is a new cluster, regardless of any cluster that the data belonged to before.
             copy_members(&instance.data_dir, None).context("could not remove a former member list")?;
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
-            let ca = std::fs::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
+            let ca = crate::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
                 .context("could not read the CA certificate")?;
             host::write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
             let beside = Beside {

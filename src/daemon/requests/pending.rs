@@ -73,5 +73,5 @@ impl PendingFile {
 }
 
 fn read(path: &Path) -> io::Result<Vec<Pending>> {
-    if_there(std::fs::read(path))?.map_or(Ok(Vec::new()), |text| Ok(serde_json::from_slice(&text)?))
+    if_there(crate::limited::read(path))?.map_or(Ok(Vec::new()), |text| Ok(serde_json::from_slice(&text)?))
 }

@@ -48,7 +48,7 @@ pub fn check_host(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listeni
 /// Returns the major version of the data directory, or of the binaries if there is no data yet.
 fn versions(postgres: &Postgres, check: &mut HostCheck) -> Option<u32> {
     let data = &postgres.data_directory;
-    let written = std::fs::read_to_string(data.join("PG_VERSION")).ok();
+    let written = crate::limited::read_to_string(data.join("PG_VERSION")).ok();
     let of_data = written.as_deref().and_then(|text| text.trim().split('.').next()?.parse::<u32>().ok());
     let of_programs = program_major(&mut Command::new(postgres.bin_directory.join("pg_ctl")));
     let places = [("postgres.data_directory", of_data), ("postgres.bin_directory", of_programs)];

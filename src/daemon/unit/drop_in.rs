@@ -33,7 +33,8 @@ fn text(service: &Service, config: &Path) -> anyhow::Result<String> {
 
 fn read(unit: &str) -> anyhow::Result<Option<String>> {
     let file = directory(unit).join(DROP_IN_NAME);
-    if_there(fs::read_to_string(&file)).with_context(|| format!("could not read {}", file.display()))
+    if_there(crate::limited::read_to_string(&file))
+        .with_context(|| format!("could not read {}", file.display()))
 }
 
 /// The first line shows that pgfo wrote the file.

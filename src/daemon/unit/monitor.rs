@@ -157,7 +157,7 @@ impl Monitor {
 /// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
 fn reported(config: &Path) -> Option<Vec<ReadinessFinding>> {
     // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
-    let report: MonitorReport = serde_json::from_slice(&std::fs::read(REPORT).ok()?).ok()?;
+    let report: MonitorReport = serde_json::from_slice(&crate::limited::read(REPORT).ok()?).ok()?;
     let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
     (age < REPORT_AGE_MAX && same_file(&report.config, config)).then_some(report.findings)
 }

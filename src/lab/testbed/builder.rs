@@ -320,7 +320,7 @@ fn certify(cluster: &Cluster) -> Result<()> {
         let out = cluster.sandbox().directory(&format!("{}/tls", node.name()))?;
         let arguments = ["cert", "member", node.name(), "--ca", &authority, "--out", &out.to_string_lossy()];
         made.insert(node.name().to_owned(), node.pgfo(&arguments, CERTIFY_WITHIN)?);
-        let ca = std::fs::read_to_string(Path::new(&*authority).join("ca.crt"));
+        let ca = crate::limited::read_to_string(Path::new(&*authority).join("ca.crt"));
         let ca = ca.map_err(DemoError::io("read the CA certificate for", node.dir()))?;
         cluster.sandbox().write(&out.join("ca.crt"), &ca)?;
     }

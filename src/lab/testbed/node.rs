@@ -182,7 +182,7 @@ impl Node {
     /// postmaster. They normally disappear within moments; otherwise the start reports the error.
     fn await_leftovers(&self, data: &Path) {
         let named = || {
-            let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
+            let file = crate::limited::read_to_string(data.join("postmaster.pid")).ok()?;
             Process::read(file.lines().next()?.trim().parse().ok()?)
         };
         let _reported_by_the_start = poll(Deadline::after(STARTED_OR_FAILED_AFTER), || {
@@ -217,7 +217,7 @@ impl Node {
     /// Returns the postmaster process, or `None` if it is gone.
     pub(super) fn postmaster(&self) -> Option<Process> {
         let postgres = self.postgres.as_ref()?;
-        let file = std::fs::read_to_string(postgres.data.join("postmaster.pid")).ok()?;
+        let file = crate::limited::read_to_string(postgres.data.join("postmaster.pid")).ok()?;
         let process = Process::read(file.lines().next()?.trim().parse().ok()?)?;
         // The file outlives a killed postmaster, and another process may have reused the PID.
         (process.runs_in(&postgres.data) && !process.is_dead()).then_some(process)
@@ -284,7 +284,7 @@ impl Node {
 
     /// Returns the last lines of PostgreSQL's log.
     pub fn postgres_log_tail(&self) -> String {
-        let log = self.postgres.as_ref().and_then(|p| std::fs::read_to_string(&p.log).ok());
+        let log = self.postgres.as_ref().and_then(|p| crate::limited::read_to_string(&p.log).ok());
         tail(&log.unwrap_or_default()).to_owned()
     }
 }

@@ -40,11 +40,11 @@ impl Process {
     /// Reads one process. Returns `None` if the process is gone.
     pub(crate) fn read(pid: i32) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
-        let stat = std::fs::read_to_string(dir.join("stat")).ok()?;
+        let stat = crate::limited::read_to_string(dir.join("stat")).ok()?;
         // The name in parentheses may contain any character, so count from the last parenthesis.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
-        let cmdline = std::fs::read(dir.join("cmdline")).unwrap_or_default();
+        let cmdline = crate::limited::read(dir.join("cmdline")).unwrap_or_default();
         let arguments = cmdline.split(|b| *b == 0).map(|a| String::from_utf8_lossy(a).into_owned());
         Some(Self {
             pid: Pid::from_raw(pid)?,
@@ -70,7 +70,7 @@ impl Process {
     fn is_marked(&self, dir: &Path) -> bool {
         let path = format!("/proc/{}/environ", self.pid.as_raw_nonzero());
         // The environment of another user's process is unreadable, and such a process does not belong to the sandbox.
-        let environment = std::fs::read(path).unwrap_or_default();
+        let environment = crate::limited::read(path).unwrap_or_default();
         let mut variables = environment.split(|byte| *byte == 0);
         let mark =
             variables.find_map(|variable| variable.strip_prefix(NODE_MARK.as_bytes())?.strip_prefix(b"="));
@@ -203,7 +203,7 @@ fn reap_orphans() {
     let own_group = rustix::process::getpgrp().as_raw_nonzero().get();
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     for task in tasks {
-        let children = std::fs::read_to_string(task.path().join("children")).unwrap_or_default();
+        let children = crate::limited::read_to_string(task.path().join("children")).unwrap_or_default();
         for child in children.split_whitespace().filter_map(|pid| pid.parse::<i32>().ok()) {
             let Some(process) = Process::read(child) else { continue };
             let orphan = process.state == 'Z' && process.parent == own && process.group != own_group;

@@ -1,7 +1,6 @@
 //! The password file (`~/.pgpass`). This module rejects a file that other users can read, and never shows a line of the file.
 
 use super::{ConnInfo, ConnInfoError, Host, SOCKET_DIRS};
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -17,22 +16,20 @@ pub(super) fn lookup(
 ) -> Result<Option<String>, ConnInfoError> {
     let refuse =
         |what: String| ConnInfoError::File { key: "passfile", path: path.display().to_string(), what };
-    let file = match std::fs::File::open(path) {
-        Ok(file) => file,
+    let meta = match crate::limited::open(path) {
+        Ok((_, meta)) => meta,
         // As in libpq, a file that cannot even be examined counts as missing, for example one in root's home after `sudo -u
         // postgres`.
         Err(_) if path.metadata().is_err() => return Ok(None),
         Err(e) => return Err(refuse(e.to_string())),
     };
-    let meta = file.metadata().map_err(|e| refuse(e.to_string()))?;
     if !meta.is_file() {
         return Err(refuse("is not a plain file".to_owned()));
     }
     if meta.mode() & 0o077 != 0 {
         return Err(refuse("has group or world access; run chmod 0600 on it".to_owned()));
     }
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(|e| refuse(e.to_string()))?;
+    let bytes = crate::limited::read_at_most(path, FILE_BYTES_MAX).map_err(|e| refuse(e.to_string()))?;
     // PostgreSQL's WAL receiver also reads this file, through libpq, which supports neither byte order marks nor UTF-16.
     if bytes.starts_with(b"\xef\xbb\xbf") || bytes.contains(&0) {
         let what = "begins with a byte order mark or is UTF-16, which PostgreSQL does not support; save it as plain UTF-8";

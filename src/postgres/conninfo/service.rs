@@ -20,7 +20,7 @@ pub(super) fn lookup(
             let path = file.display().to_string();
             Err(ConnInfoError::File { key: "service", path, what })
         };
-        let bytes = match std::fs::read(file) {
+        let bytes = match crate::limited::read(file) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             Err(e) => return refuse(e.to_string()),

@@ -42,7 +42,7 @@ pub fn clients_certificate(file: &Path) -> Option<ReadinessFinding> {
 /// Describes when the first certificate in a file expires, if that is soon. An unreadable file is reported by the code that
 /// needs it.
 fn ends(file: &Path) -> Option<String> {
-    let pem = std::fs::read(file).ok()?;
+    let pem = crate::limited::read(file).ok()?;
     let first = CertificateDer::pem_slice_iter(&pem).next()?.ok()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&first).ok()?;
     let now_s = os::wall_now().0.div_euclid(1_000_000_000);

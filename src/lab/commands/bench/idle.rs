@@ -107,16 +107,16 @@ pub(super) fn stop(node: &Node) -> anyhow::Result<()> {
 pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
-    let stat = std::fs::read_to_string(dir.join("stat"))?;
+    let stat = crate::limited::read_to_string(dir.join("stat"))?;
     // Count the fields from the last parenthesis, because the process name may contain any character. utime is field 14.
     let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, tail)| tail).split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
     let mut counted = Counted { cpu_ticks: field(14) + field(15), ..Counted::default() };
-    let status = std::fs::read_to_string(dir.join("status"))?;
+    let status = crate::limited::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
     counted.descriptors = std::fs::read_dir(dir.join("fd"))?.count();
     for task in std::fs::read_dir(dir.join("task"))? {
-        let status = std::fs::read_to_string(task?.path().join("status")).unwrap_or_default();
+        let status = crate::limited::read_to_string(task?.path().join("status")).unwrap_or_default();
         counted.switches += named(&status, "voluntary_ctxt_switches:");
         counted.threads += 1;
     }

@@ -34,7 +34,7 @@ impl Machine {
     /// Describes the machine after all measurements, as JSON and as text.
     pub(super) fn describe(self) -> (Value, String) {
         let Self { postgres, began, load: before } = self;
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let read = |path| crate::limited::read_to_string(path).unwrap_or_default();
         let cpu = read("/proc/cpuinfo");
         let model = cpu.lines().find(|line| line.starts_with("model name"));
         let processor = model.and_then(|line| line.split(':').nth(1)).unwrap_or("unknown").trim();

@@ -11,14 +11,16 @@ use std::path::Path;
 
 /// The maximum number of errors reported for one file.
 const LISTED_MAX: usize = 20;
+/// The size limit of a scenario file. Parsing needs many times as much memory.
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Reads a scenario file, and returns the scenario with its warnings.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read or is not a scenario, or if the scenario cannot be run or would test nothing.
 pub(super) fn read(path: &Path) -> anyhow::Result<(Scenario, Vec<ScenarioFinding>)> {
-    let bytes =
-        std::fs::read(path).with_context(|| format!("could not read the scenario {}", path.display()))?;
+    let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX)
+        .with_context(|| format!("could not read the scenario {}", path.display()))?;
     let text = decode(&bytes).with_context(|| format!("{} is not a valid scenario", path.display()))?;
     let scenario = match parse(&text) {
         Ok(scenario) => scenario,
