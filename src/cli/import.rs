@@ -26,7 +26,7 @@ const ASK_MAX: Duration = Duration::from_secs(10);
          repmgr's nodes."
 )]
 pub struct ImportArgs {
-    /// A repmgr.conf or a Patroni YAML configuration file.
+    /// A repmgr.conf, a Patroni YAML configuration file, or a directory of Patroni's files.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Writes the configuration to a new file instead of standard output.
@@ -53,22 +53,29 @@ pub fn run(args: &ImportArgs) -> anyhow::Result<Exit> {
 }
 
 fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
-    let text = read(&args.file)?;
     let unfit = |unfit: Unfit| Refusal::from(format!("{}: {}", unfit.place.describe(&args.file), unfit.why));
-    let host = Host { programs: &programs, port: member::PORT };
-    match Format::of(&text) {
+    let absolute =
+        std::path::absolute(&args.file).map_err(|error| format!("{}: {error}", args.file.display()))?;
+    let directory = absolute.parent().unwrap_or(&absolute);
+    let host = Host { programs: &programs, directory, port: member::PORT };
+    let text = if args.file.is_dir() { None } else { Some(read(&args.file)?) };
+    let format = text.as_deref().map_or(Format::Patroni, Format::of);
+    match format {
+        Format::Empty => {
+            Err(format!("{} contains no settings: specify a repmgr.conf or a Patroni configuration file", args.file.display()).into())
+        }
         Format::Pgfo => Err(format!("{} is already a pgfo configuration", args.file.display()).into()),
         Format::Patroni if args.nodes.is_some() => {
             Err("--nodes applies only to a repmgr.conf: specify Patroni's members with --member".to_owned().into())
         }
         Format::Patroni => {
-            Patroni::read(&text).and_then(|file| file.import(&args.members, host)).map_err(unfit)
+            patroni(&args.file, text.as_deref(), host).and_then(|file| file.import(&args.members, host)).map_err(unfit)
         }
         Format::Repmgr if !args.members.is_empty() => {
             Err("--member applies only to a Patroni configuration: repmgr's nodes come from its database or from --nodes".to_owned().into())
         }
         Format::Repmgr => {
-            let file = Repmgr::read(&args.file, &text, &included).map_err(unfit)?;
+            let file = Repmgr::read(&args.file, &text.unwrap_or_default(), &included).map_err(unfit)?;
             let Some(path) = &args.nodes else {
                 return file.import(&ask(file.conninfo().map_err(unfit)?)?, host).map_err(unfit);
             };
@@ -80,6 +87,46 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
             Ok(imported)
         }
     }
+}
+
+/// Reads a Patroni member's configuration from the same sources as Patroni. `text` is the contents of `path`, unless that is a
+/// directory.
+fn patroni(path: &Path, text: Option<&str>, host: Host<'_>) -> Result<Patroni, Unfit> {
+    let mut patroni = Patroni::default();
+    if let Some(text) = text {
+        patroni.add_file(None, text)?;
+    } else {
+        let files = files_in(path, &["yml", "yaml"]).map_err(Unfit::overall)?;
+        if files.is_empty() {
+            return Err(Unfit::overall(
+                "the directory contains no .yml or .yaml file: specify the configuration file",
+            ));
+        }
+        for file in files {
+            patroni.add_file(Some(&file), &read(&file).map_err(Unfit::overall)?)?;
+        }
+    }
+    for (name, value) in std::env::vars_os() {
+        patroni.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
+    }
+    // If this user cannot see the file, a note asks the operator to compare the values.
+    if let Some(file) = patroni.dynamic_file(host).filter(|file| file.is_file()) {
+        patroni.set_dynamic(&file, &read(&file).map_err(Unfit::overall)?)?;
+    }
+    Ok(patroni)
+}
+
+/// Returns the files of a directory that have one of these extensions, sorted by name.
+fn files_in(directory: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, String> {
+    let entries = directory
+        .read_dir()
+        .map_err(|error| format!("{}: could not read the directory: {error}", directory.display()))?;
+    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    paths.retain(|path| {
+        path.is_file() && extensions.iter().any(|known| path.extension().is_some_and(|own| own == *known))
+    });
+    paths.sort();
+    Ok(paths)
 }
 
 /// Queries repmgr's database for the nodes.
@@ -120,15 +167,11 @@ fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String>
         Include::FileIfExists if !path.exists() => Vec::new(),
         Include::File | Include::FileIfExists => vec![path.to_path_buf()],
         Include::Directory => {
-            let entries = path
-                .read_dir()
-                .map_err(|error| format!("{}: could not read the directory: {error}", path.display()))?;
-            let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+            let mut paths = files_in(path, &["conf"])?;
             // PostgreSQL also skips hidden files.
             let hidden =
                 |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
-            paths.retain(|path| path.extension().is_some_and(|ending| ending == "conf") && !hidden(path));
-            paths.sort();
+            paths.retain(|path| !hidden(path));
             paths
         }
     };
@@ -167,11 +210,11 @@ fn print_result(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
         stdout.flush()?;
     }
     let mut reported: BTreeMap<&str, String> = BTreeMap::new();
-    for Note { place, key, what } in &imported.notes {
-        let place = place.describe(&args.file);
+    for Note { place, key, what, safety } in &imported.notes {
+        let place = format!("{}{}", if *safety { "warning: " } else { "" }, place.describe(&args.file));
         match reported.get(what.as_str()) {
-            Some(before) => anstream::eprintln!("{place}: {key}: same as {before}"),
-            None => anstream::eprintln!("{place}: {key}: {what}"),
+            Some(before) if !safety => anstream::eprintln!("{place}: {key}: same as {before}"),
+            _ => anstream::eprintln!("{place}: {key}: {what}"),
         }
         reported.entry(what).or_insert_with(|| key.clone());
     }

@@ -2,7 +2,9 @@
 
 use super::{SourceLocation, Unfit};
 use crate::text::confusable;
+use std::iter::Peekable;
 use std::path::{Path, PathBuf};
+use std::str::Chars;
 
 /// Maximum nesting depth of included files. PostgreSQL has the same limit.
 const DEPTH_MAX: usize = 10;
@@ -32,6 +34,15 @@ pub(super) struct Setting {
     pub(super) value: String,
 }
 
+impl Setting {
+    /// Reads the value in the same way as repmgr, which ignores whatever follows the digits.
+    pub(super) fn integer(&self) -> Option<i64> {
+        let text = self.value.trim_start();
+        let end = text.char_indices().find(|(at, c)| !(c.is_ascii_digit() || *at == 0 && "+-".contains(*c)));
+        if text.is_empty() { Some(0) } else { text[..end.map_or(text.len(), |(at, _)| at)].parse().ok() }
+    }
+}
+
 /// Parses `text`, the contents of the file `path`, and the files that it includes.
 pub(super) fn read(path: &Path, text: &str, included: &Included<'_>) -> Result<Vec<Setting>, Unfit> {
     let mut reader = Reader { included, files: 0, settings: Vec::new() };
@@ -54,7 +65,7 @@ impl Reader<'_> {
                 Ok(Some(read)) => read,
                 Err(why) => return Err(Unfit::at(place, why)),
             };
-            let include = match key.as_str() {
+            let include = match key.to_ascii_lowercase().as_str() {
                 "include" => Include::File,
                 "include_if_exists" => Include::FileIfExists,
                 "include_dir" => Include::Directory,
@@ -101,7 +112,8 @@ fn setting(line: &str) -> Result<Option<(String, String)>, String> {
     }
     let rest = rest.trim_start();
     let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
-    Ok(Some((key.to_ascii_lowercase(), value(rest)?)))
+    // Unlike PostgreSQL, repmgr distinguishes upper and lower case in the names of settings.
+    Ok(Some((key.to_owned(), value(rest)?)))
 }
 
 fn value(text: &str) -> Result<String, String> {
@@ -118,7 +130,7 @@ fn value(text: &str) -> Result<String, String> {
     let mut chars = quoted.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
-            '\\' => value.extend(chars.next()),
+            '\\' => value.extend(escaped(&mut chars)),
             '\'' if chars.next_if_eq(&'\'').is_none() => {
                 let behind: String = chars.collect();
                 return match behind.trim_start() {
@@ -133,6 +145,22 @@ fn value(text: &str) -> Result<String, String> {
         }
     }
     Err("the quote is not closed".to_owned())
+}
+
+/// Reads what follows a backslash in a quoted value.
+fn escaped(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
+    let digits = std::iter::from_fn(|| chars.next_if(|c| c.is_digit(8))?.to_digit(8));
+    if let Some(code) = digits.take(3).reduce(|code, digit| code * 8 + digit) {
+        return char::from_u32(code);
+    }
+    Some(match chars.next()? {
+        'b' => '\u{8}',
+        'f' => '\u{c}',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        other => other,
+    })
 }
 
 #[cfg(test)]
@@ -151,10 +179,11 @@ mod tests {
     fn values_are_read_as_people_write_them() {
         for (line, read) in [
             ("node_id=1", "1"),
-            ("  Node_Id =  1   # the first", "1"),
+            ("  node_id =  1   # the first", "1"),
             ("node_id 1\r", "1"),
             ("node_id = 'it''s' # its", "it's"),
             (r"node_id = 'it\'s'", "it's"),
+            (r"node_id = 'a\tb\0401\\'", "a\tb 1\\"),
             ("node_id='a # b'", "a # b"),
             ("node_id = repmgr standby follow -W", "repmgr standby follow -W"),
             ("node_id = \"a b\"", "a b"),

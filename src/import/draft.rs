@@ -4,7 +4,7 @@ use super::{Host, Imported, Note, SourceLocation, Unfit};
 use crate::config::{CommandLine, Config, ConfigWriter, PeerAddress, is_name};
 use crate::events::ListedMember;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The TLS directory that the packages use. `pgfo cert` creates the files in it.
 const TLS: &str = "/etc/pgfo/tls";
@@ -78,14 +78,37 @@ impl Draft {
                  the command as {}",
                 key.1
             );
-            self.notes.push(Note::new(place, theirs, what));
+            self.notes.push(Note::new(place, theirs, what).for_safety());
         } else {
             self.set(key.0, key.1, line);
         }
     }
 
+    /// Sets `data_directory`, and returns it. The other tool resolves a relative path from its working directory, which is unknown.
+    pub(super) fn set_data(
+        &mut self,
+        data: &str,
+        place: SourceLocation,
+        key: &str,
+        host: Host<'_>,
+    ) -> PathBuf {
+        let absolute = host.directory.join(data);
+        if Path::new(data).is_relative() {
+            let what = format!(
+                "{data} is relative to {}'s working directory, and {} was assumed: write the absolute path as \
+                 `data_directory` in [postgres]; `SHOW data_directory` prints it",
+                self.from,
+                absolute.display()
+            );
+            self.notes.push(Note::new(place, key, what).for_safety());
+        }
+        self.set("postgres", "data_directory", absolute.display().to_string());
+        absolute
+    }
+
     /// Sets `bin_directory` to the value from the source file, or else to the directory found on this host.
     pub(super) fn set_programs(&mut self, named: Option<&str>, data: &Path, host: Host<'_>) {
+        let named = named.filter(|named| Path::new(named).is_absolute());
         let found = named.map(str::to_owned).or_else(|| Some((host.programs)(data)?.display().to_string()));
         if found.is_none() {
             let what = format!(
@@ -141,8 +164,7 @@ impl Draft {
         let note =
             warnings.into_iter().map(|w| Note::overall(&w.0.key, format!("{}; {}", w.0.problem, w.0.remedy)));
         self.notes.extend(note);
-        self.notes
-            .sort_by(|a, b| (a.place.line.is_none(), &a.place).cmp(&(b.place.line.is_none(), &b.place)));
+        self.notes.sort_by_cached_key(|note| (!note.safety, note.place.line.is_none(), note.place.clone()));
         Ok(Imported { config, notes: self.notes })
     }
 
@@ -234,12 +256,12 @@ mod tests {
 
     #[test]
     fn what_the_daemon_would_refuse_is_no_result() {
-        let refused = draft(vec![member("w", "10.0.0.1")]).finish(Host::UNKNOWN).unwrap_err();
+        let refused = draft(vec![member("w", "10.0.0.1")]).finish(Host::unknown()).unwrap_err();
         assert!(refused.why.contains("no data member"), "{}", refused.why);
         let data = Candidate { conninfo: Some("host=b".to_owned()), ..member("b", "10.0.0.2") };
         let mut sound = draft(vec![member("w", "10.0.0.1"), data]);
         sound.notes = vec![Note::overall("x", "y")];
-        let written = sound.finish(Host::UNKNOWN).unwrap();
+        let written = sound.finish(Host::unknown()).unwrap();
         assert!(written.config.contains("certificate = \"/etc/pgfo/tls/w.crt\""), "{}", written.config);
         assert!(
             written.notes.iter().any(|note| note.what.contains("no standby can take over")),
@@ -251,7 +273,7 @@ mod tests {
     #[test]
     fn loopback_alone_needs_no_certificates() {
         let data = Candidate { conninfo: Some("host=localhost".to_owned()), ..member("b", "localhost") };
-        let written = draft(vec![member("w", "127.0.0.1"), data]).finish(Host::UNKNOWN).unwrap();
+        let written = draft(vec![member("w", "127.0.0.1"), data]).finish(Host::unknown()).unwrap();
         assert!(!written.config.contains("[tls]"), "{}", written.config);
     }
 

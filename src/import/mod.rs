@@ -7,6 +7,8 @@ mod draft;
 mod nodes;
 mod patroni;
 mod patroni_keys;
+mod patroni_settings;
+mod patroni_values;
 mod repmgr;
 mod repmgr_keys;
 mod server;
@@ -35,6 +37,8 @@ pub enum Format {
     Repmgr,
     Patroni,
     Pgfo,
+    /// The file has nothing but comments and blank lines.
+    Empty,
 }
 
 impl Format {
@@ -44,7 +48,9 @@ impl Format {
             |line: &&str| !line.is_empty() && !line.starts_with(['#', '%']) && !line.starts_with("---");
         let first = text.lines().map(str::trim).find(says).unwrap_or_default();
         match first.find([':', '=', '\'']).map(|at| &first[at..=at]) {
+            _ if first.is_empty() => Self::Empty,
             _ if first.starts_with('[') => Self::Pgfo,
+            _ if first.starts_with('{') => Self::Patroni,
             Some(":") => Self::Patroni,
             _ => Self::Repmgr,
         }
@@ -81,11 +87,18 @@ pub struct Note {
     /// The name of the setting in the other tool.
     pub key: String,
     pub what: String,
+    /// Whether ignoring the note can lose data or stop the service.
+    pub safety: bool,
 }
 
 impl Note {
     fn new(place: SourceLocation, key: &str, what: impl Into<String>) -> Self {
-        Self { place, key: key.to_owned(), what: what.into() }
+        Self { place, key: key.to_owned(), what: what.into(), safety: false }
+    }
+
+    /// Marks the note as one that affects safety.
+    fn for_safety(self) -> Self {
+        Self { safety: true, ..self }
     }
 
     /// Creates a note that does not refer to a line.
@@ -98,7 +111,7 @@ impl Note {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Imported {
     pub config: String,
-    /// The notes in file order. Notes without a line come last.
+    /// The notes that affect safety, and then the others. Each group is in file order, and ends with the notes without a line.
     pub notes: Vec<Note>,
 }
 
@@ -114,7 +127,8 @@ impl Unfit {
         Self { place, why: why.into() }
     }
 
-    fn overall(why: impl Into<String>) -> Self {
+    /// Creates a reason that does not refer to a line.
+    pub fn overall(why: impl Into<String>) -> Self {
         Self::at(SourceLocation::default(), why)
     }
 }
@@ -124,6 +138,8 @@ impl Unfit {
 pub struct Host<'a> {
     /// Finds the PostgreSQL programs for a data directory.
     pub programs: &'a dyn Fn(&Path) -> Option<PathBuf>,
+    /// The absolute path of the directory that contains the imported file.
+    pub directory: &'a Path,
     /// The port on which members listen.
     pub port: u16,
 }
@@ -135,7 +151,9 @@ mod tests {
 
     impl Host<'_> {
         /// A host that provides no information.
-        pub(super) const UNKNOWN: Self = Self { programs: &|_| None, port: 7654 };
+        pub(super) fn unknown() -> Self {
+            Self { programs: &|_| None, directory: Path::new("/etc"), port: 7654 }
+        }
     }
 
     impl Imported {
@@ -156,7 +174,9 @@ mod tests {
             ("# repmgr\n\nnode_id=1\n", Format::Repmgr),
             ("conninfo 'host=a:1'", Format::Repmgr),
             ("include_if_exists '/etc/a'", Format::Repmgr),
-            ("", Format::Repmgr),
+            ("", Format::Empty),
+            ("# scope: main\n\n", Format::Empty),
+            ("{\n\"scope\": \"main\"}", Format::Patroni),
             ("---\n# Patroni\nscope: main\n", Format::Patroni),
             ("name : a=b", Format::Patroni),
             ("\"scope\": main", Format::Patroni),

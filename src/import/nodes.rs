@@ -31,7 +31,8 @@ pub struct Node {
     pub(super) name: String,
     pub(super) witness: bool,
     pub(super) location: String,
-    pub(super) priority: i64,
+    /// The priority, unless the list of nodes lacks it.
+    pub(super) priority: Option<i64>,
     /// The connection string, including its password if it has one.
     pub(super) conninfo: String,
     /// Whether repmgr considers the node active.
@@ -46,18 +47,23 @@ impl Node {
         let needed = |name: &str| cell(name).ok_or_else(|| format!("a node has no {name}"));
         let name = needed("node_name")?.to_owned();
         let id = needed("node_id")?;
-        let witness = match cell("type").unwrap_or("standby") {
+        let number = |column: &str, text: &str| {
+            text.parse::<i64>().map_err(|_| format!("the {column} of {name} is not a number: {text:?}"))
+        };
+        let witness = match cell("type").unwrap_or("standby").to_ascii_lowercase().as_str() {
             "witness" => true,
             "primary" | "master" | "standby" => false,
             other => return Err(format!("{name} is of type {other:?}, which pgfo does not support")),
         };
         Ok(Self {
-            id: id.parse().map_err(|_| format!("the node_id of {name} is not a number: {id:?}"))?,
+            id: number("node_id", id)?,
             witness,
             location: cell("location").unwrap_or("default").to_owned(),
-            priority: cell("priority").and_then(|priority| priority.parse().ok()).unwrap_or(100),
+            priority: cell("priority").map(|priority| number("priority", priority)).transpose()?,
             conninfo: needed("conninfo").map_err(|_| format!("{name} has no conninfo"))?.to_owned(),
-            active: !matches!(cell("active"), Some("f" | "false" | "FALSE")),
+            active: !cell("active").is_some_and(|active| {
+                ["f", "false", "no", "0"].contains(&active.to_ascii_lowercase().as_str())
+            }),
             upstream: cell("upstream_node_id").map(str::to_owned),
             name,
         })
@@ -166,7 +172,7 @@ mod tests {
         assert_eq!(nodes.len(), 2);
         assert_eq!((nodes[0].id, nodes[0].upstream.as_deref(), nodes[0].active), (1, None, true));
         assert_eq!(nodes[1].conninfo, "host=node2 options='-c a=\"b,c\"'");
-        assert_eq!((nodes[1].priority, nodes[1].location.as_str(), nodes[1].active), (0, "b", false));
+        assert_eq!((nodes[1].priority, nodes[1].location.as_str(), nodes[1].active), (Some(0), "b", false));
         assert_eq!(nodes[1].upstream.as_deref(), Some("1"));
         let plain = "node_id,node_name,conninfo\n1,node1,host=node1\n";
         let typed = plain.replace(',', " , ").replace("node_id", "Node_ID");

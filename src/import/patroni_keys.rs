@@ -1,10 +1,10 @@
 //! The settings of Patroni 4, by dotted path, with notes for the settings that are not imported.
 
-use super::{JOURNAL, PASSFILE};
+use super::{JOURNAL, Note, PASSFILE, SourceLocation};
 use crate::text::closest;
 
 /// The paths that contain further settings.
-pub(super) const SECTIONS: [&str; 8] = [
+pub(super) const SECTIONS: [&str; 10] = [
     "bootstrap",
     "bootstrap.dcs",
     "bootstrap.dcs.postgresql",
@@ -12,15 +12,32 @@ pub(super) const SECTIONS: [&str; 8] = [
     "postgresql",
     "postgresql.authentication",
     "postgresql.authentication.superuser",
+    "postgresql.pg_rewind",
+    "postgresql.superuser",
     "tags",
 ];
 
+/// The sections that can describe the superuser, in order of precedence. The last two are from Patroni's first releases.
+pub(super) const SUPERUSERS: [&str; 3] =
+    ["postgresql.authentication.superuser.", "postgresql.superuser.", "postgresql.pg_rewind."];
+
 const VOTES: &str = "not needed: pgfo uses no DCS, because the members vote among themselves";
+const OWN: &str = "not needed: it only applies to Patroni's own process";
 const NEW: &str = "not needed: it only applies when a new cluster is created";
 const TIMES: &str = "not copied: pgfo detects failures differently, and has its own timing settings in [lease], [heartbeat] and [escalation]";
 const SYNCHRONOUS: &str = "no equivalent: pgfo assumes asynchronous replication, so a failover may lose the latest commits; check the value \
      that Patroni left in `synchronous_standby_names`, because commits wait for the standbys listed there";
-const SETTINGS: &str = "not copied: pgfo does not manage PostgreSQL's settings; add the settings that Patroni passes on the command line, \
+const SYNCHRONOUS_TUNING: &str = "no equivalent: it only tunes Patroni's synchronous mode";
+const STRICT: &str = "no equivalent: once Patroni is gone, only your own `synchronous_standby_names` makes commits wait for a standby";
+const PAUSE: &str =
+    "not copied: pgfo fails over automatically once it runs; to prevent that, run `pgfo pause`";
+const STANDBY_CLUSTER: &str =
+    "no equivalent: the primary must be one of the members, so do not use pgfo for a standby cluster";
+const CALLBACKS: &str = "no equivalent: to move an IP address, set `failover.promote_command` to a command that also promotes PostgreSQL";
+const CITUS: &str =
+    "no equivalent: pgfo treats each group as a separate cluster, and does not notify Citus of a new primary";
+const NO_STREAM: &str = "no equivalent: pgfo makes every standby stream; to prevent its promotion, set `priority = 0` in [failover]";
+const SETTINGS: &str = "not copied: pgfo leaves PostgreSQL's settings in PostgreSQL's files; add the settings that Patroni passes on the command line, \
      such as listen_addresses, port and max_connections, to postgresql.conf";
 const HBA: &str = "not copied: the file stays as Patroni wrote it, and must allow pgfo's role to connect from every member, including \
      for replication";
@@ -31,10 +48,14 @@ const ROLE: &str = "not copied: pgfo uses one role for everything, so standbys w
 const API: &str = "no equivalent: clients that ask Patroni for the primary can use `target_session_attrs=read-write`, or PgBouncer \
      with a [[pooler]] section";
 
+/// The notes that affect safety.
+const SAFETY: [&str; 8] =
+    [SYNCHRONOUS, STRICT, PAUSE, STANDBY_CLUSTER, CALLBACKS, CITUS, NO_STREAM, SETTINGS];
+
 /// Marks a setting that is imported, or whose note is written by the code that reads its value.
 const TAKEN: &str = "";
 
-const KEYS: [(&str, &str); 89] = [
+const KEYS: &[(&str, &str)] = &[
     ("scope", TAKEN),
     ("name", TAKEN),
     ("namespace", VOTES),
@@ -51,10 +72,9 @@ const KEYS: [(&str, &str); 89] = [
         "watchdog",
         "not needed: a guard process stops a primary that cannot reach a majority, even if the daemon has died",
     ),
-    (
-        "citus",
-        "no equivalent: pgfo treats each group as a separate cluster, and does not notify Citus of a new primary",
-    ),
+    ("citus", CITUS),
+    ("thread_pool_size", OWN),
+    ("thread_stack_size", OWN),
     ("log.level", TAKEN),
     ("log.traceback_level", JOURNAL),
     ("log.type", "not copied: for JSON, set `format = \"json\"` in [log]"),
@@ -86,28 +106,25 @@ const KEYS: [(&str, &str); 89] = [
         "not needed: a member that can reach the primary votes against a failover",
     ),
     ("bootstrap.dcs.maximum_lag_on_failover", TAKEN),
-    ("bootstrap.dcs.maximum_lag_on_syncnode", SYNCHRONOUS),
+    ("bootstrap.dcs.maximum_lag_on_syncnode", SYNCHRONOUS_TUNING),
     ("bootstrap.dcs.synchronous_mode", SYNCHRONOUS),
-    ("bootstrap.dcs.synchronous_mode_strict", SYNCHRONOUS),
-    ("bootstrap.dcs.synchronous_node_count", SYNCHRONOUS),
+    ("bootstrap.dcs.synchronous_mode_strict", STRICT),
+    ("bootstrap.dcs.synchronous_node_count", SYNCHRONOUS_TUNING),
     ("bootstrap.dcs.failsafe_mode", VOTES),
     (
         "bootstrap.dcs.check_timeline",
         "always enabled: a standby with a diverged timeline history is not promoted",
     ),
     ("bootstrap.dcs.max_timelines_history", "not needed: the event log records every failover"),
-    ("bootstrap.dcs.standby_cluster", "no equivalent: the primary must be one of the members"),
+    ("bootstrap.dcs.standby_cluster", STANDBY_CLUSTER),
+    ("bootstrap.dcs.pause", PAUSE),
     ("bootstrap.dcs.slots", SLOTS),
     ("bootstrap.dcs.ignore_slots", SLOTS),
     ("bootstrap.dcs.member_slots_ttl", SLOTS),
-    ("bootstrap.dcs.postgresql.use_pg_rewind", TAKEN),
-    ("bootstrap.dcs.postgresql.remove_data_directory_on_rewind_failure", TAKEN),
-    ("bootstrap.dcs.postgresql.remove_data_directory_on_diverged_timelines", TAKEN),
-    ("bootstrap.dcs.postgresql.use_slots", SLOTS),
-    ("bootstrap.dcs.postgresql.parameters", SETTINGS),
-    ("bootstrap.dcs.postgresql.recovery_conf", SETTINGS),
-    ("bootstrap.dcs.postgresql.pg_hba", HBA),
-    ("bootstrap.dcs.postgresql.pg_ident", HBA),
+    ("postgresql.name", TAKEN),
+    ("postgresql.scope", TAKEN),
+    ("postgresql.use_slots", SLOTS),
+    ("postgresql.replication", ROLE),
     ("postgresql.data_dir", TAKEN),
     ("postgresql.bin_dir", TAKEN),
     ("postgresql.connect_address", TAKEN),
@@ -121,6 +138,12 @@ const KEYS: [(&str, &str); 89] = [
     ("postgresql.authentication.rewind", ROLE),
     ("postgresql.parameters", SETTINGS),
     ("postgresql.recovery_conf", SETTINGS),
+    ("postgresql.use_unix_socket_repl", "not needed: pgfo uses one connection string for its own instance"),
+    ("postgresql.pg_ctl_timeout", TIMES),
+    (
+        "postgresql.bin_name",
+        "no equivalent: pgfo needs PostgreSQL's programs under their usual names in `bin_directory`",
+    ),
     ("postgresql.custom_conf", SETTINGS),
     ("postgresql.pg_hba", HBA),
     ("postgresql.pg_ident", HBA),
@@ -129,27 +152,39 @@ const KEYS: [(&str, &str); 89] = [
         "not needed: pgfo derives it from the options that PostgreSQL was last started with",
     ),
     ("postgresql.pgpass", PASSFILE),
-    (
-        "postgresql.callbacks",
-        "no equivalent: to move an IP address, set `failover.promote_command` to a command that also promotes PostgreSQL",
-    ),
+    ("postgresql.callbacks", CALLBACKS),
     ("postgresql.before_stop", "no equivalent: run it from a custom `stop_command`"),
     ("postgresql.proxy_address", API),
     ("postgresql.create_replica_methods", REPLICAS),
     ("postgresql.basebackup", REPLICAS),
     ("tags.nofailover", TAKEN),
     ("tags.failover_priority", TAKEN),
-    ("tags.nosync", SYNCHRONOUS),
+    ("tags.nosync", SYNCHRONOUS_TUNING),
+    ("tags.sync_priority", SYNCHRONOUS_TUNING),
+    ("tags.nostream", NO_STREAM),
+    ("tags.noloadbalance", API),
     ("tags.clonefrom", REPLICAS),
     (
         "tags.replicatefrom",
-        "not copied: this standby keeps streaming from its current upstream; after a failover it follows the new primary",
+        "not copied: to keep cascading replication, set `member.upstream` for this member in the file on every host; otherwise it \
+         follows the primary after a failover",
     ),
 ];
 
 /// Returns the note for a setting that is not imported, or `None` if the setting is imported.
-pub(super) fn import_note(path: &str) -> Option<String> {
-    if path.starts_with("postgresql.authentication.superuser.") {
+pub(super) fn import_note(place: SourceLocation, path: &str) -> Option<Note> {
+    let what = text_of_note(path)?;
+    Some(Note { safety: SAFETY.contains(&what.as_str()), ..Note::new(place, path, what) })
+}
+
+fn text_of_note(path: &str) -> Option<String> {
+    // The dynamic configuration can hold the same `postgresql` settings as the member's file, and some settings have a variant
+    // for each role.
+    let path =
+        path.strip_prefix("bootstrap.dcs.").filter(|rest| rest.starts_with("postgresql.")).unwrap_or(path);
+    let base = ["_primary", "_replica", "_standby_leader"].iter().find_map(|role| path.strip_suffix(role));
+    let path = base.filter(|base| base.starts_with("postgresql.")).unwrap_or(path);
+    if SUPERUSERS.iter().any(|section| path.starts_with(section)) {
         return None;
     }
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == path) {
@@ -179,11 +214,11 @@ mod tests {
             assert!(above.is_none_or(|section| SECTIONS.contains(&section)), "{key} is never read");
         }
         assert_eq!(
-            (import_note("scope"), import_note("postgresql.authentication.superuser.sslmode")),
+            (text_of_note("scope"), text_of_note("postgresql.authentication.superuser.sslmode")),
             (None, None)
         );
-        assert!(import_note("etcd3").unwrap().contains("vote"));
-        assert_eq!(import_note("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
-        assert_eq!(import_note("tags.rack").unwrap(), "no equivalent");
+        assert!(text_of_note("etcd3").unwrap().contains("vote"));
+        assert_eq!(text_of_note("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
+        assert_eq!(text_of_note("tags.rack").unwrap(), "no equivalent");
     }
 }

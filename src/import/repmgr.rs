@@ -3,7 +3,7 @@
 
 use super::conf::{self, Included, Setting};
 use super::draft::{Candidate, Draft, command, log_level, name_of};
-use super::repmgr_keys::import_note;
+use super::repmgr_keys::{SAFETY, import_note};
 use super::server::Server;
 use super::{Host, Imported, Node, Note, SourceLocation, Unfit};
 use crate::config::{MEMBERS_MAX, PRIORITY_MAX};
@@ -51,7 +51,8 @@ impl Repmgr {
         for setting in &self.settings {
             if let Some(what) = import_note(&setting.key).filter(|_| self.get(&setting.key) == Some(setting))
             {
-                draft.notes.push(Note::new(setting.place.clone(), &setting.key, what));
+                let safety = SAFETY.contains(&setting.key.as_str());
+                draft.notes.push(Note { safety, ..Note::new(setting.place.clone(), &setting.key, what) });
             }
         }
         if let Some(level) = self.get("log_level").and_then(|setting| log_level(&setting.value)) {
@@ -61,6 +62,7 @@ impl Repmgr {
             self.postgres(&mut draft, host)?;
             self.failover(&mut draft, own)?;
         }
+        self.location(&mut draft, own, nodes);
         members(&mut draft, nodes)?;
         draft.notes.push(Note::overall(
             "cluster.name",
@@ -71,7 +73,7 @@ impl Repmgr {
         draft.notes.push(Note::overall(
             "shared_preload_libraries",
             "remove repmgr from this setting before you uninstall the repmgr package, or PostgreSQL will not start",
-        ));
+        ).for_safety());
         draft.finish(host)
     }
 
@@ -82,6 +84,14 @@ impl Repmgr {
     fn needed(&self, key: &str) -> Result<&Setting, Unfit> {
         let given = self.get(key).filter(|setting| !setting.value.is_empty());
         given.ok_or_else(|| {
+            let in_other_case =
+                |setting: &&Setting| setting.key != key && setting.key.eq_ignore_ascii_case(key);
+            if let Some(setting) = self.settings.iter().find(in_other_case) {
+                return Unfit::at(
+                    setting.place.clone(),
+                    format!("repmgr ignores {}: write {key}", setting.key),
+                );
+            }
             Unfit::overall(format!(
                 "{key} is missing: specify the repmgr.conf that repmgrd uses, or a Patroni configuration file"
             ))
@@ -91,7 +101,7 @@ impl Repmgr {
     /// Returns the node that the file describes.
     fn own<'n>(&self, nodes: &'n [Node]) -> Result<&'n Node, Unfit> {
         let id = self.needed("node_id")?;
-        nodes.iter().find(|node| node.id.to_string() == id.value).ok_or_else(|| {
+        nodes.iter().find(|node| Some(node.id) == id.integer()).ok_or_else(|| {
             let known: Vec<String> = nodes.iter().map(|node| format!("{} ({})", node.id, node.name)).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let why = format!(
@@ -125,10 +135,9 @@ impl Repmgr {
             draft.notes.push(Note::new(role.place.clone(), &role.key, what));
         }
         draft.set("postgres", "conninfo", server.conninfo);
-        let data = &self.needed("data_directory")?.value;
-        draft.set("postgres", "data_directory", data.as_str());
-        let programs = self.get("pg_bindir").map(|setting| setting.value.as_str());
-        draft.set_programs(programs.filter(|dir| !dir.is_empty()), Path::new(data), host);
+        let data = self.needed("data_directory")?;
+        let data = draft.set_data(&data.value, data.place.clone(), &data.key, host);
+        draft.set_programs(self.get("pg_bindir").map(|setting| setting.value.as_str()), &data, host);
         for (theirs, ours) in [
             ("service_start_command", "start_command"),
             ("service_stop_command", "stop_command"),
@@ -149,21 +158,12 @@ impl Repmgr {
             "manual" => {
                 let what = "manual, which is repmgr's default: this member is promoted only by `pgfo adopt`; for automatic \
                      failover, remove `mode` from [failover]";
-                draft.notes.push(Note::new(place, "failover", what));
+                draft.notes.push(Note::new(place, "failover", what).for_safety());
                 draft.set("failover", "mode", "manual");
             }
             _ => return Err(Unfit::at(place, "failover must be automatic or manual")),
         }
-        // repmgr uses the priority in the table. A change in the file reaches the table only when the node is registered
-        // again.
-        let priority = own.priority.clamp(0, i64::from(PRIORITY_MAX));
-        if let Some(written) =
-            self.get("priority").filter(|written| written.value != own.priority.to_string())
-        {
-            let what =
-                format!("the registered priority {} was used instead of {}", own.priority, written.value);
-            draft.notes.push(Note::new(written.place.clone(), &written.key, what));
-        }
+        let priority = self.priority(draft, own)?.clamp(0, i64::from(PRIORITY_MAX));
         if priority != 100 {
             draft.set("failover", "priority", priority);
         }
@@ -174,15 +174,53 @@ impl Repmgr {
             draft.set_command(key, &command(&line.value, "%navut"), line.place.clone(), &line.key);
             if line.value.contains("%n") {
                 let what = "%n now expands to the member's position in the list of members sorted by name, not to its node_id";
-                draft.notes.push(Note::new(line.place.clone(), &line.key, what));
+                draft.notes.push(Note::new(line.place.clone(), &line.key, what).for_safety());
             }
         }
         Ok(())
     }
+
+    /// repmgr uses the priority in the table. A change in the file reaches the table only when the node is registered again.
+    fn priority(&self, draft: &mut Draft, own: &Node) -> Result<i64, Unfit> {
+        let Some(setting) = self.get("priority") else { return Ok(own.priority.unwrap_or(100)) };
+        let written =
+            setting.integer().ok_or_else(|| Unfit::at(setting.place.clone(), "priority is not a number"))?;
+        let priority = own.priority.unwrap_or(written);
+        if priority != written {
+            let what = format!("the registered priority {priority} was used instead of {written}");
+            draft.notes.push(Note::new(setting.place.clone(), &setting.key, what).for_safety());
+        }
+        Ok(priority)
+    }
+
+    /// Reports that a location restricts a failover in repmgr, but only ranks the candidates in pgfo.
+    fn location(&self, draft: &mut Draft, own: &Node, nodes: &[Node]) {
+        let setting = self.get("location");
+        let place = setting.map_or_else(SourceLocation::default, |setting| setting.place.clone());
+        let written = setting.map(|setting| &setting.value).filter(|written| **written != own.location);
+        if let Some(written) = written {
+            let what =
+                format!("the location {} from the list of nodes was used instead of {written}", own.location);
+            draft.notes.push(Note::new(place.clone(), "location", what));
+        }
+        if written.is_some() || nodes.iter().any(|node| node.location != own.location) {
+            let site = primary(nodes).map_or_else(String::new, |primary| format!(" ({})", primary.location));
+            let what = format!(
+                "repmgr never promotes a standby unless it can reach a node in the primary's location{site}; pgfo promotes \
+                 one in any location that has a majority of the voters. To prevent that, set `priority = 0` in [failover] on \
+                 the members in other locations"
+            );
+            draft.notes.push(Note::new(place, "location", what).for_safety());
+        }
+    }
+}
+
+fn primary(nodes: &[Node]) -> Option<&Node> {
+    nodes.iter().find(|node| node.active && !node.witness && node.upstream.is_none())
 }
 
 fn members(draft: &mut Draft, nodes: &[Node]) -> Result<(), Unfit> {
-    let primary = nodes.iter().find(|node| node.active && !node.witness && node.upstream.is_none());
+    let primary = primary(nodes);
     for node in nodes {
         let key = format!("node {}", node.name);
         let name = draft.name(&node.name, SourceLocation::default(), &key)?;
@@ -211,7 +249,8 @@ fn members(draft: &mut Draft, nodes: &[Node]) -> Result<(), Unfit> {
         });
         if let Some(upstream) = upstream.filter(|_| !node.witness) {
             note(format!(
-                "streams from node {upstream}, not from the primary; after a failover it follows the new primary"
+                "streams from node {upstream}, not from the primary; to keep that after a failover, set `member.upstream` \
+                 for it in the file on every host"
             ));
         }
         if server.host.is_none() {

@@ -20,7 +20,7 @@ const NO_SSH: &str = "not needed: pgfo uses no SSH";
 /// Marks a setting that is imported, or whose note is written by the code that reads its value.
 const TAKEN: &str = "";
 
-const KEYS: [(&str, &str); 81] = [
+const KEYS: &[(&str, &str)] = &[
     ("node_id", TAKEN),
     ("node_name", TAKEN),
     ("conninfo", TAKEN),
@@ -110,23 +110,40 @@ const KEYS: [(&str, &str); 81] = [
     ("passfile", PASSFILE),
     ("restore_command", CLONING),
     ("archive_cleanup_command", CLONING),
-    ("recovery_min_apply_delay", CLONING),
+    (
+        "recovery_min_apply_delay",
+        "not copied: the standby keeps its delay; set `priority = 0` in [failover], so that a delayed standby is not promoted",
+    ),
     ("tablespace_mapping", CLONING),
     ("pg_basebackup_options", CLONING),
     ("config_directory", CLONING),
     ("barman_host", CLONING),
     ("barman_server", CLONING),
     ("barman_config", CLONING),
+    ("pg_backupapi_backup_id", CLONING),
+    ("pg_backupapi_host", CLONING),
+    ("pg_backupapi_node_name", CLONING),
+    ("pg_backupapi_remote_ssh_command", CLONING),
     (
         "pg_ctl_options",
         "not copied: if `pg_ctl` needs these options, set a custom `start_command` in [postgres]",
     ),
     ("repmgr_bindir", OWN),
     ("repmgrd_pid_file", OWN),
+    ("repmgrd_exit_on_inactive_node", OWN),
     ("repmgrd_service_start_command", OWN),
     ("repmgrd_service_stop_command", OWN),
     ("rsync_options", NO_SSH),
     ("ssh_options", NO_SSH),
+];
+
+/// The settings whose notes affect safety.
+pub(super) const SAFETY: [&str; 5] = [
+    "promote_command",
+    "service_promote_command",
+    "child_nodes_disconnect_command",
+    "event_notification_command",
+    "recovery_min_apply_delay",
 ];
 
 /// Returns the note for a setting that is not imported, or `None` if the setting is imported.
@@ -134,7 +151,7 @@ pub(super) fn import_note(key: &str) -> Option<String> {
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == key) {
         return (*what != TAKEN).then(|| (*what).to_owned());
     }
-    let meant = closest(key, KEYS.iter().map(|(name, _)| *name));
+    let meant = closest(&key.to_ascii_lowercase(), KEYS.iter().map(|(name, _)| *name));
     let meant = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
     Some(format!("repmgr 5 does not recognize this setting and ignores it{meant}"))
 }

@@ -19,7 +19,8 @@ pub(super) struct Tree {
 enum Node {
     /// A missing or null value.
     Empty,
-    Text(String),
+    /// A scalar, and whether it is written without quotes.
+    Text(String, bool),
     List(Vec<usize>),
     Map(Vec<Pair>),
 }
@@ -38,6 +39,9 @@ pub(super) struct YamlSetting<'t> {
     pub(super) line: usize,
     /// The value, if it is a scalar.
     pub(super) text: Option<&'t str>,
+    /// Whether the value is a scalar without quotes, which may stand for a number or a Boolean.
+    pub(super) plain: bool,
+    pub(super) null: bool,
 }
 
 impl Tree {
@@ -57,23 +61,26 @@ impl Tree {
         Ok(builder.tree)
     }
 
-    /// Returns all settings in the root and in `sections`, in no particular order. The sections themselves are not returned.
-    pub(super) fn settings(&self, sections: &[&str]) -> Vec<YamlSetting<'_>> {
+    /// Returns all settings in the root and in `sections`, in no particular order. The sections themselves are returned only if
+    /// they are null. `root` is the path of the document's root.
+    pub(super) fn settings(&self, root: &str, sections: &[&str]) -> Vec<YamlSetting<'_>> {
         let mut found = Vec::new();
-        let mut open = vec![(String::new(), 0)];
+        let mut open = vec![(root.to_owned(), 0)];
         while let Some((section, at)) = open.pop() {
             for pair in self.pairs(at).into_values() {
                 let dot = if section.is_empty() { "" } else { "." };
                 let path = format!("{section}{dot}{}", pair.key);
-                if sections.contains(&path.as_str()) {
+                if sections.contains(&path.as_str()) && !matches!(self.nodes[pair.value], Node::Empty) {
                     open.push((path, pair.value));
                     continue;
                 }
-                let text = match self.nodes.get(pair.value) {
-                    Some(Node::Text(text)) => Some(text.as_str()),
-                    _ => None,
+                let node = self.nodes.get(pair.value);
+                let (text, plain) = match node {
+                    Some(Node::Text(text, plain)) => (Some(text.as_str()), *plain),
+                    _ => (None, false),
                 };
-                found.push(YamlSetting { path, line: pair.line, text });
+                let null = matches!(node, Some(Node::Empty));
+                found.push(YamlSetting { path, line: pair.line, text, plain, null });
             }
         }
         found
@@ -140,9 +147,9 @@ impl Builder {
                 return Err("a key is not a plain string: is this file a template?".to_owned());
             }
             Event::Scalar(text, style, anchor, _) => {
-                let empty =
-                    style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                self.add(if empty { Node::Empty } else { Node::Text(text.into_owned()) }, anchor)?;
+                let plain = style == ScalarStyle::Plain;
+                let empty = plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                self.add(if empty { Node::Empty } else { Node::Text(text.into_owned(), plain) }, anchor)?;
             }
             Event::Alias(anchor) => {
                 let at = self.anchors.get(&anchor).copied();
@@ -188,7 +195,7 @@ impl Builder {
         match &mut self.tree.nodes[*at] {
             Node::List(items) => items.push(value),
             Node::Map(pairs) => pairs.extend(key.take().map(|(key, line)| Pair { key, line, value })),
-            Node::Empty | Node::Text(_) => {}
+            Node::Empty | Node::Text(..) => {}
         }
     }
 }
@@ -199,7 +206,7 @@ mod tests {
 
     fn settings(text: &str, sections: &[&str]) -> Vec<(String, usize, Option<String>)> {
         let tree = Tree::parse(text).unwrap();
-        let mut found = tree.settings(sections);
+        let mut found = tree.settings("", sections);
         found.sort_by(|a, b| a.path.cmp(&b.path));
         found.into_iter().map(|f| (f.path, f.line, f.text.map(str::to_owned))).collect()
     }
@@ -237,7 +244,7 @@ mod tests {
             text += &format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}]\n", n - 1);
         }
         let tree = Tree::parse(&(text + "z:\n  <<: *a59\n")).unwrap();
-        assert!(tree.nodes.len() < 100 && tree.settings(&["z"]).len() == 60);
+        assert!(tree.nodes.len() < 100 && tree.settings("", &["z"]).len() == 60);
         assert_eq!(settings("a: &a\n  <<: *a\n  b: *a\n", &["a", "a.b", "a.b.b"]).len(), 1);
     }
 

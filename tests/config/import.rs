@@ -119,11 +119,13 @@ fn what_is_no_file_of_theirs_is_refused_with_its_line() {
         ("nodes.csv", b"1,0,0\n2,0,1\n"),
         ("latin", b"node_name = 'n\xf6del'\n"),
         ("large", &large),
+        ("empty.yml", b"\n"),
     ]);
     for (args, says) in [
         (["none", "--json"].as_slice(), "none: could not read the file"),
         (&["pgfo.toml"], "is already a pgfo configuration"),
         (&["broken.yml"], "broken.yml:"),
+        (&["empty.yml"], "empty.yml contains no settings"),
         (&["latin"], "latin: line 1, column 15"),
         (&["large"], "larger than 1 MB"),
         (
@@ -141,4 +143,34 @@ fn what_is_no_file_of_theirs_is_refused_with_its_line() {
             "{args:?}: {reported}"
         );
     }
+}
+
+#[test]
+fn patronis_directory_environment_and_dynamic_configuration_have_patronis_precedence() {
+    let dir = files(&[
+        (
+            "10-base.yml",
+            format!("{PATRONI}tags: {{nofailover: true}}\nbootstrap: {{dcs: {{pause: true}}}}\n").as_bytes(),
+        ),
+        ("20-host.yaml", b"scope: other\nname: second\ntags:\n"),
+        ("patroni.dynamic.json", br#"{"maximum_lag_on_failover": 4096, "synchronous_mode": true}"#),
+    ]);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_pgfo"));
+    command
+        .arg("import")
+        .arg(dir.path())
+        .env("PATRONI_NAME", "third")
+        .env("PATRONI_POSTGRESQL_DATA_DIR", dir.path());
+    let out = command.output().unwrap();
+    let reported = text(&out.stderr);
+    assert!(out.status.success(), "{reported}");
+    let (config, _) = Config::parse(Path::new("pgfo.toml"), &text(&out.stdout)).unwrap();
+    assert_eq!((config.cluster.name.as_str(), config.node.name.as_str()), ("other", "third"));
+    assert_eq!((config.failover.priority, config.failover.lag_max.map(|lag| lag.0)), (100, Some(4096)));
+    let first = reported.lines().next().unwrap();
+    assert!(
+        first.starts_with("warning: ") && first.contains("dynamic.json:1: bootstrap.dcs.synchronous_mode"),
+        "{reported}"
+    );
+    assert!(!reported.contains("pause"), "{reported}");
 }

@@ -15,9 +15,10 @@ fn every_kind_of_fault_has_its_heading_and_no_other() {
 /// The Debian package installs the pages of `docs/` there, by their names.
 #[test]
 fn the_page_lies_where_the_package_installs_it() {
-    let deb = include_str!("../../scripts/deb");
+    let staging = include_str!("../../scripts/stage.sh");
     assert!(
-        deb.contains("doc=$root/usr/share/doc/pgfo\n") && deb.contains("-t \"$doc\" README.md docs/*.md")
+        staging.contains("doc=$root/usr/share/doc/pgfo\n")
+            && staging.contains("-t \"$doc\" README.md docs/*.md")
     );
     assert_eq!(PAGE, "/usr/share/doc/pgfo/runbook.md");
 }

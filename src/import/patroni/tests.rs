@@ -36,7 +36,9 @@ tags:
 
 fn import(text: &str, others: &[&str]) -> Result<Imported, Unfit> {
     let others: Vec<Another> = others.iter().map(|other| Another::parse(other).unwrap()).collect();
-    Patroni::read(text)?.import(&others, Host::UNKNOWN)
+    let mut patroni = Patroni::default();
+    patroni.add_file(None, text)?;
+    patroni.import(&others, Host::unknown())
 }
 
 #[test]
@@ -120,7 +122,7 @@ fn tags_and_switches_are_read_as_patroni_does() {
     let rebuild = with("  bin_dir:", "  remove_data_directory_on_diverged_timelines: on\n  bin_dir:");
     assert_eq!(rebuild.rejoin.mode, RejoinMode::Rebuild);
     let local = with("0.0.0.0:5433", "'10.0.0.7,127.0.0.1:5434'").postgres.unwrap().conninfo;
-    assert!(local.expose().starts_with("host=10.0.0.7 port=5434 "), "{local}");
+    assert!(local.expose().starts_with("host=127.0.0.1 port=5434 "), "{local}");
     let socket = with("  bin_dir:", "  use_unix_socket: yes\n  bin_dir:").postgres.unwrap().conninfo;
     assert!(socket.expose().starts_with("port=5433 "), "{socket}");
 }
@@ -129,7 +131,7 @@ fn tags_and_switches_are_read_as_patroni_does() {
 fn a_file_that_says_too_little_is_refused_with_the_remedy() {
     for (from, to, line, why) in [
         ("scope: main\n", "", None, "scope is missing"),
-        ("name: pg_1", "name:", Some(2), "name is missing"),
+        ("name: pg_1", "name:", None, "name is missing"),
         ("name: pg_1", "name: \u{1f418}", Some(2), "contains none of the characters"),
         (
             "connect_address: 10.0.0.1:5433",
@@ -139,8 +141,12 @@ fn a_file_that_says_too_little_is_refused_with_the_remedy() {
         ),
         ("  data_dir: /var/lib/postgresql/15/main\n", "", None, "data_dir is missing"),
         ("sslmode: require", "sslmode: requird", None, "did you mean require?"),
-        ("1048576", "1MB", Some(9), "not a number of bytes"),
-        ("failover_priority: 2", "failover_priority: high", Some(28), "not a number"),
+        (
+            "connect_address: 10.0.0.1:5433",
+            "connect_address: <address>:5433",
+            Some(15),
+            "postgresql.connect_address: ",
+        ),
     ] {
         let unfit = import(&FILE.replace(from, to), &[]).unwrap_err();
         assert!(unfit.place.line == line && unfit.why.contains(why), "{from}: {unfit:?}");
@@ -158,4 +164,101 @@ fn members_are_named_as_people_type_them() {
     for wrong in ["b", "b=", "b=db:x", "b=a b", "b=[::1]x"] {
         assert!(parse(wrong).is_err(), "{wrong}");
     }
+}
+
+fn changed(changes: &[(&str, &str)]) -> Imported {
+    let text = changes.iter().fold(FILE.to_owned(), |text, (from, to)| {
+        assert!(text.contains(from), "{from}");
+        text.replace(from, to)
+    });
+    import(&text, &[]).unwrap()
+}
+
+#[test]
+fn the_members_own_section_overrides_the_dynamic_configuration() {
+    let shared =
+        ("use_pg_rewind: true", "use_pg_rewind: true\n      remove_data_directory_on_rewind_failure: true");
+    let rebuilds = changed(&[shared]);
+    assert_eq!(rebuilds.parsed().rejoin.mode, RejoinMode::Rebuild);
+    assert!(rebuilds.notes.iter().any(|note| note.safety && note.what.contains("rebuild")));
+    let own = |line: &str| {
+        changed(&[shared, ("  bin_dir:", &format!("  {line}\n  bin_dir:"))]).parsed().rejoin.mode
+    };
+    assert_eq!(own("remove_data_directory_on_rewind_failure: false"), RejoinMode::Rewind);
+    assert_eq!(own("use_pg_rewind: false"), RejoinMode::Manual);
+    let shared_only = changed(&[
+        ("  bin_dir: /usr/lib/postgresql/15/bin\n", ""),
+        ("use_pg_rewind: true", "bin_dir: /opt/bin"),
+    ]);
+    assert!(shared_only.config.contains("bin_directory = \"/opt/bin\""), "{}", shared_only.config);
+}
+
+#[test]
+fn surprising_readings_of_patroni_are_kept_and_reported() {
+    for (from, to, key, priority, lag) in [
+        ("rack: b", "nofailover: 'false'", "tags.nofailover", 0, 1 << 20),
+        (
+            "failover_priority: 2",
+            "failover_priority: 0\n  nofailover: false",
+            "tags.failover_priority",
+            1,
+            1 << 20,
+        ),
+        ("failover_priority: 2", "failover_priority: high", "tags.failover_priority", 100, 1 << 20),
+        ("1048576", "10MB", "bootstrap.dcs.maximum_lag_on_failover", 200, 1 << 20),
+        ("1048576", "0x1000", "postgresql.parameters", 200, 4096),
+    ] {
+        let imported = changed(&[(from, to)]);
+        let failover = imported.parsed().failover;
+        assert_eq!((failover.priority, failover.lag_max), (priority, Some(ByteCount(lag))), "{to}");
+        assert!(
+            imported.notes.iter().any(|note| note.safety && note.key == key),
+            "{to}: {:?}",
+            imported.notes
+        );
+    }
+    let default = changed(&[("    maximum_lag_on_failover: 1048576\n", "")]);
+    assert_eq!(default.parsed().failover.lag_max, Some(ByteCount(1 << 20)));
+}
+
+#[test]
+fn the_forms_that_patroni_accepts_are_imported() {
+    let no_address = ("  connect_address: 10.0.0.1:5433\n", "");
+    let sockets = ("max_connections: 100", "unix_socket_directories: '., /run/db'");
+    for (changes, has) in [
+        (&[("name: pg_1\n", ""), ("  bin_dir:", "  name: pg_1\n  bin_dir:")][..], "[node]\nname = \"pg_1\""),
+        (&[("/var/lib/postgresql/15/main", "data/one")], "data_directory = \"/etc/data/one\""),
+        (&[no_address, ("0.0.0.0:5433", "127.0.0.1,10.0.0.7:5433")], "address = \"10.0.0.7:7654\""),
+        (&[no_address], "address = \"localhost:7654\""),
+        (&[("10.0.0.1:5433", "fd00::1:5433")], "host=fd00::1 port=5433"),
+        (&[("sslmode: require", "options: x")], "user=admin dbname=postgres\""),
+        (
+            &[("  authentication:\n    superuser:", "  superuser:"), ("    replication:", "  replication:")],
+            "user=admin",
+        ),
+        (&[sockets, ("  bin_dir:", "  use_unix_socket: true\n  bin_dir:")], "host=/run/db port=5433"),
+    ] {
+        let config = changed(changes).config;
+        assert!(config.contains(has), "{changes:?}: {config}");
+    }
+}
+
+#[test]
+fn notes_that_affect_safety_come_first() {
+    let modes = "maximum_lag_on_syncnode: -1\n    synchronous_mode: quorum\n    pause: true";
+    let imported = changed(&[("synchronous_mode: false", modes), ("rack: b", "replicatefrom: pg_2")]);
+    let first: Vec<&str> =
+        imported.notes.iter().take_while(|note| note.safety).map(|note| note.key.as_str()).collect();
+    assert_eq!(
+        first,
+        [
+            "bootstrap.dcs.synchronous_mode",
+            "bootstrap.dcs.pause",
+            "postgresql.parameters",
+            "replication slots"
+        ]
+    );
+    assert!(imported.notes[first.len()..].iter().all(|note| !note.safety));
+    assert!(imported.said("bootstrap.dcs.pause").contains("`pgfo pause`"));
+    assert!(imported.said("tags.replicatefrom").contains("`member.upstream`"));
 }

@@ -27,7 +27,8 @@ log_level = DEBUG
 
 fn import(text: &str) -> Result<Imported, Unfit> {
     let none = |_: conf::Include, _: &Path| Ok(Vec::new());
-    Repmgr::read(Path::new("repmgr.conf"), text, &none)?.import(&nodes_of_text(NODES).unwrap(), Host::UNKNOWN)
+    Repmgr::read(Path::new("repmgr.conf"), text, &none)?
+        .import(&nodes_of_text(NODES).unwrap(), Host::unknown())
 }
 
 #[test]
@@ -74,12 +75,13 @@ fn what_differs_is_reported_with_its_line() {
         ("node node3", "considers this node failed"),
         ("node node3", "streams from node 2"),
         ("node node3", "specifies no host"),
+        ("location", "a node in the primary's location (default); pgfo promotes"),
         ("node w", "no longer needs a PostgreSQL instance"),
     ] {
         assert!(imported.said(key).contains(says), "{key}: {}", imported.said(key));
     }
-    let lines: Vec<_> = imported.notes.iter().filter_map(|note| note.place.line).collect();
-    assert!(lines.is_sorted() && imported.notes.last().unwrap().place.line.is_none(), "{lines:?}");
+    let order = imported.notes.iter().map(|note| (!note.safety, note.place.line.unwrap_or(usize::MAX)));
+    assert!(order.is_sorted() && imported.notes[0].key == "priority", "{:?}", imported.notes);
     assert!(!format!("{imported:?}").contains("s3cret"));
 }
 
@@ -112,7 +114,7 @@ fn a_file_that_says_too_little_is_refused_with_the_remedy() {
         ("\nnode_id = 9\n", Some(2), "1 (node1), 2 (node 2)"),
         ("node_id = 1\nconninfo = 'hots=a'\n", Some(2), "write host"),
         ("node_id = 1\nconninfo = 'host=a'\n", None, "data_directory is missing"),
-        ("node_id = 1\nconninfo = 'host=a'\ndata_directory = data\n", None, "relative path"),
+        ("NODE_ID = 1\n", Some(1), "repmgr ignores NODE_ID: write node_id"),
         (
             "node_id = 1\nconninfo = 'host=a'\ndata_directory = /d\nfailover = auto\n",
             Some(4),
@@ -136,6 +138,22 @@ fn a_command_with_a_password_is_not_copied() {
 fn more_nodes_than_members_are_refused() {
     let node = nodes_of_text(NODES).unwrap().remove(0);
     let file = Repmgr { settings: Vec::new() };
-    let refused = file.import(&vec![node; MEMBERS_MAX + 1], Host::UNKNOWN).unwrap_err();
+    let refused = file.import(&vec![node; MEMBERS_MAX + 1], Host::unknown()).unwrap_err();
     assert!(refused.why.contains("250 members"), "{refused:?}");
+}
+
+#[test]
+fn values_and_names_are_read_as_repmgr_does() {
+    let imported =
+        import(&FILE.replace("node_id = 2", "node_id = '+02'").replace("failover =", "Failover =")).unwrap();
+    assert_eq!(imported.parsed().failover.mode, FailoverMode::Manual);
+    assert!(imported.said("Failover").contains("ignores it; did you mean failover?"), "{:?}", imported.notes);
+}
+
+#[test]
+fn the_files_priority_counts_if_the_list_of_nodes_has_none() {
+    let nodes = nodes_of_text("node_id,node_name,conninfo\n1,a,host=a\n2,b,host=b\n").unwrap();
+    let file = Repmgr::read(Path::new("f"), &FILE.replace("= 200", "= 0"), &|_, _| Ok(Vec::new())).unwrap();
+    let imported = file.import(&nodes, Host::unknown()).unwrap();
+    assert_eq!((imported.parsed().failover.priority, imported.said("priority").as_str()), (0, ""));
 }

@@ -1,0 +1,168 @@
+//! Combines the sources of a Patroni member's settings with Patroni's precedence. The environment overrides the files, a later
+//! file overrides an earlier one, and the member's own `postgresql` section overrides that of the dynamic configuration.
+
+use super::patroni_keys::{SECTIONS, import_note};
+use super::patroni_values::Scalar;
+use super::yaml::Tree;
+use super::{Note, SourceLocation, Unfit};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The path of the dynamic configuration, which all members share.
+const DYNAMIC: &str = "bootstrap.dcs";
+/// The `postgresql` settings that Patroni never takes from the dynamic configuration.
+const ONLY_LOCAL: [&str; 4] = ["connect_address", "listen", "data_dir", "authentication"];
+/// The only PostgreSQL parameter that the import needs.
+pub(super) const SOCKETS: &str = "postgresql.parameters.unix_socket_directories";
+
+/// The environment variables that affect the import, without the prefix `PATRONI_`, each with its setting.
+const VARIABLES: [(&str, &str); 7] = [
+    ("NAME", "name"),
+    ("SCOPE", "scope"),
+    ("LOG_LEVEL", "log.level"),
+    ("POSTGRESQL_LISTEN", "postgresql.listen"),
+    ("POSTGRESQL_CONNECT_ADDRESS", "postgresql.connect_address"),
+    ("POSTGRESQL_DATA_DIR", "postgresql.data_dir"),
+    ("POSTGRESQL_BIN_DIR", "postgresql.bin_dir"),
+];
+
+#[derive(Clone, Debug)]
+struct Setting {
+    place: SourceLocation,
+    /// The value, if it is a scalar.
+    text: Option<String>,
+    plain: bool,
+}
+
+impl Setting {
+    fn scalar(&self) -> Option<Scalar<'_>> {
+        Some(Scalar { text: self.text.as_deref()?, plain: self.plain })
+    }
+}
+
+/// All settings, indexed by path.
+#[derive(Debug, Default)]
+pub(super) struct Settings {
+    all: BTreeMap<String, Setting>,
+    /// The notes about where the settings came from.
+    sources: Vec<Note>,
+    /// Whether the dynamic configuration is the current one, and not the one that the cluster began with.
+    is_current: bool,
+}
+
+impl Settings {
+    /// Adds a YAML document. `file` is its path, unless it is the imported file itself.
+    pub(super) fn add_file(&mut self, file: Option<&Path>, text: &str) -> Result<(), Unfit> {
+        self.add(file, "", &parse(file, text)?);
+        Ok(())
+    }
+
+    /// Replaces `bootstrap.dcs` with Patroni's copy of the current dynamic configuration.
+    pub(super) fn set_dynamic(&mut self, file: &Path, text: &str) -> Result<(), Unfit> {
+        let tree = parse(Some(file), text)?;
+        self.remove(DYNAMIC);
+        self.add(Some(file), DYNAMIC, &tree);
+        self.is_current = true;
+        let what = format!("the current values were read from {} instead", file.display());
+        self.sources.push(Note::overall(DYNAMIC, what));
+        Ok(())
+    }
+
+    /// Applies an environment variable, if Patroni knows it.
+    pub(super) fn add_variable(&mut self, name: &str, value: &str) {
+        let Some(short) = name.strip_prefix("PATRONI_").filter(|_| !value.is_empty()) else { return };
+        let listed = VARIABLES.iter().find(|(name, _)| *name == short).map(|(_, path)| (*path).to_owned());
+        let superuser = short.strip_prefix("SUPERUSER_").map(str::to_ascii_lowercase);
+        let Some(path) =
+            listed.or_else(|| Some(format!("postgresql.authentication.superuser.{}", superuser?)))
+        else {
+            return;
+        };
+        self.sources.push(Note::overall(&path, format!("taken from the environment variable {name}")));
+        self.all.insert(
+            path,
+            Setting { place: SourceLocation::default(), text: Some(value.to_owned()), plain: false },
+        );
+    }
+
+    fn add(&mut self, file: Option<&Path>, root: &str, tree: &Tree) {
+        let with_parameters =
+            [&SECTIONS[..], &["postgresql.parameters", "bootstrap.dcs.postgresql.parameters"]].concat();
+        let sockets =
+            tree.settings(root, &with_parameters).into_iter().filter(|found| found.path.ends_with(SOCKETS));
+        for found in tree.settings(root, &SECTIONS).into_iter().chain(sockets) {
+            if found.null {
+                self.remove(&found.path);
+            } else {
+                let place = SourceLocation { file: file.map(Path::to_path_buf), line: Some(found.line) };
+                self.all.insert(
+                    found.path,
+                    Setting { place, text: found.text.map(str::to_owned), plain: found.plain },
+                );
+            }
+        }
+    }
+
+    /// Removes a setting, or a section with all its settings.
+    fn remove(&mut self, path: &str) {
+        self.all.retain(|other, _| {
+            !other.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        });
+    }
+
+    fn get(&self, path: &str) -> Option<&Setting> {
+        let shared =
+            path.strip_prefix("postgresql.").filter(|key| !ONLY_LOCAL.iter().any(|own| key.starts_with(own)));
+        self.all.get(path).or_else(|| self.all.get(&format!("{DYNAMIC}.postgresql.{}", shared?)))
+    }
+
+    pub(super) fn scalar(&self, path: &str) -> Option<Scalar<'_>> {
+        self.get(path)?.scalar()
+    }
+
+    /// Returns the text of a setting, unless it is blank.
+    pub(super) fn text(&self, path: &str) -> Option<&str> {
+        Some(self.scalar(path)?.text).filter(|text| !text.trim().is_empty())
+    }
+
+    pub(super) fn is_true(&self, path: &str) -> bool {
+        self.scalar(path).is_some_and(Scalar::is_true)
+    }
+
+    pub(super) fn place(&self, path: &str) -> SourceLocation {
+        self.get(path).map(|found| found.place.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn note(&self, path: &str, what: impl Into<String>) -> Note {
+        Note::new(self.place(path), path, what)
+    }
+
+    /// Returns the keys of the settings whose paths begin with `prefix`.
+    pub(super) fn keys<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = &'s str> {
+        self.all.keys().filter_map(move |path| path.strip_prefix(prefix))
+    }
+
+    /// Returns the notes about the sources, and about the settings that are not imported.
+    pub(super) fn notes(&self) -> Vec<Note> {
+        let mut notes = self.sources.clone();
+        let dynamic = self.all.iter().filter(|(path, _)| path.starts_with(DYNAMIC) && !self.is_current);
+        if let Some(place) = dynamic.map(|(_, found)| &found.place).min() {
+            let what = "Patroni reads this section only when it bootstraps a cluster: compare it with `patronictl show-config`, \
+                 which shows the current values";
+            notes.push(Note::new(place.clone(), DYNAMIC, what));
+        }
+        for (path, found) in &self.all {
+            if !path.ends_with(SOCKETS) && !found.scalar().is_some_and(Scalar::says_off) {
+                notes.extend(import_note(found.place.clone(), path));
+            }
+        }
+        notes
+    }
+}
+
+fn parse(file: Option<&Path>, text: &str) -> Result<Tree, Unfit> {
+    Tree::parse(text).map_err(|mut unfit| {
+        unfit.place.file = file.map(Path::to_path_buf);
+        unfit
+    })
+}
