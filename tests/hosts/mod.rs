@@ -1,4 +1,8 @@
-//! Debian hosts with systemd, `apt`'s PostgreSQL and pgfo's package, in namespaces of this machine: see `world`.
+//! Hosts with systemd, PostgreSQL and pgfo's package, in namespaces of this machine: see `world`.
+
+mod layout;
+
+pub(crate) use layout::Layout;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -29,6 +33,7 @@ pub(crate) struct Hosts {
     commands: Option<ChildStdin>,
     answers: BufReader<ChildStdout>,
     hosts: Vec<(String, String)>,
+    layouts: Vec<(String, Layout)>,
     _dir: tempfile::TempDir,
     _slot: File,
 }
@@ -37,23 +42,43 @@ impl Hosts {
     /// Boots hosts with `package` in root's home directory. `node1` has the address 10.0.0.1, and so on, and has PostgreSQL as
     /// `apt` installs it. `witness1` has the address 10.0.0.9 and no PostgreSQL cluster.
     pub(crate) fn boot(names: &[&str], package: &Path) -> Self {
+        let hosts: Vec<_> = names.iter().map(|name| (*name, Layout::Debian, package)).collect();
+        Self::boot_layouts(&hosts)
+    }
+
+    /// Boots hosts like [`Self::boot`], each with its own layout and package.
+    pub(crate) fn boot_layouts(wanted: &[(&str, Layout, &Path)]) -> Self {
         let slot = pgfo::lab::testbed::take_slot(CLUSTERS_MAX).unwrap();
         let dir = tempfile::Builder::new().prefix("pgfo-hosts-").tempdir().unwrap();
         let mut world =
             Command::new(WORLD).arg(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let answers = BufReader::new(world.stdout.take().unwrap());
         let commands = world.stdin.take();
-        let mut hosts = Self { world, commands, answers, hosts: Vec::new(), _dir: dir, _slot: slot };
-        for host in names {
+        let layouts = wanted.iter().map(|(host, layout, _)| ((*host).to_owned(), *layout)).collect();
+        let mut hosts = Self { world, commands, answers, hosts: Vec::new(), layouts, _dir: dir, _slot: slot };
+        for (host, ..) in wanted {
             hosts.boot_one(host);
         }
-        for host in names {
+        for (host, layout, package) in wanted {
             hosts.copy(package, host, &format!("{HOME}/{}", package.file_name().unwrap().display()));
-            if host.starts_with("node") {
-                hosts.run(host, "pg_createcluster --start 15 main");
+            match (layout, host.starts_with("node")) {
+                (Layout::Debian, true) => _ = hosts.run(host, "pg_createcluster --start 15 main"),
+                (Layout::Debian, false) => {}
+                (Layout::Rpm, true) => hosts.run_file(host, "rpm-layout", "server"),
+                (Layout::Rpm, false) => hosts.run_file(host, "rpm-layout", ""),
             }
         }
         hosts
+    }
+
+    pub(crate) fn layout(&self, host: &str) -> Layout {
+        self.layouts.iter().find(|(name, _)| name == host).unwrap().1
+    }
+
+    /// Runs the script `name` of this directory on the host.
+    pub(crate) fn run_file(&self, host: &str, name: &str, arguments: &str) {
+        self.copy(&Path::new(WORLD).with_file_name(name), host, &format!("/tmp/{name}"));
+        self.run(host, &format!("bash /tmp/{name} {arguments}"));
     }
 
     /// Boots a host. A host that was killed keeps only its disk.
@@ -111,8 +136,17 @@ impl Hosts {
         out.trim().to_owned()
     }
 
+    /// Returns the command that runs `psql` as the superuser. Only Debian's `psql` finds the port by itself.
+    pub(crate) fn psql(&self, host: &str) -> String {
+        let port = match self.layout(host) {
+            Layout::Debian => String::new(),
+            Layout::Rpm => format!(" -p \"$(sed -n 4p {}/postmaster.pid)\"", Layout::Rpm.data_directory()),
+        };
+        format!("runuser -u postgres -- timeout 5 psql{port}")
+    }
+
     pub(crate) fn sql(&self, host: &str, sql: &str) -> Option<String> {
-        let script = format!("runuser -u postgres -- timeout 5 psql -XAtq -v ON_ERROR_STOP=1 -c \"{sql}\"");
+        let script = format!("{} -XAtq -v ON_ERROR_STOP=1 -c \"{sql}\"", self.psql(host));
         let output = self.try_run(host, &script);
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap().trim().to_owned())
     }
@@ -161,15 +195,7 @@ impl Drop for Hosts {
     }
 }
 
-/// Builds the package from the program under test, as version `version` if given.
+/// Builds the Debian package from the program under test, as version `version` if given.
 pub(crate) fn package(dir: &Path, version: Option<&str>) -> PathBuf {
-    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/deb"));
-    command.env("PGFO_BINARY", env!("CARGO_BIN_EXE_pgfo"));
-    command.env("PGFO_DEB_DIR", dir).env("PGFO_DEB_COMPRESSION", "none");
-    if let Some(version) = version {
-        command.env("PGFO_DEB_VERSION", version);
-    }
-    let output = command.stderr(Stdio::inherit()).output().unwrap();
-    assert!(output.status.success());
-    PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
+    Layout::Debian.package(dir, version)
 }

@@ -3,6 +3,7 @@
 #[path = "../hosts/mod.rs"]
 mod hosts;
 mod joining;
+mod observed;
 mod packages;
 mod quick_start;
 mod support;

@@ -1,11 +1,28 @@
 //! Installation, upgrade and removal of the packages while PostgreSQL runs.
 
-use crate::hosts::{self, Hosts, package};
-use crate::support::{CONFIG, HEALTHY_WITHIN};
+use crate::hosts::{self, Hosts, Layout, package};
+use crate::quick_start::{MADE, set_up_and_fail_over};
+use crate::support::{CONFIG, HEALTHY_WITHIN, postmaster, upgrade};
 use std::process::Command;
 
+const DROP_INS: &str = "ls /etc/systemd/system/*.service.d/pgfo.conf 2>/dev/null | cat";
+
+/// A daemon that does not shut down cleanly is killed while the guard of the primary `host` is armed. The command `remove` must
+/// fail, and the daemon must restart in time.
+fn assert_unsafe_removal_is_refused(hosts: &Hosts, host: &str, remove: &str) {
+    let deaf = "/run/systemd/system/pgfo.service.d";
+    let text = "[Service]\\nKillSignal=SIGWINCH\\nTimeoutStopSec=2\\n";
+    hosts.run(host, &format!("mkdir -p {deaf}; printf '{text}' > {deaf}/deaf.conf; systemctl daemon-reload"));
+    let refused = hosts.run(host, &format!("if {remove} 2>&1; then exit 1; fi"));
+    assert!(refused.contains("pgfo is not removed"), "{refused}");
+    hosts.await_run(host, "guarded again", "systemctl is-active pgfo-guard && pgfo status", HEALTHY_WITHIN);
+    assert_ne!(hosts.run(host, DROP_INS), "");
+    assert_eq!(hosts.sql(host, "select pg_is_in_recovery()").as_deref(), Some("f"));
+    hosts.run(host, &format!("rm -r {deaf}; systemctl daemon-reload"));
+}
+
 #[test]
-fn the_package_never_stops_a_running_postgresql() {
+fn the_debian_package_never_stops_a_running_postgresql() {
     if !hosts::possible() {
         return;
     }
@@ -21,7 +38,6 @@ fn the_package_never_stops_a_running_postgresql() {
     hosts.run("node1", "pg_createcluster --start 15 other");
     let pids = || hosts.run("node1", "head -qn 1 /var/lib/postgresql/15/*/postmaster.pid");
     let before = pids();
-    let drop_ins = "ls /etc/systemd/system/*.service.d/pgfo.conf 2>/dev/null | cat";
 
     // Installed, and not configured: nothing starts, and nothing fails.
     hosts.run("node1", "apt install ./pgfo_*.deb && systemctl start pgfo");
@@ -47,7 +63,7 @@ fn the_package_never_stops_a_running_postgresql() {
     hosts.run("node1", "systemctl daemon-reload && systemctl enable --now pgfo");
     let leads = "systemctl show -P StatusText pgfo; test -e /var/lib/postgresql/15/main/pgfo.guarded";
     hosts.await_run("node1", "guarded", leads, HEALTHY_WITHIN);
-    assert_eq!(hosts.run("node1", drop_ins), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
+    assert_eq!(hosts.run("node1", DROP_INS), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
     // The guard also runs on a host whose kernel refuses real-time scheduling.
     let policies =
         "chrt --all-tasks --pid $(systemctl show -P MainPID pgfo-guard); chrt --rr 10 true || echo refused";
@@ -84,33 +100,15 @@ fn the_package_never_stops_a_running_postgresql() {
         HEALTHY_WITHIN,
     );
 
-    // A daemon that does not shut down cleanly is killed while the guard is armed. The package is not removed, and the daemon
-    // restarts in time.
-    let deaf = "/run/systemd/system/pgfo.service.d";
-    let text = "[Service]\\nKillSignal=SIGWINCH\\nTimeoutStopSec=2\\n";
-    hosts.run(
-        "node1",
-        &format!("mkdir -p {deaf}; printf '{text}' > {deaf}/deaf.conf; systemctl daemon-reload"),
-    );
-    let refused = hosts.run("node1", "if apt remove -y pgfo 2>&1; then exit 1; fi");
-    assert!(refused.contains("pgfo is not removed"), "{refused}");
-    hosts.await_run(
-        "node1",
-        "guarded again",
-        "systemctl is-active pgfo-guard && pgfo status",
-        HEALTHY_WITHIN,
-    );
+    assert_unsafe_removal_is_refused(&hosts, "node1", "apt remove -y pgfo");
     assert_eq!(pids(), before);
-    assert_ne!(hosts.run("node1", drop_ins), "");
-    assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("f"));
-    hosts.run("node1", &format!("rm -r {deaf}; systemctl daemon-reload"));
 
     // Switch to shadow mode and back. In shadow mode, PostgreSQL's unit has no pgfo drop-in.
     let mode = "pgfo status --json | grep -o '\"mode\": *\"[a-z]*\"'";
     hosts.run("node1", "pgfo pause --for 1m && systemctl start pgfo-shadow");
     hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), HEALTHY_WITHIN);
     let units = "systemctl is-active pgfo pgfo-guard || true";
-    assert_eq!(hosts.run("node1", &format!("{units}; {drop_ins}")), "inactive\ninactive");
+    assert_eq!(hosts.run("node1", &format!("{units}; {DROP_INS}")), "inactive\ninactive");
     assert_eq!(pids(), before);
     hosts.run("node1", "systemctl start pgfo");
     hosts.await_run(
@@ -128,10 +126,53 @@ fn the_package_never_stops_a_running_postgresql() {
     assert_eq!(hosts.run("node1", "systemctl is-active pgfo-shadow || true"), "inactive");
 
     hosts.run("node1", "apt remove -y pgfo");
-    assert_eq!((pids(), hosts.run("node1", drop_ins)), (before.clone(), String::new()));
+    assert_eq!((pids(), hosts.run("node1", DROP_INS)), (before.clone(), String::new()));
     hosts.run("node1", "apt install ./pgfo_*.deb && apt purge -y pgfo");
     assert_eq!(pids(), before);
     assert_eq!(hosts.run("node1", "systemctl --failed --no-legend"), "");
     // After the package is purged, PostgreSQL restarts without pgfo.
     hosts.run("node1", "systemctl restart postgresql@15-main");
+}
+
+#[test]
+fn the_rpm_package_sets_up_a_cluster_and_never_stops_a_running_postgresql() {
+    if !hosts::possible() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let rpm = Layout::Rpm.package(dir.path(), None);
+    let rpmlint = Command::new("rpmlint").arg("--strict").arg(&rpm).output().expect("run `make setup`");
+    assert!(rpmlint.status.success(), "{}", String::from_utf8_lossy(&rpmlint.stdout));
+    let mut hosts = Hosts::boot_layouts(&MADE.map(|host| (host, Layout::Rpm, rpm.as_path())));
+
+    // The package creates the user, and starts nothing without a configuration.
+    let installed = "rpm -Uvh pgfo-*.rpm >&2; systemctl start pgfo; systemctl is-active pgfo pgfo-guard || true; \
+                     stat -c '%U %a' /etc/pgfo/tls; rpm -e pgfo";
+    assert_eq!(hosts.run("witness1", installed), "inactive\ninactive\npostgres 700");
+
+    set_up_and_fail_over(&mut hosts, &[]);
+    let (host, before) = ("node2", postmaster(&hosts, "node2"));
+    upgrade(&hosts, host, dir.path());
+    let guarded = "/etc/systemd/system/postgresql-15.service.d/pgfo.conf";
+    assert_eq!(hosts.run(host, DROP_INS), guarded);
+
+    // The refusal takes 2 s, and other tests load the machine, so this needs a longer lease.
+    for member in MADE {
+        let longer = format!("printf '[lease]\\nduration = \"10s\"\\n' >> {CONFIG}; systemctl restart pgfo");
+        hosts.run(member, &longer);
+        hosts.await_run(member, "restarted", "pgfo status --json | grep -q node2", HEALTHY_WITHIN);
+    }
+    hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
+    assert_unsafe_removal_is_refused(&hosts, host, "rpm -e pgfo");
+
+    // A removal keeps the configuration and the event log, so that a reinstallation continues.
+    hosts.run(host, &format!("rpm -e pgfo; test -e {CONFIG}; test -d /var/lib/pgfo/main"));
+    let left = format!(
+        "{DROP_INS}; systemctl --failed --no-legend; find /etc/systemd -name 'pgfo*'; pgrep -a pgfo || true"
+    );
+    assert_eq!(hosts.run(host, &left), "");
+    hosts.run(host, "rpm -Uvh newer.rpm; systemctl is-enabled pgfo; systemctl start pgfo");
+    hosts.await_run(host, "healthy again", "pgfo status", HEALTHY_WITHIN);
+    assert_eq!((postmaster(&hosts, host), hosts.run(host, DROP_INS).as_str()), (before, guarded));
+    assert_eq!(hosts.sql(host, "select pg_is_in_recovery()").as_deref(), Some("f"));
 }

@@ -1,16 +1,18 @@
 //! The commands of docs/quick-start.md, and the failures and maintenance that the resulting cluster must survive.
 
-use crate::hosts::{self, Hosts, package};
-use crate::support::{CONFIG, HEALTHY_WITHIN, NODES, await_healthy, carry, invite};
+use crate::hosts::{self, Hosts, Layout};
+use crate::observed::{Observed, make_untidy};
+use crate::support::{CONFIG, HEALTHY_WITHIN, NODES, await_healthy, carry, invite, postmaster, upgrade};
 
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
 /// The hosts of the quick start.
-const MADE: [&str; 3] = ["node1", "node2", "witness1"];
-const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 user=pgfo dbname=postgres \
-                  passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
+pub(crate) const MADE: [&str; 3] = ["node1", "node2", "witness1"];
+const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 port=5433,5432,5432 \
+                  user=pgfo dbname=postgres passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
-/// Returns the setup steps of the quick start, each with its hosts and its commands.
-fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
+/// Returns the setup steps of the quick start, each with its hosts and its blocks of commands. A step has either one block, or one
+/// for Debian and one for RHEL.
+fn steps() -> Vec<(Vec<&'static str>, Vec<&'static str>)> {
     let section = QUICK_START.split("\n## ").find(|section| section.starts_with("Set up a cluster")).unwrap();
     let mut steps = Vec::new();
     for step in section.split("\n**On ").skip(1) {
@@ -19,21 +21,27 @@ fn steps() -> Vec<(Vec<&'static str>, &'static str)> {
             "every host" => MADE.to_vec(),
             named => MADE.into_iter().filter(|node| *node == named).collect(),
         };
-        assert!(!on.is_empty(), "nobody is meant by {place}");
-        let (_, block) = rest.split_once("\n```sh\n").expect("each step has a block");
-        steps.push((on, block.split_once("\n```").unwrap().0));
+        assert!(!on.is_empty(), "{place} is not a host of the quick start");
+        let blocks: Vec<_> =
+            rest.split("\n```sh\n").skip(1).map(|block| block.split_once("\n```").unwrap().0).collect();
+        assert!(matches!(blocks.len(), 1 | 2), "{step}");
+        steps.push((on, blocks));
     }
     steps
 }
 
 /// Runs the commands of the quick start.
 fn set_up(hosts: &Hosts) {
-    for (on, block) in steps() {
+    for (on, blocks) in steps() {
         for host in on {
+            let block = match hosts.layout(host) {
+                Layout::Debian => blocks[0],
+                Layout::Rpm => blocks[blocks.len() - 1],
+            };
             for line in block.lines() {
                 // `pgfo init` asks for confirmation on a terminal.
                 match line.strip_prefix("pgfo init ") {
-                    Some(_) => hosts.run(host, &format!("echo y | script -qec '{line}' /dev/null")),
+                    Some(_) => hosts.run(host, &format!("yes | script -qec '{line}' /dev/null")),
                     None => hosts.run(host, line),
                 };
                 if let Some((_, file)) = line.split_once("> ") {
@@ -51,8 +59,8 @@ fn primary(hosts: &Hosts, among: &[&'static str]) -> &'static str {
     leaders[0]
 }
 
-fn postmaster(hosts: &Hosts, host: &str) -> String {
-    hosts.run(host, "head -n 1 /var/lib/postgresql/15/main/postmaster.pid")
+fn kill_postmaster(hosts: &Hosts, host: &str) {
+    hosts.run(host, &format!("kill -KILL {}", postmaster(hosts, host)));
 }
 
 /// Makes the primary write WAL that no standby receives, and then kills it. Returns another host.
@@ -65,7 +73,7 @@ fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
     let alone = "runuser -u postgres -- psql -c 'select 1/(count(*) = 0)::int from pg_stat_replication'";
     hosts.await_run(past, "alone", alone, HEALTHY_WITHIN);
     hosts.sql(past, "create table lost as select 1").unwrap();
-    hosts.run(past, "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
+    kill_postmaster(hosts, past);
     hosts.await_run(left[0], "writable", WRITES, HEALTHY_WITHIN);
     left[0]
 }
@@ -91,28 +99,45 @@ fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
     entries.lines().map(check).collect()
 }
 
+/// Runs the quick start on an untidy node1, and fails over to node2 by a power failure. Asserts that clients and backups observe no
+/// difference, and returns the observations. `spare` lists the hosts that join later.
+pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observed {
+    make_untidy(hosts, "node1", &[&["node2"], spare].concat());
+    set_up(hosts);
+    for host in MADE {
+        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
+    }
+    let observed = Observed::of(hosts, "node1");
+    observed.assert_untidy();
+    hosts.kill("node1");
+    hosts.await_run("node2", "writable", WRITES, HEALTHY_WITHIN);
+    observed.assert_same_on(hosts, "node2");
+    hosts.boot_one("node1");
+    for host in MADE {
+        hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
+    }
+    observed
+}
+
 #[test]
 fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     if !hosts::possible() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let mut hosts = Hosts::boot(&["node1", "node2", "witness1", "node3"], &package(dir.path(), None));
-    set_up(&hosts);
-    for host in MADE {
-        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
-    }
-    hosts.kill("node1");
-    hosts.await_run("node2", "writable", WRITES, HEALTHY_WITHIN);
-    hosts.boot_one("node1");
-    for host in MADE {
-        hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
-    }
+    let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(dir.path(), None));
+    let mut hosts = Hosts::boot_layouts(&[
+        ("node1", Layout::Debian, &deb),
+        ("node2", Layout::Rpm, &rpm),
+        ("witness1", Layout::Debian, &deb),
+        ("node3", Layout::Debian, &deb),
+    ]);
+    let observed = set_up_and_fail_over(&mut hosts, &["node3"]);
 
     // A third data member replaces the witness.
     hosts.run("node3", "apt install ./pgfo_*.deb");
     // Another tool can provide the base backup.
-    let copy = "--copy-command 'PGPASSFILE=/etc/pgfo/pgpass pg_basebackup -h 10.0.0.1 -U pgfo -c fast -D %d'";
+    let copy = "--copy-command 'PGPASSFILE=/etc/pgfo/pgpass pg_basebackup -h 10.0.0.1 -p 5433 -U pgfo -c fast -D %d'";
     invite(&hosts, "node3", copy);
     hosts.run("node2", "pgfo member remove witness1");
     await_healthy(&hosts, "the members changed");
@@ -121,7 +146,7 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     await_healthy(&hosts, "node1 took over again");
     hosts.sql("node1", "create table kept (what text)").unwrap();
 
-    hosts.run("node1", "kill -KILL $(head -n 1 /var/lib/postgresql/15/main/postmaster.pid)");
+    kill_postmaster(&hosts, "node1");
     hosts.await_run(
         "node1",
         "a standby",
@@ -159,7 +184,7 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     past_the_fork(&hosts, past);
     // The `[rejoin]` section that `pgfo join` writes makes it rejoin automatically.
     await_healthy(&hosts, "an old primary rejoined");
-    let reported = hosts.run(past, "cat /var/lib/postgresql/15/main.pgfo/*/lost.json");
+    let reported = hosts.run(past, &format!("cat {}.pgfo/*/lost.json", hosts.layout(past).data_directory()));
     assert!(reported.contains("public.lost"), "{reported}");
 
     // In manual mode, the command from the runbook rejoins it from another host.
@@ -181,6 +206,14 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
         &format!(r#"sed -i 's/^mode = "manual"/mode = "rewind"/' {CONFIG} && systemctl reload pgfo"#),
     );
     await_healthy(&hosts, "an old primary was rejoined");
+    // Base backups and pg_rewind have copied files between the layouts. Each member must still behave like the first primary.
+    for host in NODES {
+        if host != primary(&hosts, &NODES) {
+            hosts.run(host, &format!("pgfo switchover --to {host}"));
+            await_healthy(&hosts, &format!("{host} took over"));
+        }
+        observed.assert_same_on(&hosts, host);
+    }
 
     // Planned maintenance: a standby becomes the primary, and the former primary follows it.
     let gives = primary(&hosts, &NODES);
@@ -191,7 +224,7 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     hosts.run(gives, "pgfo restart --all");
     await_healthy(&hosts, "all were restarted");
     let stays = primary(&hosts, &NODES);
-    let unit = "postgresql@15-main";
+    let unit = hosts.layout(stays).unit();
     hosts.run(
         stays,
         &format!("pgfo pause --for 10m --reason \"new kernel\" && systemctl restart {unit} && pgfo resume"),
@@ -200,21 +233,20 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     assert_eq!(primary(&hosts, &NODES), stays);
 
     // Run the commands that Debian's package scripts run when `apt` upgrades PostgreSQL.
+    if stays == "node2" {
+        hosts.run(stays, "pgfo switchover --to node1");
+        await_healthy(&hosts, "a Debian host took over");
+    }
     let fourth = primary(&hosts, &NODES);
     hosts.run(fourth, "deb-systemd-invoke stop 'postgresql@15-*'");
     hosts.run(fourth, "systemctl daemon-reload; invoke-rc.d postgresql start");
     await_healthy(&hosts, "PostgreSQL was upgraded");
 
     // Upgrade pgfo member by member. PostgreSQL keeps running, and the primary stays the same.
-    let newer = package(dir.path(), Some("99"));
     let leads = primary(&hosts, &NODES);
     for host in NODES {
-        let (before, daemon) = (postmaster(&hosts, host), hosts.run(host, "systemctl show -P MainPID pgfo"));
-        hosts.copy(&newer, host, "/root/newer.deb");
-        let said = hosts.run(host, "apt install ./newer.deb 2>&1");
+        upgrade(&hosts, host, dir.path());
         await_healthy(&hosts, &format!("pgfo was upgraded on {host}"));
-        assert_eq!(postmaster(&hosts, host), before);
-        assert_ne!(hosts.run(host, "systemctl show -P MainPID pgfo"), daemon, "{said}");
     }
     assert_eq!(primary(&hosts, &NODES), leads);
 

@@ -1,6 +1,7 @@
 //! Steps and checks that several tests on hosts use.
 
-use crate::hosts::Hosts;
+use crate::hosts::{Hosts, Layout};
+use std::path::Path;
 use std::time::Duration;
 
 pub(crate) const NODES: [&str; 3] = ["node1", "node2", "node3"];
@@ -38,4 +39,26 @@ pub(crate) fn refused(hosts: &Hosts, host: &str, script: &str, code: i32, says: 
     let output = hosts.try_run(host, script);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.code() == Some(code) && said.contains(says), "{host}: {script}: {output:?}");
+}
+
+pub(crate) fn postmaster(hosts: &Hosts, host: &str) -> String {
+    hosts.run(host, &format!("head -n 1 {}/postmaster.pid", hosts.layout(host).data_directory()))
+}
+
+/// Installs a newer package, which is built in `dir`. Asserts that the daemon restarts, that the guard executes the new program in
+/// the same process, and that PostgreSQL keeps running.
+pub(crate) fn upgrade(hosts: &Hosts, host: &str, dir: &Path) {
+    let layout = hosts.layout(host);
+    let (file, install) = match layout {
+        Layout::Debian => ("newer.deb", "apt install"),
+        Layout::Rpm => ("newer.rpm", "rpm -Uvh"),
+    };
+    hosts.copy(&layout.package(dir, Some("99")), host, &format!("/root/{file}"));
+    let pid = |unit: &str| hosts.run(host, &format!("systemctl show -P MainPID {unit}"));
+    let (before, daemon, guard) = (postmaster(hosts, host), pid("pgfo"), pid("pgfo-guard"));
+    let said = hosts.run(host, &format!("{install} ./{file} 2>&1"));
+    let renewed = format!("test /proc/{guard}/exe -ef /usr/bin/pgfo && pgfo status");
+    hosts.await_run(host, "upgraded", &renewed, HEALTHY_WITHIN);
+    assert_eq!(postmaster(hosts, host), before, "{said}");
+    assert_ne!(pid("pgfo"), daemon, "{said}");
 }

@@ -1,0 +1,51 @@
+//! The two families of hosts: where PostgreSQL's files are, and how pgfo's package is built.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Debian,
+    /// The layout of PGDG's RPM packages, as the script `rpm-layout` imitates it.
+    Rpm,
+}
+
+impl Layout {
+    pub(crate) const fn data_directory(self) -> &'static str {
+        match self {
+            Self::Debian => "/var/lib/postgresql/15/main",
+            Self::Rpm => "/var/lib/pgsql/15/data",
+        }
+    }
+
+    pub(crate) const fn config_directory(self) -> &'static str {
+        match self {
+            Self::Debian => "/etc/postgresql/15/main",
+            Self::Rpm => self.data_directory(),
+        }
+    }
+
+    pub(crate) const fn unit(self) -> &'static str {
+        match self {
+            Self::Debian => "postgresql@15-main",
+            Self::Rpm => "postgresql-15",
+        }
+    }
+
+    /// Builds the package from the program under test, as version `version` if given.
+    pub(crate) fn package(self, dir: &Path, version: Option<&str>) -> PathBuf {
+        let (script, prefix) = match self {
+            Self::Debian => ("scripts/deb", "PGFO_DEB"),
+            Self::Rpm => ("scripts/rpm", "PGFO_RPM"),
+        };
+        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+        command.env("PGFO_BINARY", env!("CARGO_BIN_EXE_pgfo"));
+        command.env(format!("{prefix}_DIR"), dir).env(format!("{prefix}_COMPRESSION"), "none");
+        if let Some(version) = version {
+            command.env(format!("{prefix}_VERSION"), version);
+        }
+        let output = command.stderr(Stdio::inherit()).output().unwrap();
+        assert!(output.status.success());
+        PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
+    }
+}
