@@ -67,6 +67,7 @@ headings! {
     CertificateExpires = "certificate-expires", "A certificate expires";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
     CommandFails = "command-fails", "A configured command fails";
+    ReloadRefused = "reload-refused", "A reload was refused";
     PoolerLost = "pooler-lost", "A pooler does not route to the primary";
     DaemonTrouble = "daemon-trouble", "A component of the daemon fails";
 }

@@ -54,6 +54,8 @@ enum Command {
     Restart(cli::restart::RestartArgs),
     /// Compares and changes PostgreSQL's configuration on all members.
     Config(cli::config::ConfigArgs),
+    /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
+    Reload(cli::reload::ReloadArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
     /// Replaces the role's password, a certificate or the certificate authority while the cluster runs.
@@ -119,6 +121,7 @@ fn main() -> ExitCode {
         Command::Restart(args) => cli::restart::run(args),
         Command::Resume(args) => cli::pause::resume(args),
         Command::Config(args) => cli::config::run(args),
+        Command::Reload(args) => cli::reload::run(args),
         Command::Member(args) => cli::member::run(args),
         Command::Rotate(args) => cli::rotate::run(args),
         Command::Guard(args) => cli::guard::run(args),

@@ -27,6 +27,7 @@ pub mod pause;
 pub mod pipe;
 pub mod postgres;
 pub mod rejoin;
+pub mod reload;
 pub mod replay;
 mod report;
 mod request;

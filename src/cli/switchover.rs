@@ -13,6 +13,8 @@ use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// How long a switchover that another command requests waits for open transactions.
+pub(super) const DEFAULT_DRAIN: Nanos = Nanos::from_millis(10_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The checks that warn of something that a switchover breaks.
 const DAMAGE: [&str; 4] = ["unlogged", "backup", "decoding", "slots"];
@@ -50,7 +52,7 @@ pub struct SwitchoverArgs {
 impl SwitchoverArgs {
     /// Returns the arguments for an immediate switchover to the best standby.
     pub(super) fn of(target: Target, json: bool) -> Self {
-        let (drain, timeout) = (Nanos::from_millis(10_000), Nanos::from_millis(60_000));
+        let (drain, timeout) = (DEFAULT_DRAIN, Nanos::from_millis(60_000));
         Self { to: None, at: None, drain, timeout, dry_run: false, json, target }
     }
 }

@@ -87,6 +87,8 @@ pub enum Request {
     Outcome { id: RequestId },
     /// Passes a call to the daemon of the named member. The reply is that daemon's reply, or the reason why there is none.
     Call { member: String, name: String, body: Value, timeout_ms: u64 },
+    /// Reloads the configuration file and the certificates. The reply has the changes, or the reason for a refusal.
+    Reload,
 }
 
 impl Request {

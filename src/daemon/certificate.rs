@@ -25,15 +25,13 @@ pub(crate) async fn watch(peers: Peers, logger: Logger) {
 }
 
 /// Reloads all TLS files or none, and logs the result.
-pub(crate) fn reload(peers: &Peers, logger: &Logger) {
-    match peers.reload_tls() {
-        Err(why) => warn!(logger, "the certificates were not reloaded: {}", why),
-        Ok(()) => {
-            if let Some(left) = days_left(peers) {
-                info!(logger, "the certificates were reloaded"; "days_left" => left);
-            }
-        }
+pub(crate) fn reload(peers: &Peers, logger: &Logger) -> Result<(), String> {
+    let reloaded = peers.reload_tls().map_err(|why| format!("the certificates were not reloaded: {why}"));
+    reloaded.inspect_err(|why| warn!(logger, "{}", why))?;
+    if let Some(left) = days_left(peers) {
+        info!(logger, "the certificates were reloaded"; "days_left" => left);
     }
+    Ok(())
 }
 
 /// The name of the certificate's readiness check.

@@ -5,6 +5,7 @@ use super::outcome::Outcome;
 use super::session::Session;
 use std::path::Path;
 use tokio::time::Instant;
+use tokio_postgres::types::PgLsn;
 
 const FACTS: &str = "\
 SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, pg_is_in_recovery(), \
@@ -33,4 +34,12 @@ pub async fn current_run(connector: Connector, deadline: Instant) -> Outcome<Run
         streams: row.try_get(2)?,
         pending: row.try_get(3)?,
     })
+}
+
+/// Returns how far the server has flushed its WAL if it is a primary, and how far it has replayed otherwise.
+pub async fn wal_position(connector: Connector, deadline: Instant) -> Outcome<u64> {
+    const POSITION: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
+    let mut session = Session::new(connector, Path::new(""));
+    session.open(deadline).await?;
+    Ok(session.row(POSITION, &[], deadline).await?.try_get::<_, PgLsn>(0)?.into())
 }

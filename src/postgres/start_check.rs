@@ -6,6 +6,7 @@
 //! ends as soon as the postmaster has launched its startup process. It never accepts a session, and never writes to the real
 //! data directory.
 
+use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
 use crate::events::StartCheck;
@@ -25,6 +26,9 @@ pub const START_CHECK_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
+/// The words by which a failed check says that only a standby's limits are too low.
+pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
+const AUTO_CONF: &str = "postgresql.auto.conf";
 const DEFAULT_PORT: &str = "5432";
 /// Settings that a standby needs at least as high as its primary, with their names in the output of `pg_controldata`.
 const STANDBY_MINIMUMS: [(&str, &str); 5] = [
@@ -42,16 +46,32 @@ const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
 ///
 /// `same_command_line`: a unit or a configured command starts it, presumably with all options of its last start.
 pub fn check_start(bin_dir: &Path, data_dir: &Path, same_command_line: bool) -> StartCheck {
-    let checked = Trial::new(bin_dir, data_dir, same_command_line).map_err(Stop::from).and_then(|trial| {
-        trial.start_postmaster()?;
-        trial.check_log_directory()?;
-        trial.check_memory()?;
-        trial.check_slots()?;
-        trial.check_standby()
-    });
+    check_start_with(bin_dir, data_dir, same_command_line, &[])
+}
+
+/// Like [`check_start`], as if `ALTER SYSTEM` had made the changes. A change may lower a limit below the running primary's,
+/// because `pgfo restart --all` then restarts the primary first.
+pub fn check_start_with(
+    bin_dir: &Path,
+    data_dir: &Path,
+    same_command_line: bool,
+    changes: &[SettingChange],
+) -> StartCheck {
+    let checked =
+        Trial::new(bin_dir, data_dir, same_command_line).map_err(Stop::from).and_then(|mut trial| {
+            trial.make_data_directory(changes)?;
+            trial.start_postmaster(changes)?;
+            trial.check_log_directory()?;
+            trial.check_memory()?;
+            trial.check_slots()?;
+            // This check comes last: see `BELOW_PRIMARY`.
+            if changes.is_empty() { trial.check_standby() } else { Ok(()) }
+        });
     match checked {
         Ok(()) => StartCheck::Passed,
-        Err(Stop::WouldFail(why)) => StartCheck::Failed(why),
+        Err(Stop::WouldFail(why)) => {
+            StartCheck::Failed(changes.iter().fold(why, |why, change| change.hidden_in(&why)))
+        }
         Err(Stop::Unknown(why)) => StartCheck::Unknown(why.to_string()),
     }
 }
@@ -92,7 +112,7 @@ struct Trial<'a> {
 
 impl Drop for Trial<'_> {
     fn drop(&mut self) {
-        // A directory that stays behind holds only links and a copy of the control file.
+        // A directory that stays behind is readable only by the owner of the data.
         let _left = fs::remove_dir_all(&self.scratch);
     }
 }
@@ -128,7 +148,7 @@ impl<'a> Trial<'a> {
             .map_err(|_| io::Error::other(format!("{name} is {value:?}, which is not a number")))?)
     }
 
-    fn start_postmaster(&self) -> Result<(), Stop> {
+    fn start_postmaster(&self, changes: &[SettingChange]) -> Result<(), Stop> {
         let scratch = self.scratch.join("data");
         let mut overrides = vec![
             format!("hba_file={}", self.setting("hba_file")?),
@@ -147,10 +167,16 @@ impl<'a> Trial<'a> {
         if kernel_memory("HugePages_Total:")? > 0 {
             overrides.push("huge_pages=off".to_owned());
         }
-        self.make_data_directory(&scratch)?;
         let overrides = overrides.into_iter().flat_map(|setting| ["-c".into(), setting.into()]);
         let output = self.run("postgres", self.options.iter().cloned().chain(overrides).collect())?;
-        require(output.stderr.contains(REACHED_RECOVERY), || self.reason(&output.stderr))
+        require(output.stderr.contains(REACHED_RECOVERY), || self.reason(&output.stderr))?;
+        // A library only warns about an invalid value or a misspelled name of one of its settings, and then ignores it.
+        let is_changed = |warning: &&str| {
+            let warning = warning.to_ascii_lowercase();
+            changes.iter().any(|it| it.name.contains('.') && warning.contains(&format!("\"{}\"", it.name)))
+        };
+        let mut warnings = output.stderr.lines().filter_map(|line| Some(line.split_once("WARNING:  ")?.1));
+        warnings.find(is_changed).map_or(Ok(()), |warning| Err(Stop::WouldFail(warning.to_owned())))
     }
 
     /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.
@@ -167,7 +193,8 @@ impl<'a> Trial<'a> {
     }
 
     /// PostgreSQL's own directories are empty here. Other entries are links: settings may name them by a relative path.
-    fn make_data_directory(&self, scratch: &Path) -> io::Result<()> {
+    fn make_data_directory(&mut self, changes: &[SettingChange]) -> io::Result<()> {
+        let scratch = &self.scratch.join("data");
         let give = |path: &Path| self.owner.map_or(Ok(()), |(uid, gid)| chown(path, Some(uid), Some(gid)));
         let make = |path: &Path| fs::DirBuilder::new().mode(0o700).create(path).and_then(|()| give(path));
         make(scratch)?;
@@ -193,6 +220,15 @@ impl<'a> Trial<'a> {
         }
         io::copy(&mut original, &mut File::create(&control)?)?;
         give(&control)?;
+        if !changes.is_empty() {
+            // Unlike options, a file keeps secrets out of the process list, and yields to the real command line.
+            let before = if_there(crate::limited::read(self.data_dir.join(AUTO_CONF)))?;
+            let proposed = scratch.join(AUTO_CONF);
+            if_there(fs::remove_file(&proposed))?;
+            fs::write(&proposed, auto_conf_after(&before.unwrap_or_default(), changes))?;
+            give(&proposed)?;
+            self.options.extend(["-c".into(), format!("data_directory={}", scratch.display()).into()]);
+        }
         // Last, so that the owner cannot replace a path while root still works below it.
         give(&self.scratch)
     }
@@ -273,8 +309,8 @@ impl<'a> Trial<'a> {
             let (least, value): (u64, u64) = (logged.ok_or_else(unread)?, self.number(name)?);
             require(value >= least, || {
                 format!(
-                    "{name} is {value}, but a standby needs at least the primary's value of {least}; to lower it, restart the \
-                     primary first"
+                    "{name} is {value}, but {BELOW_PRIMARY} of {least}, until it has replayed the primary's restart with a lower \
+                     one"
                 )
             })?;
         }

@@ -44,6 +44,7 @@ mod role_panics;
 mod rolling_upgrade;
 mod rotation;
 mod secrets;
+mod set_settings;
 mod shadow;
 mod stale_standby;
 #[cfg(feature = "fault-injection")]

@@ -36,6 +36,28 @@ fn a_reload_is_all_or_nothing() {
     await_said(&cluster, node, mark, "lease.duration");
     await_said(&cluster, node, mark, "was not reloaded");
 
+    // `pgfo reload` fails with the reason, which every member's status shows until a reload succeeds.
+    let (config, pid) =
+        (node.config_file().to_string_lossy().into_owned(), node.daemon_pid().unwrap().to_string());
+    let command = |text: &str| {
+        std::fs::write(node.config_file(), text).unwrap();
+        pgfo(node, &["reload", "--config", &config, "--pid", &pid])
+    };
+    let await_fault = |words: &str| {
+        let shown = || {
+            let faults =
+                cluster.node("witness1").status().map_err(|e| e.to_string())?.raw["faults"].to_string();
+            if faults.contains("reload-refused") && faults.contains(words) { Ok(()) } else { Err(faults) }
+        };
+        cluster.wait_until("the refusal in the status", within(20), shown).unwrap();
+    };
+    let (code, text) = command(&with("[lease]\nduration = \"9s\"\n"));
+    assert!(code == 5 && text.contains("lease.duration"), "{code}: {text}");
+    await_fault("lease.duration");
+    let (code, text) = command(&with("[lease]\nduraton = 1\n"));
+    assert!(code == 2 && text.contains("did you mean"), "{code}: {text}");
+    await_fault("duraton");
+
     let mark = reload("[cluster\n");
     await_said(&cluster, node, mark, "was not reloaded");
     let mark = reload(&with("[escalation]\natempts = 6\n"));
@@ -88,6 +110,7 @@ fn a_certificate_is_renewed_by_a_reload() {
     assert!(complaints().contains("certificate expires in less than"), "{}", complaints());
     make("365");
     reload("the certificates were reloaded");
-    assert_eq!(complaints(), "[]");
+    let cleared = || Some(complaints()).filter(|left| left != "[]").map_or(Ok(()), Err);
+    cluster.wait_until("the end of all faults", within(20), cleared).unwrap();
     finish(cluster);
 }

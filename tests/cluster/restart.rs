@@ -67,6 +67,7 @@ fn a_limit_is_raised_on_all_and_a_pause_keeps_the_primary() {
         "{code}: {text}"
     );
     assert!(!node1.is_in_recovery().unwrap());
+    assert_ne!(allowed()[1], "150", "the refusal comes before the first restart");
 
     allow(node1, 150);
     let (code, text) = run(node1, &["--all"]);

@@ -59,7 +59,7 @@ fn the_daemon_comes_back_and_leaves_its_children_alone() {
         "KillMode=process",
         "Restart=always",
         "RestartPreventExitStatus=2",
-        "ExecReload=/bin/kill -HUP $MAINPID",
+        "ExecReload=/usr/bin/pgfo reload --config /etc/pgfo/pgfo.toml --pid $MAINPID",
     ];
     assert_lines(DAEMON, &lines);
     // PostgreSQL must not go down with the daemon: that is the guard's decision.

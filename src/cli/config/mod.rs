@@ -1,5 +1,6 @@
 //! `pgfo config`: compares and changes PostgreSQL's configuration on all members. Each subcommand has its own file.
 
+mod set;
 mod sync;
 
 use crate::exit::Exit;
@@ -30,6 +31,12 @@ enum ConfigCommand {
     /// Copies the primary's settings, pg_hba.conf and pg_ident.conf to the other members.
     #[command(after_help = sync::EXIT_CODES)]
     Sync(sync::SyncArgs),
+    /// Changes PostgreSQL settings on every member, after all members have checked the change, and reports its effect.
+    #[command(after_help = set::EXIT_CODES)]
+    Set(set::SetArgs),
+    /// Removes settings that `pgfo config set` or ALTER SYSTEM wrote, so that each member's postgresql.conf applies again.
+    #[command(after_help = set::EXIT_CODES)]
+    Reset(set::ResetArgs),
 }
 
 /// Runs `pgfo config`.
@@ -37,5 +44,7 @@ pub fn run(args: &ConfigArgs) -> anyhow::Result<Exit> {
     let Common { json, config } = &args.common;
     match &args.command {
         ConfigCommand::Sync(sync) => sync::run(sync, config, *json),
+        ConfigCommand::Set(args) => Ok(set::set(args, config, *json)),
+        ConfigCommand::Reset(args) => Ok(set::reset(args, config, *json)),
     }
 }

@@ -1,5 +1,7 @@
 //! The responses to `pgfo restart`.
 
+use super::call::Call;
+use crate::postgres::Limits;
 use serde::{Deserialize, Serialize};
 
 /// One run of a member's PostgreSQL.
@@ -20,4 +22,25 @@ pub struct Run {
 pub struct Checked {
     /// False if the member runs a release that cannot check its configuration.
     pub checked: bool,
+}
+
+/// Asks a daemon to query a member's PostgreSQL for the limits that decide the order of restarts.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct QueryLimits {
+    pub member: String,
+}
+
+impl Call for QueryLimits {
+    const NAME: &'static str = "query-limits";
+    type Reply = MemberLimits;
+}
+
+/// The settings of one member that a standby needs at least as high as its primary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MemberLimits {
+    pub running: Limits,
+    pub after_restart: Limits,
+    /// How far a primary has flushed its WAL, or a standby has replayed it.
+    pub position: u64,
+    pub replay_paused: bool,
 }

@@ -2,6 +2,7 @@
 
 mod assembly;
 pub(crate) mod permission;
+pub(crate) mod set_settings;
 pub(crate) mod sync;
 
 use crate::actors::Envelope;

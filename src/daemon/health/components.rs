@@ -5,6 +5,7 @@ use super::{command_checks, duplicates};
 use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
+use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::certificate;
 use crate::daemon::credentials::Credentials;
 use crate::daemon::unit::{Units, monitor};
@@ -38,6 +39,7 @@ const LATELY_S: u64 = 3600;
 pub(crate) struct OwnParts {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) guard: watch::Receiver<GuardSeen>,
+    pub(crate) refused_reload: watch::Receiver<Option<String>>,
     pub(crate) upkeep: watch::Receiver<Option<String>>,
     pub(crate) storage: StorageWatch,
     /// The state of the connection poolers, while this member is the primary.
@@ -106,6 +108,9 @@ impl OwnParts {
         if config.fencing.mode != FencingMode::Off {
             found.extend(self.units.borrow_and_update().iter().cloned());
         }
+        found.extend(self.refused_reload.borrow().clone().map(|why| {
+            new_finding(REFUSED_RELOAD, why, "correct that, and run `systemctl reload pgfo` there".to_owned())
+        }));
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");

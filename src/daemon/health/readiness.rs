@@ -5,6 +5,7 @@ use super::components::{COMMAND, GUARD, POOLER};
 use super::duplicates;
 use crate::actors::{POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM};
 use crate::core::MemberView;
+use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
 use crate::daemon::unit::monitor;
 use crate::daemon::{certificate, credentials};
@@ -57,6 +58,7 @@ fn heading(check: &str) -> Heading {
     match check {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
+        REFUSED_RELOAD => Heading::ReloadRefused,
         duplicates::CHECK => Heading::DuplicateMember,
         credentials::CHECK => Heading::RotationUnfinished,
         POOLER | POOLER_AHEAD => Heading::PoolerLost,

@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::handle::Daemon;
+use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::losses;
 use crate::daemon::tasks::start_checks::StartChecks;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// What the handlers of the requests need.
 pub(crate) struct Around {
@@ -31,12 +32,21 @@ pub(crate) struct Around {
     pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
+    pub(crate) reloads: mpsc::Sender<ReloadRequest>,
 }
 
 impl Around {
     /// Returns the current configuration.
     fn config(&self) -> Config {
         self.config.borrow().clone()
+    }
+
+    async fn reload(&self) -> Result<Value, ControlError> {
+        let (request, result) = oneshot::channel();
+        let stopping =
+            || ControlError::new("stopping", "the daemon is stopping", "it reads the file at its next start");
+        self.reloads.send(request).await.map_err(|_| stopping())?;
+        result.await.map_err(|_| stopping())?.map(|reloaded| json!(reloaded))
     }
 
     async fn relay(
@@ -70,6 +80,7 @@ pub(crate) async fn answer(
                 | Request::Status
                 | Request::MayStart
                 | Request::Members
+                | Request::Reload
                 | Request::Export { .. }
         );
         if changes && around.config().shadow {
@@ -164,6 +175,10 @@ pub(crate) async fn answer(
                 actix::spawn(async move {
                     end(reply, around.relay(&member, name, body, Duration::from_millis(timeout_ms)).await);
                 });
+            }
+            Request::Reload => {
+                let around = around.clone();
+                actix::spawn(async move { end(reply, around.reload().await) });
             }
             Request::Members => {
                 let around = around.clone();

@@ -15,7 +15,7 @@ pub(super) mod pause;
 mod pending;
 pub(super) mod registry;
 mod rejoin;
-mod restart;
+pub(crate) mod restart;
 mod socket;
 pub(super) mod switchover;
 mod switchover_checks;

@@ -7,12 +7,12 @@ use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::requests::{Done, Outcome, Receipt};
-use crate::daemon::api::restart::{Checked, Run};
+use crate::daemon::api::restart::{Checked, MemberLimits, Run};
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::{Capability, MemberId, OperatorRequest, StartCheck};
-use crate::postgres::current_run;
+use crate::postgres::{Connector, current_run, prospects, wal_position};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -99,6 +99,28 @@ fn refused(why: String, remedy: &str) -> ControlError {
     ControlError::new("no-restart", why, remedy)
 }
 
+fn connector(member: MemberId, name: &str, config: &Config) -> Result<Connector, ControlError> {
+    let connectors = settings::targets(config).map(|targets| targets.connectors);
+    connectors.ok().and_then(|all| all.get(&member).cloned()).ok_or_else(|| {
+        refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member")
+    })
+}
+
+/// Queries a member's PostgreSQL for the limits that decide the order of restarts.
+pub(crate) async fn query_limits(name: String, config: Config) -> Result<MemberLimits, ControlError> {
+    let Some(member) = config.membership.id_of(&name) else { return Err(unknown(&name, &config)) };
+    let (connector, deadline) = (connector(member, &name, &config)?, Instant::now() + QUERY_TIMEOUT);
+    let mute = |why| refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`");
+    let position = wal_position(connector.clone(), deadline).await.map_err(mute)?;
+    let seen = prospects(connector, deadline).await.map_err(mute)?;
+    Ok(MemberLimits {
+        running: seen.limits,
+        after_restart: seen.limits_after_restart,
+        position,
+        replay_paused: seen.replay_paused,
+    })
+}
+
 async fn query_run(
     member: MemberId,
     view: &MemberView,
@@ -106,10 +128,7 @@ async fn query_run(
     start_checks: &StartChecks,
 ) -> Result<Run, ControlError> {
     let name = view.settings.name(member);
-    let connectors = settings::targets(config).map(|targets| targets.connectors);
-    let Some(connector) = connectors.ok().and_then(|all| all.get(&member).cloned()) else {
-        return Err(refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member"));
-    };
+    let connector = connector(member, name, config)?;
     let run =
         current_run(connector, Instant::now() + QUERY_TIMEOUT).await.map_err(|why| {
             match start_checks.failures().get(&member) {

@@ -7,6 +7,7 @@ use crate::actors::{LOWER_SETTING, POOLER_AHEAD};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
+use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::api::status::SwitchoverSeen;
 use crate::daemon::api::switchover::{Answer, Check};
@@ -227,6 +228,11 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
         for found in
             all.filter(|found| !found.hint && ![LOWER_SETTING, POOLER_AHEAD].contains(&&*found.check))
         {
+            if found.check == REFUSED_RELOAD {
+                // The daemon keeps running with a configuration that works.
+                checks.push(Check::note(REFUSED_RELOAD, format!("{}: {found}", view.settings.name(member))));
+                continue;
+            }
             let text = format!("{}: {found}", view.settings.name(member));
             // The clients of a failing pooler are cut off with or without a switchover, and the clients of the other poolers
             // need not be affected.

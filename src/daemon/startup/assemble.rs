@@ -66,7 +66,7 @@ pub(crate) async fn serve(
     }
 
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
-    let ended = running.until_stop_signal(&mut inputs.orders, &logger).await?;
+    let ended = running.until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &logger).await?;
     stop_keeper(&parts, keeper).await?;
     Ok(ended)
 }
@@ -129,6 +129,7 @@ fn serve_control_socket(
         keys: parts.peers.keys(),
         config: parts.configured.subscribe(),
         start_checks: parts.start_checks.clone(),
+        reloads: parts.reloads.clone(),
     };
     let answering = answers::answer(asked, parts.sequencer.clone(), parts.observer(Actor::Daemon), around);
     spawn_vital("control socket", &parts.logger, answering);

@@ -85,6 +85,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
     let own_parts = OwnParts {
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
+        refused_reload: parts.refused_reload.subscribe(),
         upkeep: keeper.trouble(),
         storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),

@@ -2,8 +2,11 @@
 
 use super::parts::Parts;
 use crate::daemon::api::call::Ping;
+use crate::daemon::api::restart::QueryLimits;
 use crate::daemon::api::sync::{ApplySnapshot, ReadSnapshot};
+use crate::daemon::calls::set_settings;
 use crate::daemon::calls::sync;
+use crate::daemon::requests::restart::query_limits;
 
 pub(super) fn register(parts: &Parts) {
     register_sync(parts);
@@ -17,6 +20,13 @@ pub(super) fn register(parts: &Parts) {
     );
     crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
     crate::daemon::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
+    let config = parts.configured.subscribe();
+    parts.calls.serve(move |_, QueryLimits { member }| query_limits(member, config.borrow().clone()));
+    let (config, view, logger) = (parts.configured.subscribe(), parts.view.clone(), parts.logger.clone());
+    parts.calls.serve(move |from, call| {
+        let has_unit = view.borrow().instance.unit.is_some();
+        set_settings::serve(from, call, config.borrow().clone(), has_unit, logger.clone())
+    });
 }
 
 fn register_sync(parts: &Parts) {

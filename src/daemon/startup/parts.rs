@@ -10,6 +10,7 @@ use crate::actors::{
 };
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob};
+use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::credentials::{CredentialParts, Credentials, stored_keys};
@@ -62,6 +63,9 @@ pub(super) struct Parts {
     pub(super) request_feed: RequestFeed,
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
+    pub(super) reloads: mpsc::Sender<ReloadRequest>,
+    /// Why the last reload was refused, if it was.
+    pub(super) refused_reload: watch::Sender<Option<String>>,
     /// The current configuration. A reload replaces it and the three settings below.
     pub(super) configured: watch::Sender<Config>,
     pub(super) interval: watch::Sender<Nanos>,
@@ -72,6 +76,7 @@ pub(super) struct Parts {
 /// The inputs that exactly one task consumes.
 pub(super) struct Inputs {
     pub(super) orders: mpsc::Receiver<DaemonOrder>,
+    pub(super) reloads: mpsc::Receiver<ReloadRequest>,
     pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
     pub(super) rejoin_jobs: mpsc::Receiver<RejoinJob>,
     pub(super) postgres: PostgresInputs,
@@ -117,6 +122,7 @@ impl Parts {
             PeerLink::start::<Envelope>(link).context("could not listen for the other members")?;
 
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
+        let (reloads_in, reloads) = mpsc::channel(ORDERS_MAX);
         let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
         let (rejoin_jobs_in, rejoin_jobs) = mpsc::channel(ORDERS_MAX);
         let (lost_guard, guard_lost) = mpsc::channel(1);
@@ -221,12 +227,14 @@ impl Parts {
             request_feed,
             check_now: Arc::default(),
             configured,
+            reloads: reloads_in,
+            refused_reload: watch::Sender::new(None),
             interval: watch::Sender::new(config.heartbeat.interval),
             readiness,
             driven: watch::Sender::new(settings::poolers(config)?),
         };
         let events = EventSources { clock, peers: peer_events, disk: conditions };
-        Ok((parts, Inputs { orders, rejoin_orders, rejoin_jobs, postgres, events }))
+        Ok((parts, Inputs { orders, reloads, rejoin_orders, rejoin_jobs, postgres, events }))
     }
 
     /// Returns an observer that reports under the name `actor`.

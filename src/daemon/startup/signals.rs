@@ -1,10 +1,14 @@
-//! The daemon's main loop. It reloads the configuration on SIGHUP, and stops or restarts the daemon on a signal or an order.
+//! The daemon's main loop. It reloads the configuration on SIGHUP or a request, and stops or restarts the daemon on a signal or
+//! an order.
 
 use super::Ended;
 use super::parts::Parts;
 use super::shutdown::ask_to_end;
 use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
 use crate::config::{Config, reload_changes};
+use crate::control::ControlError;
+use crate::core::MemberView;
+use crate::daemon::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
 use crate::daemon::{certificate, member_list, settings};
@@ -16,10 +20,13 @@ use anyhow::Context as _;
 use slog::{Logger, crit, error, info, warn};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 
 /// After a second stop signal within this time, the daemon exits even if no quorum agreed to pause.
 const SECOND_SIGNAL_WITHIN: Duration = Duration::from_secs(120);
+/// How long the reply to a reload waits for the status to show its result.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The parts of a running member that signal handling needs.
 pub(super) struct Running<'a> {
@@ -35,6 +42,7 @@ impl Running<'_> {
     pub(super) async fn until_stop_signal(
         &self,
         orders: &mut mpsc::Receiver<DaemonOrder>,
+        reloads: &mut mpsc::Receiver<ReloadRequest>,
         logger: &Logger,
     ) -> anyhow::Result<Ended> {
         let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
@@ -48,27 +56,16 @@ impl Running<'_> {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
-                _ = hang_up.recv() => {
-                    certificate::reload(&self.parts.peers, logger);
+                request = async { tokio::select! { _ = hang_up.recv() => None, Some(it) = reloads.recv() => Some(it) } } => {
                     if waits && Config::load(&self.parts.path).is_ok() {
+                        let changes = vec!["the member list: the daemon restarts to apply it".to_owned()];
+                        // The client may have stopped waiting.
+                        _ = request.map(|request| request.send(Ok(Reloaded { changes, warnings: Vec::new() })));
                         return Ok(Ended::ToRestart);
                     }
-                    if let Some(new) = self.reload(&config, logger).await {
-                        config = new;
-                        match settings::poolers(&config) {
-                            Ok(new) => {
-                                self.parts.driven.send_replace(new);
-                            }
-                            Err(e) => warn!(logger, "could not reload the pooler settings; the previous ones remain in use: {:#}", e),
-                        }
-                    }
-                    // An operator who fixed something wants to know whether it helped, so all checks run again.
-                    self.parts.configured.send_replace(config.clone());
-                    match settings::readiness_config(&config) {
-                        Ok(new) => {
-                            self.parts.readiness.send_replace(new);
-                        }
-                        Err(e) => warn!(logger, "could not reload the readiness check settings; the previous ones remain in use: {:#}", e),
+                    let result = self.reload_all(&mut config, logger).await;
+                    if let Some(request) = request {
+                        actix::spawn(reply(request, result, self.parts.view.clone()));
                     }
                     continue;
                 }
@@ -86,10 +83,14 @@ impl Running<'_> {
                         match member_list::adopt(&config, listed.as_ref().map(|listed| &listed.list))? {
                             Change::Nothing => {}
                             Change::OfSettings => {
-                                if let Some(new) = self.reload(&config, logger).await {
-                                    self.parts.configured.send_replace(new.clone());
-                                    config = new;
-                                    member_list::keep(&config, logger);
+                                match self.reload(&config, logger).await {
+                                    Ok((new, _)) if new == config => {}
+                                    Ok((new, _)) => {
+                                        self.parts.configured.send_replace(new.clone());
+                                        config = new;
+                                        member_list::keep(&config, logger);
+                                    }
+                                    Err(why) => _ = self.parts.refused_reload.send_replace(Some(why)),
                                 }
                             }
                             Change::OfLinks if Config::load(&self.parts.path).is_ok() => {
@@ -135,40 +136,64 @@ impl Running<'_> {
         Ok(Ended::With(Exit::Ok))
     }
 
-    /// Reloads the configuration, either completely or not at all, and logs the changes.
-    async fn reload(&self, old: &Config, logger: &Logger) -> Option<Config> {
-        let new = match Config::load(&self.parts.path) {
-            Ok((new, warnings)) => {
-                for warning in warnings {
-                    warn!(logger, "{}", warning);
-                }
-                let new = new.keeping_default_lease(old);
-                if old.shadow { new.into_shadow() } else { new }
-            }
-            Err(errors) => {
-                warn!(logger, "the configuration was not reloaded: {}", errors);
-                return None;
-            }
+    /// Reloads the certificates and the configuration. A refusal stays in the status until a reload succeeds.
+    async fn reload_all(&self, config: &mut Config, logger: &Logger) -> Result<Reloaded, String> {
+        let mut refusals = Vec::from_iter(certificate::reload(&self.parts.peers, logger).err());
+        let mut reloaded = Reloaded::default();
+        let unchanged = |what: &str, why: anyhow::Error| {
+            let why =
+                format!("could not reload the {what} settings; the previous ones remain in use: {why:#}");
+            warn!(logger, "{}", why);
+            why
         };
-        let changes = match reload_changes(old, &new) {
-            Ok(changes) => changes,
-            Err(refused) => {
-                warn!(logger, "the configuration was not reloaded: {}", refused);
-                return None;
+        match self.reload(config, logger).await {
+            Ok((new, result)) => {
+                if new != *config || self.parts.refused_reload.borrow().is_some() {
+                    match settings::poolers(&new) {
+                        Ok(poolers) => _ = self.parts.driven.send_replace(poolers),
+                        Err(why) => refusals.push(unchanged("pooler", why)),
+                    }
+                }
+                (*config, reloaded) = (new, result);
             }
+            Err(why) => refusals.push(why),
+        }
+        // An operator who fixed something wants to know whether it helped, so all checks run again.
+        match settings::readiness_config(config) {
+            Ok(new) => _ = self.parts.readiness.send_replace(new),
+            Err(why) => refusals.push(unchanged("readiness check", why)),
+        }
+        let refused = Some(refusals.join("\n")).filter(|why| !why.is_empty());
+        self.parts.refused_reload.send_replace(refused.clone());
+        self.parts.configured.send_replace(config.clone());
+        refused.map_or(Ok(reloaded), Err)
+    }
+
+    /// Reloads the configuration, either completely or not at all, and logs the changes or the reason for the refusal.
+    async fn reload(&self, old: &Config, logger: &Logger) -> Result<(Config, Reloaded), String> {
+        let refuse = |why: &dyn std::fmt::Display| {
+            let why = format!("the configuration was not reloaded: {why:#}");
+            warn!(logger, "{}", why);
+            why
+        };
+        let (new, warnings) = Config::load(&self.parts.path).map_err(|errors| refuse(&errors))?;
+        for warning in &warnings {
+            warn!(logger, "{}", warning);
+        }
+        let new = new.keeping_default_lease(old);
+        let new = if old.shadow { new.into_shadow() } else { new };
+        let changes = reload_changes(old, &new).map_err(|refused| refuse(&refused))?;
+        let reloaded = Reloaded {
+            changes: changes.iter().map(ToString::to_string).collect(),
+            warnings: warnings.iter().map(ToString::to_string).collect(),
         };
         if changes.is_empty() {
             info!(logger, "the configuration was reloaded: nothing changed");
             // The configuration can still differ in the members that count until a membership change is settled.
-            return Some(new).filter(|new| new != old);
+            return Ok((new, reloaded));
         }
-        let (targets, operator) = match (settings::targets(&new), settings::operator(&new)) {
-            (Ok(targets), Ok(operator)) => (targets, operator),
-            (Err(e), _) | (_, Err(e)) => {
-                warn!(logger, "the configuration was not reloaded: {:#}", e);
-                return None;
-            }
-        };
+        let targets = settings::targets(&new).map_err(|why| refuse(&why))?;
+        let operator = settings::operator(&new).map_err(|why| refuse(&why))?;
         for change in &changes {
             info!(logger, "configuration changed"; "key" => &change.key, "old" => change.old.as_deref().unwrap_or("-"), "new" => change.new.as_deref().unwrap_or("-"));
         }
@@ -189,6 +214,23 @@ impl Running<'_> {
             .observer(Actor::Daemon)
             .report(Observation::SettingsChanged { settings, configuration_digest })
             .await;
-        Some(new)
+        Ok((new, reloaded))
     }
+}
+
+/// Sends the result of a reload once the status agrees with it, so that the operator's next command shows the same.
+async fn reply(
+    request: ReloadRequest,
+    result: Result<Reloaded, String>,
+    mut view: watch::Receiver<MemberView>,
+) {
+    let agrees = |view: &MemberView| {
+        let mut found = view.readiness_of(view.me()).into_iter().flat_map(|own| &own.found);
+        found.any(|finding| finding.check == REFUSED_RELOAD) == result.is_err()
+    };
+    // The result holds even if the checks are slow.
+    drop(timeout(STATUS_WAIT_MAX, view.wait_for(agrees)).await);
+    let remedy = "correct that, and reload again";
+    // The client may have stopped waiting.
+    _ = request.send(result.map_err(|why| ControlError::new("reload-refused", why, remedy)));
 }

@@ -1,0 +1,165 @@
+//! Checks everything that can be known before the first instance is stopped (M8), and decides how the members are restarted.
+
+use super::order::{self, Known};
+use super::progress::reporting;
+use crate::cli::ask;
+use crate::cli::call::call;
+use crate::cli::request::submit;
+use crate::config::Config;
+use crate::control::{ClientError, Command, Request};
+use crate::daemon::api::call::CallError;
+use crate::daemon::api::restart::{Checked, MemberLimits, QueryLimits};
+use crate::daemon::api::status::{Role, StatusReport};
+use crate::daemon::api::switchover::Answer;
+use crate::exit::Refusal;
+use crate::postgres::BELOW_PRIMARY;
+use anyhow::Context as _;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The members to restart, and how.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) standbys: Vec<String>,
+    pub(super) primary: Option<String>,
+    /// Why the primary is restarted before the standbys, if it is.
+    pub(super) primary_first: Option<String>,
+    pub(super) switches_over: bool,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Returns the plan for the member `named`, or for all members. Without `checks`, nothing is refused.
+    pub(super) fn new(
+        config: &Config,
+        status: &StatusReport,
+        named: Option<&str>,
+        checks: bool,
+    ) -> Result<Self, Refusal> {
+        let with_data = || status.members.iter().filter(|m| m.role != Role::Witness).map(|m| &m.name);
+        let is_meant = |name: &&String| named.is_none_or(|named| named == *name);
+        let standbys = with_data().filter(|name| status.primary.as_ref() != Some(name));
+        let mut plan = Self {
+            standbys: standbys.filter(is_meant).cloned().collect(),
+            primary: status.primary.iter().find(is_meant).cloned(),
+            ..Self::default()
+        };
+        let mut known = BTreeMap::new();
+        for name in with_data()
+            .filter(|name| plan.primary.is_some() || is_meant(name) || status.primary.as_ref() == Some(name))
+        {
+            match limits(config, name)? {
+                Ok(limits) => _ = known.insert(name.as_str(), limits),
+                Err(CallError::Refused(why)) if is_meant(&name) => {
+                    return Err(Refusal::refused(why.to_string()));
+                }
+                Err(why) => plan
+                    .warnings
+                    .push(format!("limits such as max_connections were not compared with {name}: {why}")),
+            }
+        }
+        let of = |name: &str| known.get_key_value(name).map(|(name, limits)| (*name, limits));
+        let primary = status.primary.as_deref().and_then(of);
+        let is_rolling = named.is_none() && plan.primary.is_some() && !plan.standbys.is_empty();
+        plan.primary_first =
+            primary.filter(|_| is_rolling).and_then(|(_, limits)| order::primary_first(limits));
+        // An operator who paused the cluster wants the primary to stay where it is.
+        plan.switches_over = is_rolling && status.pause.is_none() && plan.primary_first.is_none();
+        let successor = if plan.switches_over { plan.try_switchover(config) } else { None };
+        if !checks {
+            return Ok(plan);
+        }
+        if let Some(primary) = primary {
+            let others =
+                known.iter().map(|(name, limits)| (*name, limits)).filter(|(name, _)| *name != primary.0);
+            let checked =
+                plan.check_limits(primary, &others.collect::<Vec<_>>(), successor.as_deref().and_then(of));
+            checked.map_err(|why| Refusal::refused(format!("{why}; nothing was restarted")))?;
+        }
+        for name in plan.standbys.iter().chain(&plan.primary) {
+            check_start(config, name, plan.primary_first.is_some())?;
+        }
+        Ok(plan)
+    }
+
+    /// Returns the members in the order of their restarts.
+    pub(super) fn members(&self) -> impl Iterator<Item = &String> {
+        let (first, last) =
+            if self.primary_first.is_some() { (&self.primary, &None) } else { (&None, &self.primary) };
+        first.iter().chain(&self.standbys).chain(last)
+    }
+
+    fn check_limits(
+        &self,
+        primary: Known<'_>,
+        standbys: &[Known<'_>],
+        successor: Option<Known<'_>>,
+    ) -> Result<(), String> {
+        for &standby in standbys {
+            let is_restarted = self.standbys.iter().any(|name| name == standby.0);
+            match (is_restarted, self.primary_first.is_some()) {
+                (false, _) => order::require_standby_continues(standby, primary)?,
+                (true, false) => order::require_standby_starts(standby, primary)?,
+                (true, true) if standby.1.replay_paused => {
+                    return Err(format!(
+                        "{} cannot take over a lowered limit while its WAL replay is paused; `pgfo status` shows how to resume it",
+                        standby.0
+                    ));
+                }
+                (true, true) => {}
+            }
+            if is_restarted && self.primary.is_some() && !self.switches_over {
+                order::require_follows(standby, primary, "primary")?;
+            }
+        }
+        let mut all = standbys.iter().chain([&primary]);
+        successor.map_or(Ok(()), |to| {
+            all.try_for_each(|member| order::require_follows(*member, to, "new primary"))
+        })
+    }
+
+    /// Runs the checks of the switchover, keeps their warnings, and returns the successor. A check that fails now does not end
+    /// the command, because the restart of the standbys may be what fixes it.
+    fn try_switchover(&mut self, config: &Config) -> Option<String> {
+        let drain_ms = crate::cli::switchover::DEFAULT_DRAIN.as_millis();
+        let command = Command::Switchover { to: None, drain_ms, dry_run: true };
+        let answer = submit::<Answer>(config, command, QUERY_TIMEOUT);
+        let (answer, _) = answer
+            .map_err(|it| self.warnings.push(format!("the switchover could not be checked: {}", it.why)))
+            .ok()?;
+        for check in answer.checks.iter().filter(|check| check.note || check.forbids) {
+            let about =
+                if check.forbids { "the switchover would be refused at present" } else { "switchover" };
+            self.warnings.push(format!("{about}: {}", check.says));
+        }
+        answer.to
+    }
+}
+
+/// Asks the local daemon for a member's limits. It queries that member's PostgreSQL, so the member's release does not matter.
+pub(super) fn limits(config: &Config, member: &str) -> Result<Result<MemberLimits, CallError>, Refusal> {
+    call(config, &config.node.name, &QueryLimits { member: member.to_owned() }, QUERY_TIMEOUT)
+}
+
+/// Asks a member to check whether its PostgreSQL would start. That check compares a standby's limits last, so with
+/// `after_primary`, a failure at that step means that everything else is in order.
+pub(super) fn check_start(config: &Config, name: &str, after_primary: bool) -> Result<(), Refusal> {
+    let request = Request::CheckStart { name: name.to_owned() };
+    match reporting(config, name, &format!("the trial start on {name}"), || ask(config, &request)) {
+        Ok(answer) => {
+            if !serde_json::from_value::<Checked>(answer)
+                .context("could not read the daemon's reply")?
+                .checked
+            {
+                anstream::eprintln!(
+                    "pgfo: {name} runs an earlier release, which cannot check its configuration"
+                );
+            }
+            Ok(())
+        }
+        Err(ClientError::Refused(why)) if after_primary && why.message.contains(BELOW_PRIMARY) => Ok(()),
+        Err(why) => Err(Refusal::from(&why)),
+    }
+}
