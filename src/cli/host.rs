@@ -91,6 +91,7 @@ pub(super) struct Beside {
     pub(super) bin_dir: PathBuf,
     /// Whether this is a delayed standby, which is never promoted.
     pub(super) delayed: bool,
+    pub(super) accept_changes: bool,
 }
 
 const LAG_MAX_COMMENT: &str = "\
@@ -117,6 +118,9 @@ pub(super) fn config_text(
         file.section("[failover]").comment(LAG_MAX_COMMENT).key("lag_max", "16MB");
         if beside.delayed {
             file.key("priority", 0);
+        }
+        if beside.accept_changes {
+            file.section("[config]").key("accept_changes", true);
         }
     }
     file.section("[tls]").key("ca", format!("{TLS_DIR}/ca.crt"));

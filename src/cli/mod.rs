@@ -6,6 +6,7 @@ pub mod call;
 pub mod cert;
 pub mod clone;
 pub mod config;
+mod consent;
 pub mod daemon;
 mod difference;
 pub mod explain;

@@ -39,7 +39,7 @@ fn set_up(hosts: &Hosts) {
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
             for line in block.lines() {
-                // `pgfo init` asks for confirmation on a terminal.
+                // `pgfo init` asks on a terminal for confirmation, and whether to accept configuration changes.
                 match line.strip_prefix("pgfo init ") {
                     Some(_) => hosts.run(host, &format!("yes | script -qec '{line}' /dev/null")),
                     None => hosts.run(host, line),

@@ -3,6 +3,7 @@
 
 mod undo;
 
+use super::consent::{self, Consent};
 use super::host::{self, Beside, config_text, own_address};
 use super::member::with_port;
 use super::pipe::say;
@@ -53,6 +54,8 @@ pub struct InitArgs {
     /// Network from which members may connect to PostgreSQL, in pg_hba.conf notation. May be repeated.
     #[arg(long = "network", value_name = "ADDRESS", default_value = "all")]
     networks: Vec<String>,
+    #[command(flatten)]
+    consent: Consent,
     /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -130,15 +133,19 @@ pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
 fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     let found = inspect(args)?;
     // After a failover, the settings of this member are the concern of the running cluster.
-    let plan = if found.server.in_recovery { Plan::default() } else { found.plan() };
+    let mut plan = if found.server.in_recovery { Plan::default() } else { found.plan() };
     if plan.changes.is_empty() {
         say(&format!("{} is already set up: nothing to do", found.member.name));
         return Ok(());
     }
+    let accepts = args.consent.accept_changes.or((args.yes || found.has_config).then_some(false));
+    if !found.has_config {
+        plan.add(consent::planned(accepts), Vec::new());
+    }
     if !plan.confirm(args, report)? {
         return Ok(());
     }
-    found.apply()?;
+    found.apply(accepts.map_or_else(consent::ask, Ok)?)?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
     host::await_report(&config, LEADS_WITHIN, |report| match report.primary.as_ref() == Some(me) {
@@ -196,6 +203,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     }
     let address = own_address(&with_port(args.address.as_deref().unwrap_or_default()))?;
     let before = host::configured()?;
+    args.consent.require_same(before.as_ref())?;
     if let Some(before) = &before
         && (before.cluster.name != args.cluster || before.node.name != name)
     {
@@ -384,7 +392,7 @@ impl HostState {
         plan
     }
 
-    fn apply(&self) -> Result<(), Refusal> {
+    fn apply(&self, accept_changes: bool) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
         self.units.try_drop_in()?;
         files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
@@ -423,6 +431,7 @@ impl HostState {
                 data_dir: instance.data_dir.clone(),
                 bin_dir: instance.bin_dir.clone(),
                 delayed: false,
+                accept_changes,
             };
             let text = config_text(&self.cluster, &member.name, Some(&beside), std::slice::from_ref(member));
             files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;

@@ -1,6 +1,7 @@
 //! Gives the joining host the configuration that the primary has at this moment.
 
 use super::place::{Data, LocalInstallation};
+use crate::cli::consent::Consent;
 use crate::cli::difference;
 use crate::cli::pipe::say;
 use crate::cli::report::{Change, Report};
@@ -143,12 +144,17 @@ impl PrimaryConfiguration {
         Ok(())
     }
 
+    /// Returns whether this member accepts configuration changes: as the primary does, unless the operator says otherwise.
+    pub(super) fn is_accepted(&self, consent: &Consent) -> bool {
+        consent.accept_changes.unwrap_or(self.sharing.accept_changes)
+    }
+
     /// Writes `pgfo.toml`, which is `own` with the primary's cluster-wide sections.
     pub(super) fn write_config(&self, own: &str) -> Result<(), Refusal> {
         let Some(theirs) = &self.snapshot.sections else {
             return Ok(files::write(Path::new(CONFIG), own, 0o644, Owner::ROOT)?);
         };
-        let (text, changed) = sections::merged(own, theirs, |_| false)?;
+        let (text, changed) = sections::merged(own, theirs, |key| key == "config.accept_changes")?;
         let primary = &self.snapshot.member;
         Config::parse(Path::new(CONFIG), &text).map_err(|errors| {
             Refusal::refused(format!(

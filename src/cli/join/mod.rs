@@ -7,6 +7,7 @@ mod place;
 mod port;
 
 use super::clone::CopyArgs;
+use super::consent::{self, Consent};
 use super::host::{self, Beside, config_text, own_address};
 use super::init::renew;
 use super::pipe::{self, say};
@@ -51,6 +52,8 @@ pub struct JoinArgs {
     file: PathBuf,
     #[command(flatten)]
     copy: CopyArgs,
+    #[command(flatten)]
+    consent: Consent,
     /// Data directory to use, if pgfo cannot determine it.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
@@ -81,6 +84,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     let listed = invitation.members.members.iter().find(|m| m.name == *member);
     let listed = listed.context("the invitation names no member")?;
     let configured = host::configured()?;
+    args.consent.require_same(configured.as_ref())?;
     if let Some(config) = &configured {
         if config.cluster.name != *cluster || config.node.name != *member {
             let (is, of) = (&config.node.name, &config.cluster.name);
@@ -118,6 +122,13 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     };
     if configured.is_none() {
         report.add(format!("Write the configuration, certificate and password of {member} to /etc/pgfo."));
+        if listed.conninfo.is_some() {
+            let accepts = consent::planned(Some(primary.is_accepted(&args.consent)));
+            report.add(accepts.to_owned());
+            if !args.dry_run {
+                say(accepts);
+            }
+        }
     }
     report.add(format!("Start pgfo, and give {member} its vote."));
     if args.dry_run {
@@ -175,6 +186,7 @@ fn write_config(
         data_dir: place.data_dir.clone(),
         bin_dir: place.bin_dir.clone(),
         delayed: args.copy.delay.is_some(),
+        accept_changes: primary.is_accepted(&args.consent),
     });
     // The member's own vote counts once it has joined.
     let soon =

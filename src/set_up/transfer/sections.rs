@@ -33,12 +33,13 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
     Ok(table.to_string())
 }
 
-/// Returns the `may_differ` list of the sections.
+/// Returns the section `[config]`.
 pub fn sharing(sections: &str) -> Sharing {
     let table: Table = sections.parse().unwrap_or_default();
     let listed = table.get("config").and_then(|config| config.get("may_differ")?.as_array());
     let may_differ = listed.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
-    Sharing { may_differ, ..Sharing::default() }
+    let accepts = table.get("config").and_then(|config| config.get("accept_changes")?.as_bool());
+    Sharing { may_differ, accept_changes: accepts.unwrap_or(false) }
 }
 
 /// Returns the custom commands of the sections, each with its key.
