@@ -133,6 +133,20 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
         ("node3", Layout::Debian, &deb),
     ]);
     let observed = set_up_and_fail_over(&mut hosts, &["node3"]);
+    // node2 has taken over the answer that node1 gave to `pgfo init`.
+    hosts.run("witness1", "pgfo config set deadlock_timeout=9s");
+    assert_eq!(hosts.sql("node2", "show deadlock_timeout").as_deref(), Some("9s"));
+    hosts.run("node1", "pgfo config reset deadlock_timeout");
+    hosts.run("node2", "journalctl -u pgfo | grep 'changed a PostgreSQL setting.*on witness1'");
+    hosts.run("node2", &format!("echo '[typo]' >> {CONFIG} && ! systemctl reload pgfo"));
+    hosts.await_run(
+        "node1",
+        "told of the refusal",
+        "pgfo status --json | grep reload-refused",
+        HEALTHY_WITHIN,
+    );
+    hosts.run("node2", &format!("sed -i '$d' {CONFIG} && systemctl reload pgfo"));
+    hosts.await_run("node2", "healthy after a reload", "pgfo status", HEALTHY_WITHIN);
 
     // A third data member replaces the witness.
     hosts.run("node3", "apt install ./pgfo_*.deb");
