@@ -16,8 +16,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// How long a switchover that another command requests waits for open transactions.
 pub(super) const DEFAULT_DRAIN: Nanos = Nanos::from_millis(10_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The checks that warn of something that a switchover breaks.
-const DAMAGE: [&str; 4] = ["unlogged", "backup", "decoding", "slots"];
 
 /// Arguments of `pgfo switchover`.
 #[derive(clap::Args, Debug)]
@@ -156,16 +154,6 @@ fn asked<'a>(
     }
     let refused = answer.checks.iter().any(|check| check.forbids);
     Ok(if refused { Err(Exit::Refused) } else { Ok((answer, submission)) })
-}
-
-/// Prints the warnings of a switchover that follows later, while the operator can still interrupt the command.
-pub(super) fn warn_in_advance(config: &Config) -> Result<(), Refusal> {
-    let command = Command::Switchover { to: None, drain_ms: 0, dry_run: true };
-    let (answer, _) = submit::<Answer>(config, command, Duration::from_secs(60))?;
-    for check in answer.checks.iter().filter(|check| check.note && DAMAGE.contains(&check.check.as_str())) {
-        anstream::eprintln!("pgfo: warning about the switchover: {}", check.says);
-    }
-    Ok(())
 }
 
 fn show(answer: &Answer) -> anyhow::Result<()> {

@@ -40,7 +40,7 @@ fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
     let text = await_output(&cluster, three, &to_node2, 0, "! unlogged");
     assert!(text.contains("afterwards: public.staging in database postgres;"), "{text}");
     let (code, text) = run(three, &["restart", "--all", "--dry-run"]);
-    assert!(code == 0 && text.contains("warning about the switchover: unlogged tables"), "{code}: {text}");
+    assert!(code == 0 && text.contains("warning: switchover: unlogged tables"), "{code}: {text}");
 
     // Neither standby has an `application_name`, and only one of them is behind in replay.
     for standby in [two, three] {

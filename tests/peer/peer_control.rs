@@ -45,6 +45,7 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
                 Ok(())
             }
             Request::Version
+            | Request::Reload
             | Request::Call { .. }
             | Request::Switchover { .. }
             | Request::Pause { .. }

@@ -125,7 +125,8 @@ impl Plan {
     fn try_switchover(&mut self, config: &Config) -> Option<String> {
         let drain_ms = crate::cli::switchover::DEFAULT_DRAIN.as_millis();
         let command = Command::Switchover { to: None, drain_ms, dry_run: true };
-        let answer = submit::<Answer>(config, command, QUERY_TIMEOUT);
+        let checking = || submit::<Answer>(config, command, QUERY_TIMEOUT);
+        let answer = reporting(config, self.primary.as_ref()?, "the checks of the switchover", checking);
         let (answer, _) = answer
             .map_err(|it| self.warnings.push(format!("the switchover could not be checked: {}", it.why)))
             .ok()?;
