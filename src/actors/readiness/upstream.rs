@@ -16,7 +16,7 @@ enum Source {
     Expected,
     Itself,
     Member(MemberId),
-    Stranger,
+    NonMember,
     /// The sender does not accept the login, for this reason.
     Unknown(String),
     /// An expected upstream does not answer, which another check reports.
@@ -70,7 +70,7 @@ impl Upstream {
                 let first = format!("correct the conninfo of {leader} with `pgfo member set` if it is wrong");
                 (wrong("itself", format!("{first}, {repoint}")), Vec::new())
             }
-            Source::Stranger => (wrong("a server that is not a member", repoint), Vec::new()),
+            Source::NonMember => (wrong("a server that is not a member", repoint), Vec::new()),
             // A standby streams from another one for a moment after a failover or a change of its upstream.
             Source::Member(other) => {
                 let other = view.settings.name(other);
@@ -130,7 +130,7 @@ impl Upstream {
         if let Some((member, _)) = named {
             return of_member(*member);
         }
-        let mut source = Source::Stranger;
+        let mut source = Source::NonMember;
         for (member, connector) in connectors.iter().filter(|(member, _)| **member != me) {
             match connector.instance(until()).await {
                 Ok(instance) if instance == found => return of_member(*member),

@@ -24,7 +24,7 @@ impl Call for TryConninfo {
     type Reply = Result<Instance, String>;
 }
 
-/// Makes a member listen on its future address for a few seconds. It sends the returned token to whoever connects. There is no
+/// Makes a member listen on its future address for a few seconds. It sends the returned token to each client. There is no
 /// token if the daemon has to answer at that address itself.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OfferAddress {
