@@ -222,7 +222,7 @@ impl Handler<Observe> for Sequencer {
     }
 }
 
-/// Delivers a batch to every role in a fixed order, until no role makes any further decision.
+/// Delivers a batch to every role and takes their decisions in a fixed order, until no role makes any further decision.
 async fn deliver(
     mut batch: Batch<Event>,
     roles: Vec<(ActorName, Addr<RoleShell>)>,
@@ -235,8 +235,10 @@ async fn deliver(
     while let Some(record) = batch.current().cloned() {
         let record = Arc::new(record);
         deadlines.clear();
-        for (name, addr) in &roles {
-            let answer = match addr.send(Deliver(record.clone())).await {
+        // The roles are independent of each other. Sending the record to all of them first wakes the sequencer only once.
+        let answers: Vec<_> = roles.iter().map(|(_, addr)| addr.send(Deliver(record.clone()))).collect();
+        for ((name, addr), answer) in roles.iter().zip(answers) {
+            let answer = match answer.await {
                 Ok(answer) => answer,
                 Err(gone) => {
                     // The watchdog also detects this. A member must not continue without one of its roles.
