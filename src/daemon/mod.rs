@@ -55,7 +55,12 @@ pub fn run(
     }
     go_to_root_directory().context("could not change to the root directory")?;
     let system = actix::System::new();
-    let served = system.block_on(assemble::serve(config, path, listen, logger, guard));
+    // The runtime polls its main future at every wake-up, so the service runs as a task of its own.
+    let serving = async { actix::spawn(assemble::serve(config, path, listen, logger, guard)).await };
+    let served = system.block_on(serving).unwrap_or_else(|ended| match ended.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(cancelled) => Err(cancelled.into()),
+    });
     let why = match served {
         Ok(Ended::With(exit)) => return Ok(exit),
         // M6: the restart keeps the process, and therefore the lease. The guard enforces the lease meanwhile.
