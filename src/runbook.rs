@@ -62,6 +62,7 @@ headings! {
     Unguarded = "unguarded", "A member is unguarded";
     LoginRefused = "login-refused", "PostgreSQL rejects pgfo's login";
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
+    MembersDiffer = "members-differ", "The members are configured differently";
     DiskFull = "disk-full", "A disk is full";
     ArchiveFails = "archive-fails", "WAL archiving fails";
     CertificateExpires = "certificate-expires", "A certificate expires";

@@ -3,6 +3,7 @@
 //! This module defines the file format and the defaults. It must never start anything or display a password. Each error gives
 //! the file, line, column, key and remedy, and as many errors as possible are reported together.
 
+mod cluster_wide;
 mod command_line;
 mod conninfo;
 mod data_directory;

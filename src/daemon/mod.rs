@@ -3,6 +3,7 @@
 pub mod api;
 mod calls;
 mod certificate;
+mod comparison;
 pub mod credentials;
 pub mod health;
 pub mod listen;

@@ -17,6 +17,7 @@ mod follow;
 mod freeze;
 mod host_specific;
 mod instance;
+pub mod inventory;
 mod leftovers;
 mod link;
 mod member_slots;

@@ -42,7 +42,10 @@ fn files(node: &Node) -> [String; 3] {
 #[test]
 fn a_standby_gets_the_primarys_configuration_or_keeps_its_own() {
     let accepts = "[config]\naccept_changes = true\nmay_differ = ['shared_buffers']";
-    let builder = support::quick_cluster().data(3).node_toml("node1", accepts).node_toml("node2", accepts);
+    let builder = support::quick_cluster()
+        .data(3)
+        .node_toml("node1", accepts)
+        .node_toml("node2", &accepts.replace("']", "', 'rejoin.loss_max']"));
     let cluster = healthy(builder.node_toml("node1", "[rejoin]\nloss_max = '7MB'"));
     let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     let edit = |node, name, change: &dyn Fn(String) -> String| edit(&cluster, node, name, change);

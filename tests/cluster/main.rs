@@ -2,6 +2,7 @@
 
 mod cascade;
 mod commands;
+mod comparison;
 mod components;
 mod config_sync;
 mod copies;

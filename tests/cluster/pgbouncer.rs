@@ -26,7 +26,10 @@ fn configure_members(cluster: &Cluster, pooler: &PgBouncer) {
         let text = std::fs::read_to_string(node.config_file()).unwrap();
         // This covers both kinds of pause, and each member resumes a pause that another member started.
         let databases = if node.name() == "node2" { "databases = [\"postgres\"]\n" } else { "" };
-        let more = format!("\n{}{databases}{dead}", pooler.section());
+        let more = format!(
+            "\n{}{databases}{dead}[config]\nmay_differ = [\"pooler.*.databases\"]\n",
+            pooler.section()
+        );
         std::fs::write(node.config_file(), text + &more).unwrap();
         support::signal(node.daemon_pid().unwrap(), Signal::HUP);
     }

@@ -119,6 +119,7 @@ const CASES: [Case; 8] = [
 fn what_would_fail_is_reported_beforehand_and_no_more_once_it_is_fixed() {
     let mut builder =
         support::cluster_with_daemons().setting("archive_mode = on").setting("archive_command = 'true'");
+    builder = builder.toml("[config]\nmay_differ = [\"pg_hba.conf\"]");
     for statement in grants() {
         builder = builder.setup_sql(statement);
     }

@@ -406,7 +406,11 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     assert!(code == 0 && said(&lines, "note").to_string().contains("would continue"), "{lines:?}");
     old.kill_daemon().unwrap();
     let config = fs::read_to_string(old.config_file()).unwrap();
-    fs::write(old.config_file(), config + "\n[rejoin]\nmode = \"rewind\"\n").unwrap();
+    fs::write(
+        old.config_file(),
+        config + "\n[rejoin]\nmode = \"rewind\"\n[config]\nmay_differ = [\"rejoin.mode\"]\n",
+    )
+    .unwrap();
     old.start_daemon().unwrap();
     wait_followed(&cluster, primary, &["node1"], within(60));
     cluster.wait_healthy(within(40)).unwrap();

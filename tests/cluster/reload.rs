@@ -7,9 +7,12 @@ use pgfo::lab::testbed::Signal;
 use serde_json::Value;
 use support::{await_said, finish, healthy, networks_possible, pgfo, signal, within};
 
+const TIMINGS_MAY_DIFFER: &str = "[config]\nmay_differ = [\"escalation.*\", \"heartbeat.*\"]";
+
 #[test]
 fn a_reload_is_all_or_nothing() {
-    let cluster = support::cluster_with_daemons().data(1).witness(2).build().unwrap();
+    let cluster =
+        support::cluster_with_daemons().data(1).witness(2).toml(TIMINGS_MAY_DIFFER).build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();
     let node = cluster.node("node1");
     let original = std::fs::read_to_string(node.config_file()).unwrap();

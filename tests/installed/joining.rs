@@ -93,9 +93,13 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
 
     // A standby that is already streaming joins with its current data.
     hosts.sql("node1", "create role rep login replication password 'rep'").unwrap();
-    hosts
-        .run("node1", "echo 'host replication rep all scram-sha-256' >> /etc/postgresql/15/main/pg_hba.conf");
-    hosts.sql("node1", "select pg_reload_conf()").unwrap();
+    for host in ["node1", "node2"] {
+        hosts.run(
+            host,
+            "echo 'host replication rep all scram-sha-256' >> /etc/postgresql/15/main/pg_hba.conf",
+        );
+        hosts.sql(host, "select pg_reload_conf()").unwrap();
+    }
     let by_hand = "install -d -o postgres /srv/fast; systemctl stop postgresql@15-main; cd /var/lib/postgresql/15; rm -r main; runuser -u postgres -- pg_basebackup \
                    -R -c fast -d 'host=10.0.0.1 user=rep password=rep' -D main; touch main/mine; systemctl start postgresql@15-main";
     hosts.run("node3", by_hand);

@@ -1,5 +1,6 @@
 //! `pgfo config`: compares and changes PostgreSQL's configuration on all members. Each subcommand has its own file.
 
+mod diff;
 mod set;
 mod sync;
 
@@ -28,6 +29,9 @@ struct Common {
 
 #[derive(clap::Subcommand, Debug)]
 enum ConfigCommand {
+    /// Shows how the members differ in settings, authentication rules, extensions and versions.
+    #[command(after_help = diff::EXIT_CODES)]
+    Diff,
     /// Copies the primary's settings, pg_hba.conf and pg_ident.conf to the other members.
     #[command(after_help = sync::EXIT_CODES)]
     Sync(sync::SyncArgs),
@@ -43,6 +47,7 @@ enum ConfigCommand {
 pub fn run(args: &ConfigArgs) -> anyhow::Result<Exit> {
     let Common { json, config } = &args.common;
     match &args.command {
+        ConfigCommand::Diff => diff::run(&args.common),
         ConfigCommand::Sync(sync) => sync::run(sync, config, *json),
         ConfigCommand::Set(args) => Ok(set::set(args, config, *json)),
         ConfigCommand::Reset(args) => Ok(set::reset(args, config, *json)),

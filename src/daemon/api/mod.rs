@@ -3,6 +3,7 @@
 pub mod adoption;
 pub(crate) mod awaited;
 pub mod call;
+pub mod comparison;
 pub mod credentials;
 pub(super) mod handle;
 pub mod membership;

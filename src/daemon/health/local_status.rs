@@ -3,6 +3,7 @@
 use super::rejoin::RejoinsSeen;
 use crate::actors::PoolersSeen;
 use crate::core::MemberView;
+use crate::daemon::api::comparison::Comparison;
 use crate::daemon::listen::Listening;
 use crate::events::{MemberId, ReadinessFinding, Refusal};
 use crate::postgres::Obstacle;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 /// How long after a change of the member list the last daemon may restart.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
+use std::rc::Rc;
 
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
@@ -46,6 +48,8 @@ pub(crate) struct Beside {
     pub(crate) stale_lock: Option<String>,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: PoolersSeen,
+    /// The last comparison of the members' configurations.
+    pub(crate) comparison: Option<Rc<Comparison>>,
 }
 
 impl Beside {

@@ -10,6 +10,8 @@ use crate::actors::{GetLog, GetView, Observer, Sequencer};
 use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
+use crate::daemon::api::call::Call as _;
+use crate::daemon::api::comparison::Compare;
 use crate::daemon::api::handle::Daemon;
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
@@ -82,7 +84,7 @@ pub(crate) async fn answer(
                 | Request::Members
                 | Request::Reload
                 | Request::Export { .. }
-        );
+        ) && !matches!(&request, Request::Call { name, .. } if name == Compare::NAME);
         if changes && around.config().shadow {
             end(reply, Err(shadow_refusal()));
             continue;

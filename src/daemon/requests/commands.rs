@@ -10,6 +10,7 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
+use crate::daemon::comparison::Comparer;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::PauseRequest;
 use crate::events::rejoin::News;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 /// The parts of the daemon that the commands read.
 pub(crate) struct Commands {
+    pub(crate) comparer: Comparer,
     pub(crate) sequencer: Addr<Sequencer>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) peers: Peers,
@@ -62,7 +64,7 @@ impl Commands {
         match command.clone() {
             Command::Switchover { to, drain_ms, dry_run } => {
                 let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
-                switchover::switch_over(request, known, config, &self.calls).await
+                switchover::switch_over(request, known, config, &self.calls, &self.comparer).await
             }
             Command::Pause { lasts_ms, by, reason } => {
                 pause::pause(PauseRequest { lasts: Nanos::from_millis(lasts_ms), by, why: reason }, view)

@@ -7,11 +7,13 @@ use crate::actors::{LOWER_SETTING, POOLER_AHEAD};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
+use crate::daemon::api::comparison::Comparison;
 use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::api::status::SwitchoverSeen;
 use crate::daemon::api::switchover::{Answer, Check};
 use crate::daemon::calls::Calls;
+use crate::daemon::comparison::{Comparer, Patience, sentences};
 use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::readiness::has_wrong_upstream;
@@ -42,6 +44,7 @@ pub(super) async fn switch_over(
     known: impl AsyncFn() -> Result<MemberView, ControlError>,
     config: &Config,
     calls: &Calls,
+    comparer: &Comparer,
 ) -> Result<Prepared, ControlError> {
     let named = match &request.to {
         None => None,
@@ -64,9 +67,19 @@ pub(super) async fn switch_over(
     let (to, checks) = match view.successor_for(named) {
         Ok(preferred) => {
             let candidates = named.map_or_else(|| candidates(view), |named| vec![named]);
-            let facts = Facts::gather(view, config, calls, primary, &candidates).await;
-            let checker =
-                Checker { view, primary, drain: request.drain, facts, calls, dry_run: request.dry_run };
+            let (facts, comparison) = tokio::join!(
+                Facts::gather(view, config, calls, primary, &candidates),
+                comparer.compare(Patience::BRIEF)
+            );
+            let checker = Checker {
+                view,
+                primary,
+                drain: request.drain,
+                facts,
+                calls,
+                dry_run: request.dry_run,
+                comparison: &comparison,
+            };
             let (to, checks) = checker.choose(preferred, candidates).await;
             (Some(to), checks)
         }
@@ -111,6 +124,7 @@ struct Checker<'a> {
     facts: Facts,
     calls: &'a Calls,
     dry_run: bool,
+    comparison: &'a Comparison,
 }
 
 impl Checker<'_> {
@@ -151,13 +165,14 @@ impl Checker<'_> {
 
     /// Returns all checks for a switchover to `to`. Append a new check here.
     async fn checks(&self, to: MemberId) -> Vec<Check> {
-        let Self { view, primary, drain, facts, calls, dry_run } = self;
+        let Self { view, primary, drain, facts, calls, dry_run, comparison } = self;
         let name = view.settings.name(to);
         let mut checks = vec![match has_wrong_upstream(view, to) {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
             false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
         }];
         add_readiness_findings(view, *primary, to, &mut checks);
+        checks.extend(sentences::checks(comparison, view.settings.name(*primary), name));
         checks.extend(facts.checks(view, to, *drain));
         checks.extend(poolers::switchover_checks(calls, view, (*primary, to), *dry_run).await);
         checks

@@ -103,6 +103,7 @@ fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Resu
         rejoins: parts.rejoins.clone(),
         start_checks: parts.start_checks.clone(),
         obstacles: Obstacles::new(config)?,
+        comparer: parts.comparer.clone(),
         check_now: parts.check_now.clone(),
         last_refresh: LastRefresh::default(),
     };
@@ -138,6 +139,7 @@ fn serve_control_socket(
 
 fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {
     let commands = Commands {
+        comparer: parts.comparer.clone(),
         sequencer: parts.sequencer.clone(),
         config: parts.configured.subscribe(),
         peers: parts.peers.clone(),

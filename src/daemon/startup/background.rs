@@ -107,6 +107,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         parts.observer(Actor::HeartbeatProber),
     );
     spawn_vital("readiness checks", logger, checking);
+    spawn_vital("comparison of the members", logger, parts.comparer.clone().run(logger.clone()));
     spawn_vital("certificate monitor", logger, certificate::watch(parts.peers.clone(), logger.clone()));
     Ok(())
 }

@@ -27,6 +27,7 @@ pub(super) fn register(parts: &Parts) {
         let has_unit = view.borrow().instance.unit.is_some();
         set_settings::serve(from, call, config.borrow().clone(), has_unit, logger.clone())
     });
+    parts.comparer.serve(parts.configured.subscribe());
 }
 
 fn register_sync(parts: &Parts) {

@@ -13,6 +13,7 @@ use crate::core::{MemberView, Nanos, RejoinJob};
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
+use crate::daemon::comparison::Comparer;
 use crate::daemon::credentials::{CredentialParts, Credentials, stored_keys};
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
@@ -53,6 +54,7 @@ pub(super) struct Parts {
     pub(super) peers: Peers,
     pub(super) calls: Calls,
     pub(super) credentials: Rc<Credentials>,
+    pub(super) comparer: Comparer,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) notes: Notes,
     pub(super) poolers: Poolers,
@@ -205,6 +207,7 @@ impl Parts {
             logger: logger.clone(),
         });
         let parts = Self {
+            comparer: Comparer::new(calls.clone(), view.clone()),
             path,
             logger: logger.clone(),
             log,

@@ -10,6 +10,7 @@ use crate::core::MemberView;
 use crate::daemon::api::handle::StatusSource;
 use crate::daemon::api::status::StatusReport;
 use crate::daemon::certificate::{self, Peers};
+use crate::daemon::comparison::{Comparer, Patience};
 use crate::daemon::health::components::unguarded;
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::obstacles::Obstacles;
@@ -46,6 +47,7 @@ pub(crate) struct Status {
     pub(crate) rejoins: Rejoins,
     pub(crate) start_checks: StartChecks,
     pub(crate) obstacles: Obstacles,
+    pub(crate) comparer: Comparer,
     /// Starts a round of readiness checks early.
     pub(crate) check_now: Arc<Notify>,
     pub(crate) last_refresh: LastRefresh,
@@ -86,6 +88,7 @@ impl Status {
             pending_change: members(view, config).pending_with_remedy(),
             members_changed: list_stored.and_then(|at| at.elapsed().ok()),
             start_failures: self.start_checks.failures(),
+            comparison: self.comparer.latest(),
             rejoin,
             rejoins: self.rejoins.seen(now),
             poolers: self.poolers.borrow().clone(),
@@ -106,7 +109,15 @@ impl Status {
             let config = self.config.borrow();
             (config.postgres.as_ref().map(|p| p.data_directory.clone()), config.log.directory.clone())
         };
-        let checked = checks::run(&self.snapshot().view, &self.obstacles, data_dir, log_dir).await;
+        let snapshot = self.snapshot();
+        // A failover in progress must not wait for the comparison's queries.
+        let comparing = async {
+            if snapshot.primary().is_some() {
+                self.comparer.compare(Patience::BRIEF).await;
+            }
+        };
+        let (checked, ()) =
+            tokio::join!(checks::run(&snapshot.view, &self.obstacles, data_dir, log_dir), comparing);
         self.last_refresh.0.replace(Some((Instant::now(), checked)));
     }
 }

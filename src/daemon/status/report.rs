@@ -7,6 +7,7 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SETTLING, SeesPrimary, State, StatusReport,
 };
+use crate::daemon::comparison::sentences;
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;
 use crate::daemon::health::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
@@ -30,6 +31,8 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         None => faults(view, primary, &members, beside),
     };
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
+    let comparison = beside.comparison.as_deref().filter(|_| primary.is_some());
+    faults.extend(comparison.into_iter().flat_map(sentences::faults));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary
@@ -41,6 +44,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     let name = |m: MemberId| view.settings.name(m).to_owned();
     let (ids, hints) =
         (view.settings.ids(), readiness::hints(view).into_iter().chain(members_hints(view, config)));
+    let hints = hints.chain(comparison.into_iter().flat_map(sentences::hints));
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let settling = view.settings.ids().any(|m| beside.is_settling(view, m)).then(|| SETTLING.to_owned());

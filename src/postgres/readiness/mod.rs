@@ -21,6 +21,7 @@ pub use replication::REPLAY_DELAYED;
 pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};
 pub(super) use synchronous::lists;
+pub(super) use synchronous::words as synchronous_words;
 pub use synchronous::{Quorum, quorum};
 
 use super::instance::{Instance, Sender};

@@ -29,7 +29,7 @@ pub(in crate::postgres) fn lists(setting: &str, name: &str) -> bool {
 }
 
 /// Splits the setting into words. A quoted word may contain any character.
-fn words(setting: &str) -> Vec<String> {
+pub(in crate::postgres) fn words(setting: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut rest = setting.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
     while let Some(first) = rest.chars().next() {
