@@ -141,8 +141,10 @@ pub(super) fn replace_conninfo(before: &str, after: &str) -> anyhow::Result<()> 
         file.key("conninfo", conninfo);
         file.finish().trim().to_owned()
     };
-    let text = crate::limited::read_to_string(CONFIG).with_context(|| format!("could not read {CONFIG}"))?;
-    files::write(Path::new(CONFIG), &text.replace(&line(before), &line(after)), 0o644, Owner::ROOT)
+    // The owner and the mode stay, because the file can hold a password.
+    files::change(Path::new(CONFIG), |text| {
+        String::from_utf8_lossy(text).replace(&line(before), &line(after)).into_bytes()
+    })
 }
 
 /// Writes the member's certificate and key, and the CA certificate.
