@@ -10,7 +10,7 @@ use crate::os::if_there;
 use crate::postgres::{ConnInfo, Connector, Environment};
 use crate::rejoin::Job;
 use crate::set_up::conf_file::AUTO_CONF;
-use crate::set_up::files::{self, Owner};
+use crate::set_up::files::{self, Owner, USER};
 use crate::set_up::transfer::{
     Plan, Purpose, Snapshot, Target, apply, backup_directory, needed_logins, sections,
 };
@@ -107,6 +107,16 @@ impl Member<'_> {
         Ok(())
     }
 
+    /// Returns the mode and the owner that hide a file of `owner` from other users, if the daemon can certainly still read it.
+    fn private(&self, owner: Owner) -> Option<(u32, Owner)> {
+        let daemon = Owner::of(&self.config.postgres.as_ref()?.data_directory).ok()?.uid;
+        if owner.uid == daemon {
+            return Some((0o600, owner));
+        }
+        let user = Owner::named(USER).ok().filter(|user| user.uid == daemon)?;
+        Some((0o640, Owner { gid: user.gid, ..owner }))
+    }
+
     /// Gives `pgfo.toml` the primary's cluster-wide sections. A member's permission for changes is never granted remotely.
     pub(super) fn merge_sections(
         &self,
@@ -131,8 +141,11 @@ impl Member<'_> {
         }
         let (meta, backup) = (std::fs::metadata(&file)?, format!("{}.before-clone", file.display()));
         let owner = Owner { uid: meta.uid(), gid: meta.gid() };
-        files::write(Path::new(&backup), &own, meta.mode() & 0o777, owner)
-            .and_then(|()| files::write(&file, &text, meta.mode() & 0o777, owner))
+        let mode = meta.mode() & 0o777;
+        let is_exposed = sections::may_hold_secret(theirs) && mode & 0o004 != 0;
+        let (new_mode, new_owner) = self.private(owner).filter(|_| is_exposed).unwrap_or((mode, owner));
+        files::write(Path::new(&backup), &own, mode, owner)
+            .and_then(|()| files::write(&file, &text, new_mode, new_owner))
             .with_context(|| format!("the sections {changed} differ from those of {name}"))?;
         note(format!(
             "copied the sections {changed} from {name}, and kept {backup}; restart pgfo to apply them"

@@ -164,8 +164,7 @@ impl PrimaryConfiguration {
         if !changed.is_empty() {
             say(&format!("copied these sections of {CONFIG} from {primary}: {}", changed.join(", ")));
         }
-        // A pooler's connection string or a command can hold a password.
-        let is_secret = ["conninfo", "_command"].iter().any(|key| theirs.contains(key));
+        let is_secret = sections::may_hold_secret(theirs);
         let (mode, gid) = if is_secret { (0o640, Owner::named(USER)?.gid) } else { (0o644, 0) };
         Ok(files::write(Path::new(CONFIG), &text, mode, Owner { uid: 0, gid })?)
     }

@@ -33,6 +33,11 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
     Ok(table.to_string())
 }
 
+/// Returns whether the sections have a pooler's connection string or a command. Both can hold a password.
+pub fn may_hold_secret(sections: &str) -> bool {
+    ["conninfo", "_command"].iter().any(|key| sections.contains(key))
+}
+
 /// Returns the section `[config]`.
 pub fn sharing(sections: &str) -> Sharing {
     let table: Table = sections.parse().unwrap_or_default();
