@@ -8,7 +8,6 @@ use crate::events::ListedMember;
 use crate::exit::Refusal;
 use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
 use crate::set_up::{role, systemd};
-use anyhow::Context as _;
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
