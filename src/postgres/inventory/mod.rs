@@ -41,13 +41,14 @@ SELECT current_setting('server_version_num') AS version, (extract(epoch FROM pg_
  (SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collprovider = 'i' ORDER BY collname <> 'und-x-icu', oid \
   LIMIT 1) AS icu";
 
-/// `pg_settings` omits the settings that no loaded library defines, so their values are queried by name.
+/// `pg_settings` omits the settings that no loaded library defines, so their values are queried by name. A removed setting that
+/// needs a restart has a row without a name. That row is left out, because it would look like a syntax error.
 const IN_FILES: &str = "SELECT lower(name) AS name, setting, applied, \
  CASE WHEN name LIKE '%.%' THEN current_setting(name, true) END AS running, \
  EXISTS (SELECT FROM pg_db_role_setting r, unnest(r.setconfig) AS item WHERE lower(split_part(item, '=', 1)) = lower(name) \
   AND r.setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user)) \
   AND r.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))) AS masked \
- FROM pg_file_settings ORDER BY seqno";
+ FROM pg_file_settings WHERE name IS NOT NULL OR error NOT LIKE '%cannot be changed without restarting%' ORDER BY seqno";
 
 const EXTENSIONS: &str = "SELECT name, default_version FROM pg_available_extensions()";
 const LIBRARY_DIRECTORY: &str = "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'";
