@@ -41,13 +41,15 @@ pub(crate) fn hints(comparison: &Comparison) -> Vec<String> {
 /// Returns the checks for a switchover from `primary` to `successor`.
 pub(crate) fn checks(comparison: &Comparison, primary: &str, successor: &str) -> Vec<Check> {
     let (mut blocking, mut warnings) = (Vec::new(), Vec::new());
+    let changes_libraries = is_changing_libraries(comparison, primary, successor);
     for difference in of_severity(comparison, Severity::Fault) {
         let of = |member| difference.values.iter().find(|it| it.member == member);
         let Some((old, new)) = of(primary).zip(of(successor)) else { continue };
         let promoted = if new.needs_restart { new.variant } else { new.eventual_variant };
         if promoted != old.variant {
-            if is_rolling_change(difference.kind, old, new) { &mut warnings } else { &mut blocking }
-                .push(difference);
+            let is_rolling = is_rolling_change(difference.kind, old, new)
+                || changes_libraries && difference.kind == Kind::Setting && difference.name.contains('.');
+            if is_rolling { &mut warnings } else { &mut blocking }.push(difference);
         }
     }
     let blocking = sentences(&blocking).into_iter().map(|text| Check::forbids(CHECK, text));
@@ -63,6 +65,18 @@ pub(crate) fn checks(comparison: &Comparison, primary: &str, successor: &str) ->
         ));
     }
     checks
+}
+
+/// Returns whether only one of the two members has restarted with new preloaded libraries. The other one knows neither the
+/// defaults nor the types of those libraries' settings, so equal values can look different.
+fn is_changing_libraries(comparison: &Comparison, primary: &str, successor: &str) -> bool {
+    comparison.differences.iter().filter(|it| it.key == "shared_preload_libraries").any(|difference| {
+        let of = |member: &str| difference.values.iter().find(|it| it.member == member);
+        let both = of(primary).zip(of(successor));
+        both.is_some_and(|(old, new)| {
+            old.variant != new.variant && old.eventual_variant == new.eventual_variant
+        })
+    })
 }
 
 /// Returns whether a switchover is the normal way to complete the change: an upgrade, a setting that the primary's files already

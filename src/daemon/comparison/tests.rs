@@ -68,6 +68,20 @@ fn a_rolling_change_of_a_setting_can_switch_over_but_drift_cannot() {
 }
 
 #[test]
+fn the_settings_of_a_newly_loaded_library_do_not_block_a_switchover() {
+    let libraries = |value, pending| Property {
+        name: "shared_preload_libraries".to_owned(),
+        ..setting(value, pending, true)
+    };
+    let own = |value| property(Kind::Setting, "pgaudit.log_parameter", value);
+    let restarted = [libraries("pgaudit", None), own("on")];
+    let waiting = [libraries("0", Some("pgaudit")), own("true")];
+    assert_eq!(verdicts(&compare(&waiting, &restarted, "")), ("fault", "warns"));
+    let drifted = [libraries("pgaudit", None), own("off")];
+    assert_eq!(verdicts(&compare(&drifted, &restarted, "")), ("fault", "refuses"));
+}
+
+#[test]
 fn an_installation_matters_if_it_is_used() {
     for (kind, there, is_used, expected) in [
         (Kind::Extension, None, false, ("silent", "passes")),
