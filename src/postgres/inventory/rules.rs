@@ -60,10 +60,11 @@ pub(super) fn read(kind: Kind, path: &Path) -> Result<Rules, String> {
     Ok(Rules { list, modified: reader.modified })
 }
 
-/// Returns whether a rule concerns only the members' connections to each other, which the readiness checks try out.
+/// Returns whether a rule concerns only pgfo's own connections, which the daemons and the readiness checks try out.
 fn admits_members(fields: &[Field]) -> bool {
-    matches!(fields, [_, databases, users, ..]
-        if *users == ["pgfo"] && databases.iter().all(|name| name == "postgres" || name == "replication"))
+    let [kind, databases, users, ..] = fields else { return false };
+    let is_between_members = databases.iter().all(|name| name == "postgres" || name == "replication");
+    *users == ["pgfo"] && (*kind == ["local"] || is_between_members)
 }
 
 fn rule(kind: Kind, fields: &[Field]) -> Property {
@@ -248,6 +249,7 @@ mod tests {
         let plain = "local \"all\" all peer map=m\nlocal all all reject\nhost a,b x,y,z 10.0.0.0/8 md5\n";
         assert_eq!(read_from(&files).unwrap().list, rules(plain));
         assert_ne!(rules("local \"all\" all peer"), rules("local all all peer"));
+        assert!(rules("local all pgfo scram-sha-256").is_empty());
         assert!(read_from(&[("hba", "include hba")]).is_err_and(|why| why.contains("nested too deeply")));
     }
 
