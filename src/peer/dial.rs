@@ -11,6 +11,7 @@ use crate::peer::frame::FrameError;
 use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local, Refusal};
 use crate::peer::hub::HubShared;
 use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
+use crate::peer::key_list::KeyObjection;
 use crate::peer::session::{self, Session};
 use crate::peer::stream::{BoxedDuplex, tune};
 use crate::peer::tls;
@@ -83,6 +84,12 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
             }
             _ => None,
         };
+    }
+    // K3: replaced hosts that return together must not form a quorum of their own.
+    if let DialError::Refused(_, RefusedReason::ByPeer(refusal)) = &error
+        && let Refusal::Key { key, objection: KeyObjection::Retired, .. } = refusal
+    {
+        context.shared.keys.change(|list| list.retire(&context.local.hello.member, *key));
     }
     if let DialError::Refused(remote, reason) = error {
         // The hub is gone only when the link stops, and then there is no receiver for the event.

@@ -236,6 +236,16 @@ impl KeyList {
         }
     }
 
+    /// K3: records that another member refuses this member's own key as retired. The event log is forgotten too, so that the
+    /// members that merge this entry close their connections to this host.
+    pub fn retire(&mut self, name: &str, key: Fingerprint) {
+        let Some(entry) = self.members.get_mut(name) else { return };
+        if entry.retired.insert(key) && entry.key == key {
+            entry.serial = entry.serial.saturating_add(1);
+            entry.log = None;
+        }
+    }
+
     /// K3: takes the newer entries of another member's list, and all of its retired keys.
     pub fn merge(&mut self, other: &Self) {
         for (name, theirs) in &other.members {
@@ -371,6 +381,17 @@ mod tests {
         let mut later = adopted(3, 30, 7);
         later.merge(&adopted(1, 10, 0));
         assert_eq!(later.key_of("a"), Some(Fingerprint(1)));
+    }
+
+    #[test]
+    fn a_replaced_host_that_learns_of_its_retirement_is_dropped_by_the_members_that_missed_it() {
+        let (mut former, mut stale) = (adopted(1, 10, 0), adopted(1, 10, 0));
+        former.retire("a", Fingerprint(1));
+        stale.merge(&former);
+        assert!(!stale.keeps("a", Fingerprint(1), Incarnation(10)));
+        assert_eq!(stale.judge("a", seen(1, 10), false, 0), Err(Retired));
+        stale.merge(&adopted(2, 11, 5));
+        assert_eq!(stale.key_of("a"), Some(Fingerprint(2)));
     }
 
     #[test]
