@@ -39,6 +39,7 @@ pub async fn redeem_invitation(
     let refusal = tokio::time::timeout(TIMEOUT, presenting).await??;
     Ok(match refusal {
         Some(Refusal::Key { name, key, objection }) => Some((objection, objection.describe(&name, key))),
+        Some(unknown @ Refusal::CertificateNames { .. }) => return Err(unknown.into()),
         // The key is judged first. The rest of this hello is not that of a daemon.
         _ => None,
     })
