@@ -5,6 +5,7 @@ use super::host;
 use crate::config::Config;
 use crate::daemon::api::call::CallError;
 use crate::daemon::api::credentials::SetKey;
+use crate::daemon::api::membership::Members;
 use crate::daemon::credentials::files::{self, KEYS};
 use crate::exit::Refusal;
 use crate::limited;
@@ -20,6 +21,25 @@ const SET_WITHIN: Duration = Duration::from_secs(30);
 /// Names the key of a member on all reachable members. The other members learn it when they connect.
 pub(super) fn set(config: &Config, member: &str, key: Fingerprint) -> Result<(), Refusal> {
     send(config, &SetKey { member: member.to_owned(), key, expires: None, is_repeated: false })
+}
+
+/// Refuses to retire the key of a connected member that the cluster needs. A retirement cannot be undone.
+pub(super) fn require_dispensable(members: &Members, name: &str, key: Fingerprint) -> Result<(), Refusal> {
+    let Some(known) = members.find(name).filter(|known| known.heard) else { return Ok(()) };
+    let Some(in_use) = known.key.filter(|in_use| *in_use != key) else { return Ok(()) };
+    let voters = || members.members.iter().filter(|listed| listed.member.votes);
+    let others = voters().filter(|listed| listed.heard && listed.member.name != name).count();
+    let (loss, remedy) = if members.primary.as_deref() == Some(name) {
+        ("its primary", "run `pgfo switchover` first".to_owned())
+    } else if known.member.votes && others * 2 <= voters().count() {
+        ("its quorum", format!("run `pgfo member set {name} votes=false` first"))
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::refused(format!(
+        "{name} is connected with the key {in_use}, and the cluster would lose {loss} if that key were retired: renew the \
+         key with `pgfo rotate certificate {name}`, or {remedy}"
+    )))
 }
 
 /// Names the key of an invitation's certificate. That retires the key of a former host, unless the invitation `is_repeated`.

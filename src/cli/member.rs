@@ -133,6 +133,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
             }
             let wanted = tried(wanted, *allow_unreachable)?;
             if let Some(key) = key {
+                keys::require_dispensable(&members, name, key)?;
                 keys::set(config, name, key)?;
             }
             wanted
