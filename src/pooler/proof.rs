@@ -51,6 +51,8 @@ pub struct Activity {
     /// The number of queries since the pooler started.
     pub queries: u64,
     pub waiting_clients: u64,
+    /// The clients that are connected and do not wait, including idle ones.
+    pub active_clients: u64,
     /// The server connections that are in use or being opened.
     pub busy_servers: u64,
 }
@@ -66,6 +68,7 @@ impl Activity {
         Ok(Self {
             queries: sum(&stats, "total_query_count"),
             waiting_clients: sum(&pools, "cl_waiting"),
+            active_clients: sum(&pools, "cl_active"),
             busy_servers: sum(&pools, "sv_active") + sum(&pools, "sv_login"),
         })
     }

@@ -8,8 +8,8 @@ use crate::core::{BootNanos, MemberView};
 use crate::events::{ReadinessFinding, Term};
 use crate::os;
 use crate::pooler::{
-    Activity, Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, is_paused_as_a_whole, pause,
-    point_here, prove, release, settle, try_file,
+    Activity, Console, LACKS_DATABASE, Mandate, Mark, Paused, Pooler, Sight, Trouble, is_paused_as_a_whole,
+    pause, point_here, prove, release, settle, try_file,
 };
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
@@ -275,12 +275,17 @@ impl Lookout {
         sight: &Sight,
         mandate: &Mandate,
     ) -> Result<(), Trouble> {
+        let wrong_files = self.poolers.wrong_files(&self.pooler.address);
+        let has_clients = self.activity.is_some_and(|(activity, _)| activity.active_clients > 0);
+        // PgBouncer disconnects the idle clients of a database that the loaded file lacks.
+        let disconnects =
+            |name: &str| has_clients && wrong_files.get(name).is_some_and(|why| why.contains(LACKS_DATABASE));
         let mut untried = Vec::new();
         for member in view.settings.others() {
             let name = view.settings.name(member);
             if !could_lead(view, member) {
                 self.poolers.note_file(&self.pooler.address, name, None);
-            } else if !self.tried.contains(name) {
+            } else if !self.tried.contains(name) && !disconnects(name) {
                 untried.extend(self.pooler.toward(name).map(|there| (name, there)));
             }
         }
