@@ -150,6 +150,9 @@ impl Driver {
             return;
         }
         self.lookout.look(&view, mandate.filter(|_| self.trouble.is_none()).as_ref()).await;
+        if self.lookout.take_unfinished_trial() {
+            self.next_check = Instant::now();
+        }
     }
 
     /// Loads the successor's file into the paused pooler. If the outcome is unknown, the switchover goes on.

@@ -54,6 +54,8 @@ pub(super) struct Lookout {
     activity: Option<(Activity, Instant)>,
     /// The members whose files the pooler has loaded correctly.
     tried: BTreeSet<String>,
+    /// Whether a trial has failed midway, so that the clients may still be paused.
+    is_trial_unfinished: bool,
 }
 
 /// A problem, before it is known to last.
@@ -79,12 +81,18 @@ impl Lookout {
             paused: None,
             activity: None,
             tried: BTreeSet::new(),
+            is_trial_unfinished: false,
         }
     }
 
     /// Returns whether a command would reach only one of several processes.
     pub(super) const fn has_several_processes(&self) -> bool {
         self.has_several_processes
+    }
+
+    /// Returns whether a trial has failed midway since the last call.
+    pub(super) fn take_unfinished_trial(&mut self) -> bool {
+        std::mem::take(&mut self.is_trial_unfinished)
     }
 
     /// Makes the next call of [`Self::look`] query the pooler.
@@ -225,7 +233,9 @@ impl Lookout {
         self.activity = Some((activity, since.unwrap_or_else(Instant::now)));
         let is_idle = since.is_some() && activity.waiting_clients + activity.busy_servers == 0;
         if let Some(mandate) = mandate.filter(|_| is_idle && sight.mark == Mark::Settled) {
-            self.try_files(console, view, &sight, mandate).await?;
+            let outcome = self.try_files(console, view, &sight, mandate).await;
+            self.is_trial_unfinished = outcome.is_err();
+            outcome?;
         }
         Ok(None)
     }
