@@ -299,7 +299,8 @@ impl Lookout {
                 untried.extend(self.pooler.toward(name).map(|there| (name, there)));
             }
         }
-        if untried.is_empty() || view.successor().is_some() {
+        // During a pause of the cluster, an administrator may be editing the files or pausing the pooler.
+        if untried.is_empty() || view.successor().is_some() || view.pauses.paused.is_some() {
             return Ok(());
         }
         match pause(console, &self.pooler, mandate, Instant::now() + TRIAL_PAUSE_MAX).await? {
