@@ -131,38 +131,23 @@ impl Programs {
             && next_oid.is_some_and(|oid| oid < FIRST_USER_OID))
     }
 
-    /// Creates an empty instance, on `port` if that is free. An existing configuration is kept. `initdb` refuses a directory
-    /// with any entry, such as the `lost+found` of a mount point, so it runs in a subdirectory.
+    /// Creates an empty instance, on `port` if that is free. An existing configuration is kept.
     pub fn initdb(&self, data_dir: &Path, port: u16) -> anyhow::Result<()> {
         let has_config = self.config_dir(data_dir).is_some();
-        files::make_dirs(data_dir, self.owner)?;
-        files::hand_over(data_dir, self.owner)?;
-        let new = data_dir.join("pgsql_tmp.initdb");
-        files::remove(&new)?;
+        let new = self.scratch_directory(data_dir)?;
         let options =
             ["--no-sync", "--no-locale", "--encoding=UTF8", "--auth-local=peer", "--auth-host=scram-sha-256"];
         output("initdb", self.command("initdb").args(options).arg(&new))?;
-        let move_up = || -> std::io::Result<()> {
-            let mut config = fs::OpenOptions::new().append(true).open(new.join("postgresql.conf"))?;
-            writeln!(config, "port = {}", free_port(port))?;
-            let mut made = entries(&new);
-            // This file marks the instance as complete.
-            made.sort_by_key(|path| path.ends_with("PG_VERSION"));
-            for from in made {
-                let to = data_dir.join(from.file_name().unwrap_or_default());
-                let is_config = from.extension().is_some_and(|end| end == "conf")
-                    && !from.ends_with("postgresql.auto.conf");
-                if to.is_dir() && entries(&to).iter().all(|entry| entry.ends_with("lost+found")) {
-                    // The directory is a mount point or a link, such as a `pg_wal` on its own volume.
-                    let moved = self.owner.command(Path::new("cp")).arg("-aT").args([&from, &to]).status()?;
-                    moved.success().then_some(()).ok_or_else(|| std::io::Error::other("cp failed"))?;
-                } else if !(to.exists() || is_config && has_config) {
-                    fs::rename(from, to)?;
-                }
+        if has_config {
+            for name in ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"] {
+                files::remove(&new.join(name))?;
             }
-            fs::remove_dir_all(&new)
-        };
-        move_up().with_context(|| format!("could not create an instance in {}", data_dir.display()))
+        } else {
+            let config = fs::OpenOptions::new().append(true).open(new.join("postgresql.conf"));
+            let written = config.and_then(|mut config| writeln!(config, "port = {}", free_port(port)));
+            written.context("could not set the port of the new instance")?;
+        }
+        self.move_up(&new, data_dir)
     }
 
     /// Creates and starts one of Debian's clusters, on `port` if that is free.
@@ -173,18 +158,62 @@ impl Programs {
             .into_iter()
             .find(is_free)
             .context("Debian's clusters main and pgfo both exist")?;
-        // `pg_createcluster` adopts an existing instance.
-        if !entries(data_dir).is_empty() && !data_dir.join("PG_VERSION").exists() {
-            self.initdb(data_dir, port)?;
-        }
+        let new = if entries(data_dir).is_empty() {
+            data_dir.to_owned()
+        } else {
+            self.scratch_directory(data_dir)?
+        };
         let mut create = Command::new(CREATE_CLUSTER);
-        create
-            .args(["--port", &free_port(port).to_string(), "--datadir"])
-            .arg(data_dir)
-            .args([&version, name]);
-        output("pg_createcluster", &mut create)?;
+        create.args(["--port", &free_port(port).to_string(), "--datadir"]).arg(&new);
+        output("pg_createcluster", create.args([&version, name, "--", "--no-sync"]))?;
+        if new != data_dir {
+            let mut set = Command::new("pg_conftool");
+            output("pg_conftool", set.args([&version, name, "set", "data_directory"]).arg(data_dir))?;
+            self.move_up(&new, data_dir)?;
+        }
         systemd::run(&["start", &format!("postgresql@{version}-{name}.service")]).map(drop)
     }
+
+    /// Returns an unused path in the data directory. `initdb` runs there, because it refuses a directory with any entry, such as
+    /// the `lost+found` of a mount point.
+    fn scratch_directory(&self, data_dir: &Path) -> anyhow::Result<PathBuf> {
+        files::make_dirs(data_dir, self.owner)?;
+        files::hand_over(data_dir, self.owner)?;
+        let new = data_dir.join("pgsql_tmp.initdb");
+        files::remove(&new)?;
+        Ok(new)
+    }
+
+    /// Moves a new instance into the data directory. It replaces no file.
+    fn move_up(&self, new: &Path, data_dir: &Path) -> anyhow::Result<()> {
+        let mut made = entries(new);
+        // This file marks the instance as complete.
+        made.sort_by_key(|path| path.ends_with("PG_VERSION"));
+        for from in made {
+            let to = data_dir.join(from.file_name().unwrap_or_default());
+            if to.is_dir() {
+                // The directory may be a mount point or a link, such as a `pg_wal` on its own volume.
+                files::hand_over(&to, self.owner)?;
+                output(
+                    "cp",
+                    self.owner.command(Path::new("cp")).arg("-a").args([from.join("."), to.join(".")]),
+                )?;
+            } else if !to.exists() {
+                fs::rename(&from, &to).with_context(|| format!("could not create {}", to.display()))?;
+            }
+        }
+        files::remove(new)
+    }
+}
+
+/// Returns a subdirectory with files that may belong to the operator or to a damaged instance.
+pub fn foreign_entry(data_dir: &Path) -> Option<PathBuf> {
+    let is_foreign = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_harmless = ["lost+found", "conf.d", "log"].contains(&&*name) || name.starts_with("pgsql_tmp");
+        !is_harmless && path.is_dir() && entries(path).iter().any(|entry| !entry.ends_with("lost+found"))
+    };
+    entries(data_dir).into_iter().find(is_foreign)
 }
 
 /// Returns the first port from `wanted` on that no process listens on and that none of Debian's clusters is configured for.

@@ -10,7 +10,7 @@ use super::pipe::say;
 use super::report::{Change, Report};
 use super::{cert, load};
 use crate::config::{PeerAddress, copy_members, is_name};
-use crate::daemon::unit::Units;
+use crate::daemon::unit::{Units, monitor};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::MAJOR_MIN;
@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const LEADS_WITHIN: Duration = Duration::from_secs(60);
+const UNITS_CHECKED_WITHIN: Duration = Duration::from_secs(5);
 const AUTHORITY_DAYS: u32 = 3650;
 /// How long a member's certificate is valid.
 pub(super) const CERTIFICATE_DAYS: u32 = 1825;
@@ -154,6 +155,15 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             Err(report.complaints.first().cloned().unwrap_or_else(|| format!("{me} is not the primary yet")))
         }
     })?;
+    // The first check of the units takes a moment. If it finds a problem, `pgfo status` reports that.
+    let _shown_by_status = host::await_report(&config, UNITS_CHECKED_WITHIN, |report| {
+        report
+            .findings
+            .iter()
+            .all(|finding| finding.check != monitor::CHECK)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
     say(&format!("{me} is the primary of {}. Next, for each other host:", found.cluster));
     say("    pgfo invite node2 --address 10.0.0.2 > node2.invite");
     say(&format!("Keep a copy of {AUTHORITY} in a safe place: it is needed to add members."));

@@ -303,11 +303,13 @@ fn bring_data(
             systemd::run(&["start", &place.unit]).with_context(|| why.why.clone())?;
             return Err(why);
         }
-        let aside = set_aside_unused(&place.data_dir)?;
-        say(&format!("the data of the unused instance was moved to {}", aside.display()));
     } else {
         files::make_dir(&place.data_dir, 0o700, owner)?;
         primary.apply(place, config)?;
+    }
+    if place.data_dir.join("PG_VERSION").exists() {
+        let aside = set_aside_unused(&place.data_dir)?;
+        say(&format!("the data of the unused instance was moved to {}", aside.display()));
     }
     for tablespace in &place.tablespaces {
         files::make_dirs(tablespace, owner)?;

@@ -21,7 +21,7 @@ pub(super) enum Data {
     Streams(Instance),
     /// A copy of the cluster's data that has not started yet.
     Copied,
-    /// No data, or a running PostgreSQL instance that has never been used.
+    /// No data, or a PostgreSQL instance that has never been used. It holds that instance if it is running.
     Empty(Option<Instance>),
 }
 
@@ -170,6 +170,16 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
     let found = units.discover().context("could not find PostgreSQL's systemd unit")?;
     let unit = found.into_iter().next().map(|service| service.name);
     let has_instance = data_dir.join("PG_VERSION").exists();
+    if let Some(entry) = layout::foreign_entry(&data_dir).filter(|_| !has_instance && !search.resumes) {
+        let why = format!(
+            "{} is neither empty nor a data directory: it contains {}",
+            data_dir.display(),
+            entry.display()
+        );
+        return Err(Refusal::refused(format!(
+            "{why}; move that away, or choose another directory with --data-directory"
+        )));
+    }
     let Some(unit) = unit else {
         return match layout::has_debian_tools() && !has_instance {
             true => Ok(Found::Unprepared(Preparation { programs, data_dir, unit: None })),
@@ -189,11 +199,7 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
         return Err(Refusal::refused(format!("{why}: {remedy}")));
     }
     // A former primary must not start before its unit runs `pgfo guard`.
-    let prepares = match is_ours {
-        true => !search.resumes && data_dir.join(seal::SEAL_FILE).exists(),
-        false => !search.resumes || has_instance,
-    };
-    if prepares {
+    if !search.resumes && (!is_ours || data_dir.join(seal::SEAL_FILE).exists()) {
         return Ok(Found::Unprepared(Preparation { programs, data_dir, unit: Some(unit) }));
     }
     Ok(Found::Ready(Box::new(LocalInstallation {

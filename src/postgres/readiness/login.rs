@@ -71,11 +71,11 @@ pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> Str
             "add `{line}` to pg_hba.conf on that server, before any line that rejects the connection, and reload PostgreSQL"
         );
     }
+    let file = conninfo.passfile().map_or_else(|| "~/.pgpass".to_owned(), |file| file.display().to_string());
     if says(&["no password supplied", "password missing"]) {
         let host = conninfo.hosts().first().map_or("*", |host| host.name.as_str());
         return format!(
-            "add `{host}:PORT:{database}:{role}:PASSWORD` to the .pgpass file (mode 0600) of the user that \
-             PostgreSQL and pgfo run as{}",
+            "add `{host}:PORT:{database}:{role}:PASSWORD` to the password file {file} (mode 0600){}",
             if replication {
                 "; a line for a specific database does not apply to replication connections"
             } else {
@@ -86,7 +86,7 @@ pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> Str
     if says(&["password authentication failed"]) {
         let which = if replication { " (the line for `replication`)" } else { "" };
         return format!(
-            "the password for role {role} is wrong for that server: correct it in .pgpass{which} or in the connection string"
+            "the password for role {role} is wrong for that server: correct it in {file}{which} or in the connection string"
         );
     }
     if says(&["start WAL sender", "start walsender"]) {
@@ -134,6 +134,19 @@ mod tests {
         ] {
             let remedy = remedy(words, &info, replication);
             assert!(remedy.contains(helps), "{words}: {remedy}");
+        }
+    }
+
+    #[test]
+    fn the_remedy_names_the_password_file_in_use() {
+        let environment = Environment::of("postgres", Some("/home/pg".as_ref()), &[]);
+        for (text, file) in
+            [("host=h passfile=/etc/pgfo/pgpass", "/etc/pgfo/pgpass"), ("host=h", "/home/pg/.pgpass")]
+        {
+            let info = ConnInfo::parse(text, &environment).unwrap();
+            for words in ["no password supplied", "password authentication failed"] {
+                assert!(remedy(words, &info, false).contains(file), "{text}: {words}");
+            }
         }
     }
 
