@@ -198,6 +198,18 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_does_not_connect_is_named_with_the_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (port, expected) = (listener.local_addr().unwrap().port(), [vec![IpAddr::from([127, 0, 0, 1])]]);
+        assert_eq!(await_callers(&listener, &expected, Instant::now() + POLL_INTERVAL).unwrap(), [false]);
+        assert_eq!(probe("127.0.0.1", port), Reach::Open);
+        assert_eq!(await_callers(&listener, &expected, Instant::now() + CALLED_WITHIN).unwrap(), [true]);
+        let paths = Paths { member: "node1".to_owned(), ports: Vec::new(), called: Some(false) };
+        let problems = paths.problems(&PeerAddress::parse("10.0.0.2:7654").unwrap());
+        assert_eq!(problems, ["node1 did not connect to this host at 10.0.0.2, port 7654 (pgfo)"]);
+    }
+
+    #[test]
     fn only_a_single_tcp_server_is_probed() {
         assert_eq!(server_of("host=db1 user=pgfo"), Some(("db1".to_owned(), 5432)));
         assert_eq!(server_of("host=db1 hostaddr=::1 port=5433"), Some(("::1".to_owned(), 5433)));

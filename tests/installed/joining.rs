@@ -33,6 +33,68 @@ chmod +x /srv/restore"#;
     hosts.run("node3", "sed -n 's/^START WAL.*file \\(.*\\))/\\1/p' /srv/backup/backup_label")
 }
 
+/// Runs a command with `--json`, and returns whether its one document reports a change.
+fn changes(hosts: &Hosts, host: &str, command: &str) -> bool {
+    let document: serde_json::Value =
+        serde_json::from_str(&hosts.run(host, &format!("{command} --json"))).unwrap();
+    document["changed"].as_bool().unwrap()
+}
+
+/// Runs `test` while `host` cannot connect to a port.
+fn while_blocked(hosts: &Hosts, host: &str, address: &str, port: u16, test: impl FnOnce()) {
+    let rule = format!("to {address} ipproto tcp dport {port} prohibit");
+    hosts.run(host, &format!("ip rule add {rule}"));
+    test();
+    hosts.run(host, &format!("ip rule del {rule}"));
+}
+
+/// Sets up a second cluster. Local logins need a password, and node2 has the layout of the RPM packages, with an empty mount
+/// point as its data directory. Both hosts must not be members.
+fn passwords_and_rpm_layout(hosts: &Hosts) {
+    let (hba, init) = ("/etc/postgresql/15/main/pg_hba.conf", "pgfo init --address 10.0.0.1");
+    let rules = |rules: &str| {
+        hosts.run("node1", &format!("printf '{rules}' > {hba}; systemctl reload postgresql@15-main"))
+    };
+    hosts.sql("node1", "alter role postgres password 'p:w'").unwrap();
+    let local = "local all postgres scram-sha-256\\nlocal all all peer\\n";
+    rules(&format!("{local}hostssl all all all scram-sha-256\\n"));
+    hosts.await_run("node1", "asking for a password", "! runuser -u postgres -- psql -wl", HEALTHY_WITHIN);
+    refused(hosts, "node1", &format!("{init} --yes"), 5, "provide it in PGPASSWORD");
+    let plan = hosts.run("node1", &format!("echo p:w | script -qec '{init} --dry-run' /dev/null"));
+    assert!(plan.contains("Password of the") && plan.contains("hostssl postgres,replication"), "{plan}");
+    rules(local);
+    assert!(changes(hosts, "node1", &format!("PGPASSWORD=p:w {init} --yes")));
+
+    let unit = "[Service]\nType=notify\nUser=postgres\nEnvironment=PGDATA=/pgdata/\n\
+        ExecStart=/usr/pgsql-15/bin/postgres -D ${PGDATA}\nKillSignal=SIGINT\n[Install]\nWantedBy=multi-user.target";
+    hosts.run(
+        "node2",
+        &format!(
+            "pg_dropcluster --stop 15 main; rm -rf /usr/bin/pg_createcluster /srv/fast/*; mkdir /usr/pgsql-15 /pgdata
+             ln -s /usr/lib/postgresql/15/bin /usr/pgsql-15; mount -t tmpfs tmpfs /pgdata; mkdir -m 700 /pgdata/lost+found
+             cat > /usr/lib/systemd/system/postgresql-15.service <<'END'\n{unit}\nEND\nsystemctl daemon-reload"
+        ),
+    );
+    hosts.run("node1", "pgfo invite node2 --address 10.0.0.2 > node2.invite");
+    carry(hosts, "node1", "node2");
+    assert!(!changes(hosts, "node2", "pgfo join node2.invite --dry-run"));
+    assert_eq!(hosts.run("node2", "ls /pgdata"), "lost+found");
+    assert!(changes(hosts, "node2", "pgfo join node2.invite"));
+    hosts.run("node2", "systemctl is-enabled postgresql-15; ! runuser -u postgres -- psql -wl");
+
+    // The removal follows docs/members.md, and stops PostgreSQL.
+    hosts.run("node2", "systemctl disable --now pgfo pgfo-guard postgresql-15");
+    refused(hosts, "node2", "pgfo init --undo --yes", 5, "was last in a cluster with node1");
+    hosts.run("node1", "pgfo member remove node2");
+    assert!(changes(hosts, "node2", "pgfo init --undo --yes --force"));
+    assert!(!changes(hosts, "node2", "pgfo init --undo --yes"));
+    hosts.run("node2", "! grep 'pgfo init --undo' /pgdata/postgresql.conf /pgdata/pg_hba.conf");
+    hosts.run("node1", "pgfo init --undo --yes");
+    let roles =
+        "PGPASSWORD=p:w psql -U postgres -Atc \"select count(*) from pg_roles where rolname = 'pgfo'\"";
+    assert_eq!(hosts.run("node1", roles), "0");
+}
+
 #[test]
 fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     if !hosts::possible() {
@@ -55,7 +117,8 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     refused(&hosts, "node1", init, 5, "invalid value for parameter \"work_mem\"");
     hosts.run("node1", &format!("rm {typo}"));
     assert_eq!(hosts.run("node1", files), before);
-    hosts.run("node1", init);
+    assert!(changes(&hosts, "node1", init));
+    assert!(!changes(&hosts, "node1", init));
     assert!(hosts.run("node1", init).contains("is already set up: nothing to do"));
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1:99 --yes", 5, "pgfo member set node1 address=");
 
@@ -64,6 +127,13 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.sql("node1", "create tablespace fast location '/srv/fast'").unwrap();
     hosts.run("node1", "echo 'host all app all scram-sha-256' >> /etc/postgresql/15/main/pg_hba.conf");
     hosts.sql("node1", "create table t tablespace fast as select generate_series(1, 1000) n").unwrap();
+
+    let invite_node2 = "pgfo invite node2 --address 10.0.0.2";
+    while_blocked(&hosts, "node1", "10.0.0.2", 5432, || {
+        refused(&hosts, "node1", invite_node2, 5, "node2 at 10.0.0.2, port 5432 (PostgreSQL)");
+    });
+    assert!(!changes(&hosts, "node1", &format!("{invite_node2} --dry-run")));
+    assert!(!hosts.run("node1", "pgfo member list").contains("node2"));
 
     // An invitation is valid for one host and for a limited time.
     hosts.run("node1", "pgfo invite node2 --address 10.0.0.2 --for 1s > node2.invite; sleep 1.1");
@@ -76,6 +146,19 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node3", &format!("cat > node2.invite <<'END'\n{text}\nEND"));
     refused(&hosts, "node3", "pgfo join node2.invite", 5, "10.0.0.2 is not an address of this host");
 
+    assert!(text.lines().all(|line| line.len() < 998));
+
+    while_blocked(&hosts, "node2", "10.0.0.1", 7654, || {
+        refused(&hosts, "node2", "pgfo join node2.invite", 5, "node1 at 10.0.0.1, port 7654 (pgfo)");
+    });
+    // The invitation assumes port 5432.
+    hosts.run("node2", "pg_conftool 15 main set port 5433; systemctl restart postgresql@15-main");
+    let state =
+        "find /etc/pgfo /etc/postgresql /etc/systemd/system /var/lib/pgfo -printf '%p %T@\\n' || true";
+    let untouched = hosts.run("node2", state);
+    assert!(!changes(&hosts, "node2", "pgfo join node2.invite --dry-run"));
+    assert_eq!(hosts.run("node2", state), untouched);
+
     // Existing data is never replaced.
     hosts.sql("node2", "create table mine as select 1").unwrap();
     refused(&hosts, "node2", "pgfo join node2.invite", 5, "is in use");
@@ -86,6 +169,15 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     hosts.run("node2", copying);
     hosts.run("node2", "pgfo join node2.invite");
     assert!(hosts.run("node2", "pgfo join node2.invite").contains("has already joined main: nothing to do"));
+    assert!(hosts.run("node1", "pgfo member list --json").contains("host=10.0.0.2 port=5433"));
+    // A script may repeat all of its commands.
+    hosts.run(
+        "node1",
+        &format!("{invite_node2} --json > node2.invite; grep '\"changed\": false' node2.invite"),
+    );
+    hosts.run("node1", "! grep 'PRIVATE KEY' node2.invite");
+    carry(&hosts, "node1", "node2");
+    assert!(!changes(&hosts, "node2", "pgfo join node2.invite"));
     assert_eq!(hosts.sql("node2", "select count(*) from t").as_deref(), Some("1000"));
     assert_eq!(hosts.run("node2", "ls /srv/fast | wc -l"), "1", "what the killed one left is gone");
     hosts.run("node2", "grep ' app ' /etc/postgresql/15/main/pg_hba.conf");
@@ -106,6 +198,9 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     invite(&hosts, "node3", "");
     await_healthy(&hosts, "all joined");
     hosts.run("node3", "test -e /var/lib/postgresql/15/main/mine");
+    // The daemons restart for a new member list, and the cluster stays healthy.
+    hosts.run("node1", "pgfo invite node4 --address 10.0.0.4 --skip-network-test > /dev/null && pgfo status");
+    hosts.run("node1", "pgfo member remove node4 && pgfo status");
 
     // A removed member can join again, even with its old data.
     hosts.run("node1", "pgfo member remove node2");
@@ -146,4 +241,5 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     );
     assert_eq!(hosts.run("node1", "systemctl is-active pgfo pgfo-guard || true"), "inactive\ninactive");
     assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("f"));
+    passwords_and_rpm_layout(&hosts);
 }
