@@ -159,15 +159,16 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
             config.cluster.name
         ));
     }
+    report.add(format!("Issue a key for {name}, which replaces that of any earlier invitation."));
     if args.dry_run {
         report.print_changes();
         pipe::say(&format!("{name} can be invited; nothing was changed"));
         return Ok(None);
     }
+    report.changed = true;
     // Set the key first, so that a former host of this name is never admitted again.
     keys::invite(&config, name, &signed.certificate, valid_for, known.is_some())?;
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
-    report.changed = after.edition != before.edition;
     let list = written_list(&config, after.edition)?;
     let invitation = Invitation {
         ca: crate::limited::read_to_string(args.authority.join("ca.crt"))
