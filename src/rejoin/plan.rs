@@ -116,7 +116,8 @@ pub(super) fn without_inspection(
         return Ok(Some((Method::Follow, why.to_owned())));
     }
     let there = data_in(&job.data_dir).map_err(at("could not read", &job.data_dir))?;
-    if !there.is_empty() {
+    // A link alone only says where the WAL of the new copy belongs.
+    if there.iter().any(|name| name != "pg_wal" || !job.data_dir.join(name).is_symlink()) {
         return Ok(None);
     }
     let why = format!("there is no data in {}", job.data_dir.display());
