@@ -160,7 +160,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         postgres_port = Some(instance.port);
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
-    become_member(args, &config, listed, was_here, postgres_port)
+    become_member(args, &config, listed, was_here, postgres_port)?;
+    if !args.skip_network_test {
+        paths::test_own_postgres(&config, report)?;
+    }
+    Ok(())
 }
 
 /// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other

@@ -1,11 +1,18 @@
-//! Tests the network between this host and the voters, before `pgfo join` changes anything.
+//! Tests the network between this host and the other members, for `pgfo join`.
 
+use crate::cli::call::call;
+use crate::cli::member;
 use crate::cli::report::Report;
-use crate::config::PeerAddress;
+use crate::config::{Config, PeerAddress};
+use crate::daemon::api::trial::TryConninfo;
 use crate::exit::{Exit, Refusal};
 use crate::set_up::invitation::Invitation;
 use crate::set_up::{network, systemd};
 use anyhow::Context as _;
+use std::time::Duration;
+
+/// The timeout for a member's reply. Its own attempt ends earlier.
+const REPLY_MAX: Duration = Duration::from_secs(8);
 
 /// Refuses if a port is blocked. A host that shows no sign of life only causes a warning, as long as a majority responds.
 pub(super) fn require_open(
@@ -48,4 +55,23 @@ pub(super) fn require_open(
         invitation.member
     );
     Err(Refusal { exit: if responding == 0 { Exit::Unreachable } else { Exit::Refused }, why })
+}
+
+/// Warns of each member that cannot connect to the new standby. No member can be asked before this host's daemon runs.
+pub(super) fn test_own_postgres(config: &Config, report: &mut Report) -> Result<(), Refusal> {
+    let (me, members) = (&config.node.name, member::members(config).map_err(|why| Refusal::from(&why))?);
+    let Some(conninfo) = members.find(me).and_then(|own| own.member.conninfo.clone()) else { return Ok(()) };
+    let Some((host, port)) = network::server_of(&conninfo) else { return Ok(()) };
+    let trial = TryConninfo { conninfo };
+    for other in members.members.iter().filter(|m| m.heard && !m.member.removed && m.member.name != *me) {
+        let name = &other.member.name;
+        // The readiness checks of a member that does not reply report the same problem in `pgfo status`.
+        if let Ok(Err(why)) = call(config, name, &trial, REPLY_MAX)? {
+            let why = crate::events::printable(why);
+            report.warn(format!(
+                "{name} cannot connect to this host at {host}, port {port} (PostgreSQL): {why}"
+            ));
+        }
+    }
+    Ok(())
 }
