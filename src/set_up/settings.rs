@@ -84,7 +84,11 @@ pub struct Server {
 const STATE_QUERY: &str = "SELECT current_setting('server_version_num')::int / 10000, pg_is_in_recovery(), \
  (SELECT system_identifier FROM pg_control_system()), current_setting('config_file'), current_setting('hba_file'), current_user, \
  (SELECT count(*) FROM pg_database WHERE oid >= 16384) + (SELECT count(*) FROM pg_class WHERE oid >= 16384)";
-const SETTINGS: &str = "SELECT name, setting, context = 'postmaster', \
+/// After `pgfo init --undo`, the instance runs with pgfo's values until its next restart. The values in the files count then.
+const SETTINGS: &str = "SELECT name, \
+ CASE WHEN pending_restart AND name IN ('listen_addresses', 'wal_log_hints') AND setting IN ('*', 'on') \
+ THEN coalesce((SELECT f.setting FROM pg_file_settings f WHERE f.name = pg_settings.name ORDER BY seqno DESC LIMIT 1), boot_val) \
+ ELSE setting END, context = 'postmaster', \
  CASE WHEN source = 'command line' THEN 'its command line' WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN 'ALTER SYSTEM' END \
  FROM pg_settings";
 
