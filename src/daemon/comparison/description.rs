@@ -142,7 +142,9 @@ impl Describer {
                 read.map_err(|why| failure("internal", why))?.map_err(|why| error(&why, &connector))?;
         }
         inventory.properties.extend(config.cluster_wide());
-        let (is_witness, may_differ) = (config.postgres.is_none(), config.sharing.may_differ);
+        let (is_witness, mut may_differ) = (config.postgres.is_none(), config.sharing.may_differ);
+        // The tool that manages PostgreSQL, such as Patroni, sets it on whichever member is the primary.
+        may_differ.extend(config.shadow.then(|| "synchronous_standby_names".to_owned()));
         let mut description = Description { is_witness, inventory, may_differ, digest: String::new() };
         description.digest =
             digest(&serde_json::to_vec(&description).map_err(|why| failure("internal", why))?);
