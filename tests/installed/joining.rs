@@ -11,8 +11,6 @@ fn old_backup(hosts: &Hosts) -> String {
     let lose = "pgfo init --undo --yes; pg_dropcluster --stop 15 main; rm -rf /var/lib/postgresql/15/main* /srv/fast/*; \
                 pg_createcluster --start 15 main";
     hosts.run("node3", lose);
-    hosts.sql("node1", "alter system set wal_keep_size = 0").unwrap();
-    hosts.sql("node1", "select pg_reload_conf()").unwrap();
     let from = "--slot=archive -d 'host=10.0.0.1 user=rep password=rep'";
     let receive = format!("/usr/lib/postgresql/15/bin/pg_receivewal -D /srv/archive {from}");
     hosts.run("node3", "install -d -o postgres -m 700 /srv/archive /srv/backup");
@@ -209,10 +207,14 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     invite(&hosts, "node2", "");
     await_healthy(&hosts, "node2 came back");
     let first = old_backup(&hosts);
+    hosts.sql("node1", "alter system set wal_keep_size = 0").unwrap();
+    hosts.sql("node1", "select pg_reload_conf()").unwrap();
     let write =
         "runuser -u postgres -- psql -qc 'insert into t select 1; select pg_switch_wal()' -c checkpoint";
     let gone = format!("{write}; ! test -e /var/lib/postgresql/15/main/pg_wal/{first}");
     hosts.await_run("node1", "without the backup's WAL", &gone, HEALTHY_WITHIN);
+    hosts.sql("node1", "alter system reset wal_keep_size").unwrap();
+    hosts.sql("node1", "select pg_reload_conf()").unwrap();
     invite(&hosts, "node3", "--copy-command '/srv/restore %d'");
     await_healthy(&hosts, "node3 was restored");
     hosts.run("node3", "systemctl stop archive");

@@ -24,7 +24,13 @@ pub(crate) fn hints(comparison: &Comparison) -> Vec<String> {
     let (pending, harmless): (Vec<_>, Vec<_>) =
         of_severity(comparison, Severity::Hint).into_iter().partition(|it| it.is_only_pending());
     let (restart, reload): (Vec<_>, Vec<_>) = pending.into_iter().partition(|it| it.values[0].needs_restart);
+    let (intended, harmless): (Vec<_>, Vec<_>) = harmless.into_iter().partition(|it| may_be_intended(it));
     let lists = [
+        (
+            intended,
+            "the members differ in ways that may be intended, but can matter in a failover",
+            "`pgfo config diff` shows the values",
+        ),
         (
             harmless,
             "the members differ in ways that clients cannot observe",
@@ -36,6 +42,13 @@ pub(crate) fn hints(comparison: &Comparison) -> Vec<String> {
     let lists = lists.into_iter().filter(|(list, ..)| !list.is_empty());
     let lists = lists.map(|(list, what, remedy)| format!("{what}: {}; {remedy}", keys(&list)));
     lists.chain(not_compared(comparison, Severity::Hint)).collect()
+}
+
+/// Returns whether a difference is a hint because correct clusters have it too, and not because nobody can observe it.
+fn may_be_intended(difference: &Difference) -> bool {
+    difference.kind == Kind::Pgfo
+        || difference.key == "max_slot_wal_keep_size"
+        || difference.key.starts_with("file.ssl_cert_file.")
 }
 
 /// Returns the checks for a switchover from `primary` to `successor`.

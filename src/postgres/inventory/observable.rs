@@ -8,9 +8,9 @@ const HARMLESS: [&str; 6] = [
      vacuum_buffer_usage_limit",
     // Logging and statistics.
     "log_* logging_collector syslog_* event_source debug_print_* debug_pretty_print trace_* update_process_title \
-     track_io_timing track_wal_io_timing track_cost_delay_timing track_activity_query_size auto_explain.* pg_stat_statements.*",
+     track_io_timing track_wal_io_timing track_cost_delay_timing track_activity_query_size auto_explain.*",
     // Background work.
-    "autovacuum* vacuum_* bgwriter_* checkpoint_* *_flush_after max_wal_size min_wal_size wal_keep_size wal_writer_delay \
+    "autovacuum* vacuum_* bgwriter_* checkpoint_* *_flush_after max_wal_size min_wal_size wal_writer_delay \
      wal_compression wal_init_zero wal_recycle wal_sync_method wal_skip_threshold wal_log_hints commit_delay commit_siblings \
      pg_prewarm.*",
     // The planner and I/O.
@@ -47,5 +47,6 @@ mod tests {
         {
             assert!(!is_harmless(name), "{name}");
         }
+        assert!(!is_harmless("wal_keep_size") && !is_harmless("pg_stat_statements.track"));
     }
 }

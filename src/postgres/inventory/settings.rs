@@ -18,6 +18,8 @@ const TRANSIENT: [&str; 5] = [
     "transaction_read_only",
     "wal_retrieve_retry_interval",
 ];
+/// pgfo computes this limit from each host's free space, so only its presence is compared, and a difference is a hint.
+const SLOT_LIMIT: &str = "max_slot_wal_keep_size";
 /// The sources that hide the server's value from pgfo's session. Those of roles and databases are replicated.
 const MASKING: [&str; 6] = ["client", "session", "user", "database", "database user", "global"];
 /// The sources that a configuration file cannot override.
@@ -105,8 +107,9 @@ impl Settings {
 
     /// Returns the settings that the members share, unless they have their defaults.
     pub(super) fn properties(&self, members: &[String]) -> Vec<Property> {
-        let is_shared =
-            |name: &str| SettingScope::of(name) == SettingScope::Shared && !TRANSIENT.contains(&name);
+        let is_shared = |name: &str| {
+            name == SLOT_LIMIT || SettingScope::of(name) == SettingScope::Shared && !TRANSIENT.contains(&name)
+        };
         let property = |(name, setting): (&String, &Setting)| {
             let of = |text: &str| value(name, text, members);
             let running = of(&setting.running);
@@ -115,7 +118,7 @@ impl Settings {
                 needs_restart: setting.needs_restart && pending.is_some(),
                 pending,
                 default: Some(of(&setting.default)),
-                is_harmless: is_harmless(name) || self.is_unused(name),
+                is_harmless: is_harmless(name) || name == SLOT_LIMIT || self.is_unused(name),
                 ..Property::new(Kind::Setting, &setting.name, running)
             }
         };
@@ -135,6 +138,7 @@ fn value(name: &str, text: &str, members: &[String]) -> Value {
         _ if is_secret_setting(name) => Value::secret(text),
         "timezone" | "log_timezone" => Value::identified(text, text.to_ascii_lowercase()),
         "default_text_search_config" => Value::identified(text, text.trim_start_matches("pg_catalog.")),
+        SLOT_LIMIT if text != "-1" => Value::identified(text, "limited"),
         "archive_mode" if text == "always" => Value::identified(text, "on"),
         "synchronous_standby_names" if !text.trim().is_empty() => {
             Value::identified(text, commit_rule(text, members))
@@ -197,6 +201,13 @@ mod tests {
             let found = values("restore_command", &own, "configuration file", &["cp a b", &own]);
             assert_eq!(found, ("cp a b".to_owned(), "cp a b".to_owned()));
         }
+    }
+
+    #[test]
+    fn the_slot_limits_of_the_hosts_may_have_different_sizes() {
+        let of = |text| value(SLOT_LIMIT, text, &[]).identity().to_owned();
+        assert_eq!(of("20GB"), of("7GB"));
+        assert_ne!(of("20GB"), of("-1"));
     }
 
     #[test]
