@@ -24,6 +24,27 @@ impl Config {
         };
         let property =
             |entry: Entry| Property::new(Kind::Pgfo, entry.path, Value::plain(entry.shown.trim_matches('"')));
-        entries(self).into_iter().filter(is_shared).map(property).collect()
+        entries(self).into_iter().filter(is_shared).map(property).chain(self.failover_choices()).collect()
+    }
+
+    /// Returns the keys that an operator may set on purpose for one member only, so that a difference is a hint. A command can
+    /// name its own host, so only its presence is compared.
+    fn failover_choices(&self) -> Vec<Property> {
+        if self.postgres.is_none() {
+            return Vec::new();
+        }
+        let hint = |name: &str, text: &str| Property {
+            is_harmless: true,
+            ..Property::new(Kind::Pgfo, name, Value::plain(text))
+        };
+        let commands = [
+            ("failover.promote_command", self.failover.promote_command.is_some()),
+            ("failover.follow_command", self.failover.follow_command.is_some()),
+            ("failover.validation_command", self.failover.validation_command.is_some()),
+        ];
+        let mode = entries(self).into_iter().find(|entry| entry.path == "failover.mode");
+        let mode = mode.map(|entry| hint(&entry.path, entry.shown.trim_matches('"')));
+        let present = commands.into_iter().filter(|(_, is_set)| *is_set);
+        present.map(|(name, _)| hint(name, "set")).chain(mode).collect()
     }
 }
