@@ -7,8 +7,11 @@ use crate::limited;
 use rustix::fs::{Access, access};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 
 /// The settings that name a file or a directory.
 const PATHS: [&str; 8] = [
@@ -100,6 +103,9 @@ pub(super) fn referenced(settings: &Settings, data_dir: &Path) -> Vec<Property> 
         };
         found.extend(value.map(|value| Property::new(Kind::File, name, value)));
     }
+    if let Some(path) = value_of("ssl_cert_file") {
+        found.extend(verified_by_clients(&data_dir.join(path)).unwrap_or_default());
+    }
     for (name, on_primary) in COMMANDS {
         let lacks = commands::lacks(value_of(name).unwrap_or_default(), data_dir, name == "archive_command");
         found.extend(lacking(name, &lacks).map(|it| Property { is_harmless: !on_primary, ..it }));
@@ -140,6 +146,49 @@ fn contents(setting: &str, path: &Path) -> Option<Value> {
         }
         _ => Value::identified("a revocation list", digest(&pem)),
     })
+}
+
+/// Returns what only a client that verifies the server's certificate observes. Such a client may know each host's own name and
+/// certificate, so the differences are hints. [`contents`] reports a file that has no valid certificate.
+fn verified_by_clients(path: &Path) -> Option<Vec<Property>> {
+    let pem = limited::read(path).ok()?;
+    let der = CertificateDer::pem_slice_iter(&pem).flatten().next()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    let hint = |name: &str, text: String| Property {
+        is_harmless: true,
+        ..Property::new(Kind::File, name, Value::plain(text))
+    };
+    let mut found = vec![hint("ssl_cert_file.names", host_names(&certificate).join(", "))];
+    if certificate.issuer().as_raw() == certificate.subject().as_raw() {
+        found.push(hint("ssl_cert_file.self_signed", digest(&der)));
+    }
+    Some(found)
+}
+
+/// Returns the names and addresses that a certificate is valid for. The common name counts only without a DNS name.
+fn host_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let (mut names, mut addresses) = (Vec::new(), Vec::new());
+    if let Ok(Some(extension)) = certificate.subject_alternative_name() {
+        for name in &extension.value.general_names {
+            match name {
+                GeneralName::DNSName(name) => names.push(name.to_ascii_lowercase()),
+                GeneralName::IPAddress(bytes) => {
+                    let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+                    let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+                    addresses.extend(address.ok().map(|it| it.to_string()));
+                }
+                _ => {}
+            }
+        }
+    }
+    if names.is_empty() {
+        let common = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+        names.extend(common.map(str::to_ascii_lowercase));
+    }
+    names.append(&mut addresses);
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// Public authorities sign with changing intermediate certificates, so the organization identifies an issuer that has one.
