@@ -4,6 +4,7 @@
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
 use super::session::{Session, pause};
+use super::standby_name::is_default_name;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::types::ToSql;
@@ -44,7 +45,8 @@ impl Connector {
         let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         if let Some(slot) = ask(&link, STATE_QUERY, &[&name], deadline).await?.first() {
             let user = slot.try_get::<_, Option<String>>(1)?;
-            if let Some(other) = user.filter(|user| user != member) {
+            // Another standby can have the same default name, and `member` would wait for its slot forever.
+            if let Some(other) = user.filter(|user| user != member || is_default_name(user)) {
                 return Err(OperationError::Failed(format!("\"{other}\" is using the slot")));
             }
             if !slot.try_get::<_, bool>(0)? {

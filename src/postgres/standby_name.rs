@@ -28,6 +28,11 @@ impl Naming {
     }
 }
 
+/// Returns whether standbys get this name by default, so that it does not identify one of them.
+pub(super) fn is_default_name(name: &str) -> bool {
+    name == "walreceiver" || is_debian_default(name)
+}
+
 /// Debian names every cluster `VERSION/NAME`, so the name is the same on all hosts.
 fn is_debian_default(cluster_name: &str) -> bool {
     cluster_name.split_once('/').is_some_and(|(version, _)| version.parse::<u8>().is_ok())
