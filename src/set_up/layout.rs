@@ -3,7 +3,7 @@
 
 use super::files::{self, Owner, USER};
 use super::service::same_file;
-use super::{starters, systemd};
+use super::{no_archive, starters, systemd};
 use crate::postgres::program_major;
 use anyhow::{Context as _, ensure};
 use std::fs;
@@ -171,6 +171,7 @@ impl Programs {
             output("pg_conftool", set.args([&version, name, "set", "data_directory"]).arg(data_dir))?;
             self.move_up(&new, data_dir)?;
         }
+        no_archive::set(data_dir)?;
         systemd::run(&["start", &format!("postgresql@{version}-{name}.service")]).map(drop)
     }
 

@@ -11,6 +11,7 @@ pub mod layout;
 mod login;
 pub mod marked;
 pub mod network;
+pub mod no_archive;
 pub mod own_settings;
 pub mod role;
 pub mod service;

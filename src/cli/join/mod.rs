@@ -28,7 +28,7 @@ use crate::set_up::instance;
 use crate::set_up::invitation::Invitation;
 use crate::set_up::settings::{self, SetupOptions};
 use crate::set_up::sources::{self, Sources};
-use crate::set_up::{network, systemd};
+use crate::set_up::{network, no_archive, systemd};
 use anyhow::Context as _;
 use configuration::PrimaryConfiguration;
 use place::{Data, LocalInstallation, Search};
@@ -288,10 +288,17 @@ fn bring_data(
     primary: &PrimaryConfiguration,
 ) -> Result<(), Refusal> {
     let fresh = match &place.data {
-        Data::Streams(_) | Data::Copied => return primary.apply(place, config),
+        Data::Streams(_) | Data::Copied => {
+            no_archive::lift(&place.data_dir)?;
+            return primary.apply(place, config);
+        }
         Data::Empty(fresh) => fresh,
     };
     let owner = Owner::named(USER)?;
+    let has_unused = place.data_dir.join("PG_VERSION").exists();
+    if has_unused {
+        no_archive::set(&place.data_dir)?;
+    }
     if let Some(instance) = fresh {
         systemd::run(&["stop", &place.unit])?;
         let still = instance::running()?.iter().any(|other| other.data_dir == instance.data_dir);
@@ -311,10 +318,11 @@ fn bring_data(
         files::make_dir(&place.data_dir, 0o700, owner)?;
         primary.apply(place, config)?;
     }
-    if place.data_dir.join("PG_VERSION").exists() {
+    if has_unused {
         let aside = set_aside_unused(&place.data_dir)?;
         say(&format!("the data of the unused instance was moved to {}", aside.display()));
     }
+    no_archive::lift(&place.data_dir)?;
     for tablespace in &place.tablespaces {
         files::make_dirs(tablespace, owner)?;
     }

@@ -11,7 +11,7 @@ use crate::set_up::files::{Owner, USER};
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::layout::{self, Programs};
 use crate::set_up::sources::Source;
-use crate::set_up::{settings, systemd};
+use crate::set_up::{no_archive, settings, systemd};
 use anyhow::Context as _;
 use std::path::{Path, PathBuf};
 
@@ -106,6 +106,9 @@ impl Preparation {
         if !self.has_instance() {
             self.programs.initdb(&self.data_dir, search.port)?;
         }
+        if !has_data_of(search.primary, &self.data_dir) {
+            no_archive::set(&self.data_dir)?;
+        }
         // The RPM packages leave their unit disabled. Debian's instance units are enabled by a generator.
         if !unit.starts_with("postgresql@")
             && systemd::run(&["show", "-P", "UnitFileState", unit])? == "disabled"
@@ -190,8 +193,7 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
             ))),
         };
     };
-    let is_ours = ControlFile::read(&data_dir)
-        .is_ok_and(|control| control.system_id().0.to_string() == primary.system_id);
+    let is_ours = has_data_of(primary, &data_dir);
     if has_instance && !is_ours && !programs.is_unused(&data_dir)? {
         let why = format!("{} contains a PostgreSQL instance that is not running", data_dir.display());
         let remedy =
@@ -212,6 +214,10 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
         unit,
         tablespaces: primary.tablespaces.clone(),
     })))
+}
+
+fn has_data_of(primary: &Source, data_dir: &Path) -> bool {
+    ControlFile::read(data_dir).is_ok_and(|control| control.system_id().0.to_string() == primary.system_id)
 }
 
 /// Returns the data directory that this host's packages or units provide for.

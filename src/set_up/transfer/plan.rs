@@ -12,6 +12,7 @@ use crate::config::Sharing;
 use crate::postgres::{SettingScope, is_secret_setting};
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
 use crate::set_up::marked::{self, BlockPosition};
+use crate::set_up::no_archive;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -159,7 +160,10 @@ impl Plan {
             let text: String = first_settings.iter().map(|(n, v)| conf_file::line(n, v) + "\n").collect();
             self.files.insert(config_file.clone(), text.into_bytes());
         }
-        let (lines, altered) = (read(config_file)?, read(&self.target.auto_conf_file())?);
+        let (lines, mut altered) = (read(config_file)?, read(&self.target.auto_conf_file())?);
+        if no_archive::is_set(&self.target.data_dir)? {
+            altered.pop();
+        }
         let mut own: BTreeMap<String, Value> = BTreeMap::new();
         for (layer, is_altered) in [(&lines, false), (&altered, true)] {
             for line in layer.iter().filter(|line| SettingScope::of(&line.name).is_copied()) {
@@ -266,11 +270,16 @@ impl Plan {
         }
         if self.target.auto_conf == AutoConf::Edit {
             let text = self.text_of(&self.target.auto_conf_file())?;
-            let others =
-                conf_file::lines(text).filter(|line| conf_file::parse(line).is_none_or(|(n, _)| n != name));
+            let is_unused = text.ends_with(no_archive::LINE);
+            let others = conf_file::lines(text).filter(|line| {
+                *line != no_archive::LINE && conf_file::parse(line).is_none_or(|(n, _)| n != name)
+            });
             let new =
                 want.altered.as_ref().map(|value| conf_file::line(name, value) + "\n").unwrap_or_default();
             *text = conf_file::with_block(&others.collect::<Vec<_>>().concat(), new.as_bytes());
+            if is_unused {
+                text.extend_from_slice(no_archive::LINE);
+            }
         } else {
             let (from, to) = (have.altered.clone(), want.altered.clone());
             self.alterations.push(Alteration { name: name.to_owned(), from, to });
