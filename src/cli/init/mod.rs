@@ -52,8 +52,9 @@ pub struct InitArgs {
     /// Data directory of the PostgreSQL instance to use, if several are running.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
-    /// Network from which members may connect to PostgreSQL, in pg_hba.conf notation. May be repeated.
-    #[arg(long = "network", value_name = "ADDRESS", default_value = "all")]
+    /// Network from which members may connect to PostgreSQL, in pg_hba.conf notation. May be repeated. The default is the
+    /// networks of an earlier run, or else `all`.
+    #[arg(long = "network", value_name = "ADDRESS")]
     networks: Vec<String>,
     #[command(flatten)]
     consent: Consent,
@@ -268,9 +269,15 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         ..SetupOptions::default()
     };
     let hba = crate::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;
-    let access = match Access::written(&hba) {
-        Some(written) if before.is_some() => Access { networks: args.networks.clone(), ..written },
-        _ => Access::for_instance(&instance, &args.networks)?,
+    let written = Access::written(&hba);
+    let networks = if args.networks.is_empty() {
+        written.clone().unwrap_or_default().networks
+    } else {
+        args.networks.clone()
+    };
+    let access = match written {
+        Some(written) if before.is_some() => Access { networks, ..written },
+        _ => Access::for_instance(&instance, &networks)?,
     };
     let changes =
         settings::changes(&server, &options, &access).map_err(|e| Refusal::refused(e.to_string()))?;
