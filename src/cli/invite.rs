@@ -160,6 +160,11 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         ));
     }
     report.add(format!("Issue a key for {name}, which replaces that of any earlier invitation."));
+    let ungranted = primary_without_grant(&config)?;
+    let grant = format!("`{}` so that `pgfo join` can read the primary's configuration.", role::GRANT_FILES);
+    if ungranted.is_some() {
+        report.add(format!("Run {grant}"));
+    }
     if args.dry_run {
         report.print_changes();
         pipe::say(&format!("{name} can be invited; nothing was changed"));
@@ -170,6 +175,10 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     keys::invite(&config, name, &signed.certificate, valid_for, known.is_some())?;
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
     let list = written_list(&config, after.edition)?;
+    if let Some(primary) = ungranted {
+        primary.ask(&format!("SET synchronous_commit = local; {}", role::GRANT_FILES))?;
+        anstream::eprintln!("Ran {grant}");
+    }
     let invitation = Invitation {
         ca: crate::limited::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
@@ -200,22 +209,22 @@ fn test_network(member: &ListedMember, report: &mut Report) -> Result<(), Refusa
     Ok(())
 }
 
+fn own_instance(config: &Config) -> anyhow::Result<Option<instance::Instance>> {
+    let data_dir = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
+    Ok(instance::running()?.into_iter().find(|found| Some(&found.data_dir) == data_dir))
+}
+
+/// Returns the local instance if it is the primary and pgfo's role may not read its files. Release 0.2.0 did not grant that.
+fn primary_without_grant(config: &Config) -> anyhow::Result<Option<instance::Instance>> {
+    let Some(instance) = own_instance(config)? else { return Ok(None) };
+    let lacks = !settings::inspect(&instance)?.in_recovery && instance.ask(role::READS_FILES)? == [["f"]];
+    Ok(lacks.then_some(instance))
+}
+
 /// Adds the local PostgreSQL's pg_hba.conf rules to the invitation.
 fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitation, Refusal> {
-    let data_dir = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
-    let Some(instance) = instance::running()?.into_iter().find(|found| Some(&found.data_dir) == data_dir)
-    else {
-        return Ok(invitation);
-    };
-    let settings::Server { hba_file, in_recovery, .. } = settings::inspect(&instance)?;
-    // Release 0.2.0 did not grant this.
-    if !in_recovery && !invitation.key.is_empty() && instance.ask(role::READS_FILES)? == [["f"]] {
-        instance.ask(&format!("SET synchronous_commit = local; {}", role::GRANT_FILES))?;
-        anstream::eprintln!(
-            "Ran `{}` so that `pgfo join` can read the primary's configuration.",
-            role::GRANT_FILES
-        );
-    }
+    let Some(instance) = own_instance(config)? else { return Ok(invitation) };
+    let hba_file = settings::inspect(&instance)?.hba_file;
     let clients =
         crate::limited::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
     let mut access = Access::written(&clients).unwrap_or_default();
