@@ -185,6 +185,10 @@ impl Snapshot {
             used.extend(parts.map(|name| main.with_file_name(name)));
         }
         let loaded: f64 = server.value("SELECT extract(epoch FROM pg_conf_load_time())")?.parse()?;
+        // PostgreSQL runs without `pg_ident.conf`, and a reload does not change that.
+        if matches!(files.read(&self.files[2]), Ok(None)) {
+            used.remove(&self.files[2]);
+        }
         self.needs_reload = used.iter().any(|file| files.changed_at(file).is_none_or(|at| at > loaded));
         Ok(not_applied)
     }
