@@ -20,7 +20,7 @@ const RECEIVER_GRACE: Duration = Duration::from_millis(10);
 /// The interval between two checks that find no WAL receiver, used when the state of the startup process proves nothing.
 const RECEIVER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The retry interval of a frozen standby. A promotion waits for the current interval to end.
-pub(super) const RETRY_INTERVAL: &str = "100ms";
+pub const RETRY_INTERVAL: &str = "100ms";
 
 /// If `primary_conninfo` cannot be cleared because it is on PostgreSQL's command line, the standby is frozen with a replication
 /// slot name that no upstream has. Every upstream then refuses to send WAL.

@@ -72,7 +72,7 @@ pub use death_watch::{DeathWatch, Receiver};
 pub use expand::{ExpandError, expand, shell_quote};
 pub use first_segment::FirstSegment;
 pub use follow::{DivergenceHint, FollowTarget, Followed};
-pub use freeze::{FreezeProof, Frozen, NO_SLOT};
+pub use freeze::{FreezeProof, Frozen, NO_SLOT, RETRY_INTERVAL};
 pub use host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting};
 pub use instance::{Instance, Sender};
 pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};

@@ -9,7 +9,7 @@ use super::snapshot::{Snapshot, Value};
 use super::target::{AutoConf, Target};
 use super::values::{truth, with_standby_renamed};
 use crate::config::Sharing;
-use crate::postgres::{SettingScope, is_secret_setting};
+use crate::postgres::{RETRY_INTERVAL, SettingScope, is_secret_setting};
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
 use crate::set_up::marked::{self, BlockPosition};
 use crate::set_up::no_archive;
@@ -21,7 +21,9 @@ use std::path::{Path, PathBuf};
 const PACKAGE_CERTIFICATE: &str = "ssl-cert-snakeoil";
 
 /// The settings that pgfo replaces while it keeps a standby from receiving WAL.
-const HELD: [&str; 2] = ["restore_command", "wal_retrieve_retry_interval"];
+const HELD: [&str; 2] = ["restore_command", RETRIES];
+/// A primary still has pgfo's value for this setting just after its promotion.
+const RETRIES: &str = "wal_retrieve_retry_interval";
 
 /// Why the configuration is copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,6 +203,9 @@ impl Plan {
                 _ if self.target.is_held && HELD.contains(&name.as_str()) => {
                     self.leave_out(name, "it does not follow a primary now");
                 }
+                _ if name == RETRIES && want.altered.as_deref() == Some(RETRY_INTERVAL) => {
+                    self.leave_out(name, "the primary has the value that pgfo sets during a failover");
+                }
                 Some(reason) if is_chosen => self.leave_out(name, reason),
                 _ => {
                     in_files.insert(name.as_str(), self.change(name, have, want)?);
@@ -228,6 +233,13 @@ impl Plan {
             } else {
                 wanted.insert(name.clone(), primary.settings.get(name).cloned().unwrap_or_default());
             }
+        }
+        if purpose == Purpose::NewStandby
+            && wanted.get(RETRIES).and_then(Value::effective) == Some(RETRY_INTERVAL)
+        {
+            let mut lasting = primary.settings.get(RETRIES).cloned().unwrap_or_default();
+            lasting.altered = lasting.altered.filter(|value| value != RETRY_INTERVAL);
+            wanted.insert(RETRIES.to_owned(), lasting);
         }
         // After a failover, the member would otherwise wait for itself to confirm each commit.
         if let Some(Value { file, altered, .. }) = wanted.get_mut("synchronous_standby_names") {
