@@ -253,7 +253,7 @@ impl Pages<'_> {
 
     fn of_primary(&self, start: u64) -> Result<Option<Vec<u8>>, RejoinError> {
         let (file, offset) = self.place(self.theirs, start);
-        Ok(self.primary.read_wal(&file, offset, PAGE_BYTES)?.filter(|page| is_page(page, start)))
+        Ok(self.primary.read_segment(&file, offset, PAGE_BYTES)?.filter(|page| is_page(page, start)))
     }
 
     fn local(&self, start: u64) -> Result<Option<Vec<u8>>, RejoinError> {

@@ -121,6 +121,19 @@ impl<'t> Primary<'t> {
         Ok(text.as_bytes().chunks(2).map(byte).collect())
     }
 
+    /// Like [`Self::read_wal`], for a segment. With archiving on, a promotion renames the last segment of the old timeline.
+    pub(super) fn read_segment(
+        &self,
+        file: &str,
+        from: u64,
+        bytes: u64,
+    ) -> Result<Option<Vec<u8>>, RejoinError> {
+        match self.read_wal(file, from, bytes)? {
+            None => self.read_wal(&format!("{file}.partial"), from, bytes),
+            found => Ok(found),
+        }
+    }
+
     /// Returns the names and sizes of the files in the primary's `pg_wal`.
     pub(super) fn wal_files(&self) -> Result<Vec<(String, u64)>, RejoinError> {
         let rows = self.rows("SELECT name, size FROM pg_ls_waldir()")?;

@@ -4,13 +4,12 @@
 //! reveals the difference.
 
 use super::error::{RejoinError, at};
-use super::histories::{Line, file_name};
+use super::histories::{Line, file_name, parse_name};
 use super::primary::Primary;
-use super::saved::wal_files;
-use crate::events::Lsn;
+use crate::events::{Lsn, Timeline};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The number of bytes of a segment that are compared. They cover many records.
 const COMPARED_BYTES: u64 = 16 * 1024;
@@ -31,10 +30,8 @@ pub(super) fn is_same(
         return Ok(Some(true));
     }
     let wal = data_dir.join("pg_wal");
-    let own = wal_files(&wal, segment_bytes).map_err(at("could not read", &wal))?;
-    let numbers =
-        own.iter().filter(|(_, timeline, _)| *timeline == line.timeline).map(|(.., number)| *number);
-    for number in numbers.take(TRIES_MAX) {
+    let own = segments_of(&wal, line.timeline, segment_bytes).map_err(at("could not read", &wal))?;
+    for (number, path) in own.into_iter().take(TRIES_MAX) {
         let begin = Lsn(line.begin.0.max(number * segment_bytes));
         let bytes = COMPARED_BYTES
             .min(until.bytes_since(begin))
@@ -44,13 +41,24 @@ pub(super) fn is_same(
         }
         let file = file_name(line.timeline, begin, segment_bytes);
         let offset = begin.0 % segment_bytes;
-        let Some(theirs) = primary.read_wal(&file, offset, bytes)? else { continue };
+        let Some(theirs) = primary.read_segment(&file, offset, bytes)? else { continue };
         let mut ours = vec![0; usize::try_from(bytes).unwrap_or_default()];
-        let path = wal.join(&file);
         File::open(&path)
             .and_then(|f| f.read_exact_at(&mut ours, offset))
             .map_err(at("could not read", &path))?;
         return Ok(Some(ours == theirs));
     }
     Ok(None)
+}
+
+/// Returns the numbers and paths of a timeline's segments in order, including one that a promotion renamed to `.partial`.
+fn segments_of(wal: &Path, timeline: Timeline, segment_bytes: u64) -> std::io::Result<Vec<(u64, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(wal)? {
+        let Ok(name) = entry?.file_name().into_string() else { continue };
+        let parsed = parse_name(name.strip_suffix(".partial").unwrap_or(&name), segment_bytes);
+        found.extend(parsed.filter(|(of, _)| *of == timeline).map(|(_, number)| (number, wal.join(&name))));
+    }
+    found.sort();
+    Ok(found)
 }
