@@ -234,7 +234,7 @@ fn inspect(path: &Path, mark: &AtomicBool) -> Sight {
 /// it.
 pub(super) fn read_postmaster_pid(path: &Path) -> Option<ProcessId> {
     use std::io::Read;
-    let file = crate::limited::open(&path.join("postmaster.pid")).ok()?.0;
+    let file = std::fs::File::open(path.join("postmaster.pid")).ok()?;
     let mut text = String::new();
     file.take(PID_FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
     let pid = text.lines().next()?.trim().parse().ok()?;
