@@ -30,12 +30,15 @@ impl Mandate {
     }
 }
 
+/// The values of a row, by column name.
+type Row = BTreeMap<String, String>;
+
 /// An open connection to the admin console.
 #[derive(Debug)]
 pub struct Console {
     link: Link,
     /// The value of `conffile`, and the unused wildcard databases that were seen with it since the last command, by name.
-    pub(super) seen: RefCell<(String, BTreeMap<String, BTreeMap<String, String>>)>,
+    pub(super) seen: RefCell<(String, BTreeMap<String, Row>)>,
 }
 
 impl Console {
