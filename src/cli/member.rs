@@ -79,7 +79,7 @@ struct AddArgs {
     /// Address at which the other members reach the new member's daemon.
     #[arg(long, value_name = "HOST[:PORT]")]
     address: String,
-    /// Connection string with which every host reaches the new member's PostgreSQL. Put the password in ~/.pgpass.
+    /// Connection string with which every host reaches the new member's PostgreSQL. Put the password in the password file.
     #[arg(long, required_unless_present = "witness", conflicts_with = "witness")]
     conninfo: Option<String>,
     /// Adds a witness, which has no PostgreSQL and only votes.
@@ -88,10 +88,6 @@ struct AddArgs {
     /// Location of the new member, such as a data center. `failover.locations` refers to this name.
     #[arg(long, value_name = "NAME", default_value = "default")]
     location: String,
-    /// Accepts an address or a connection string at which nothing answers yet. By default, the other members must reach the
-    /// member there.
-    #[arg(long)]
-    allow_unreachable: bool,
 }
 
 /// Runs the command.
@@ -118,7 +114,8 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
         MemberCommand::Withdraw => return withdraw(config, members, Duration::from_nanos(args.timeout.0)),
-        MemberCommand::Add(add) => tried(added(add, &members)?, add.allow_unreachable)?,
+        // A member is added before its daemon starts. It is tried again when it gets its vote.
+        MemberCommand::Add(add) => tried(added(add, &members)?, true)?,
         MemberCommand::Remove { name } => {
             ListedMember { removed: true, votes: false, ..known(name, &members)?.member.clone() }
         }

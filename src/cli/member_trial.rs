@@ -38,7 +38,9 @@ impl<'a> Trial<'a> {
             return Ok(());
         }
         let before = self.members.find(name).map(|listed| &listed.member);
-        if let Some(conninfo) = conninfo.as_ref().filter(|_| before.is_none_or(|b| b.conninfo != *conninfo)) {
+        let is_untried =
+            before.is_none_or(|before| before.conninfo != *conninfo || self.wanted.votes && !before.votes);
+        if let Some(conninfo) = conninfo.as_ref().filter(|_| is_untried) {
             self.judge("conninfo", "PostgreSQL", &self.try_conninfo(conninfo)?)?;
         }
         if before.is_none_or(|before| before.address != *address) {

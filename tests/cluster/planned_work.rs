@@ -88,7 +88,7 @@ fn addresses_are_tried_and_a_wrong_sender_is_reported() {
     let alias = entry(0, "address").replace("127.0.0.1", "localhost");
     refused(&["set", "node3", &format!("address={alias}")], "does not lead to the daemon of node3");
     let address = closed.to_string();
-    refused(&["add", "w", "--witness", "--address", &address], "add --allow-unreachable");
+    refused(&["add", "w", "--address", &address, "--conninfo", &entry(0, "conninfo")], "PostgreSQL of node1");
 
     point(three, "localhost", three);
     await_output(&cluster, one, &["status"], 1, "node3: this member streams from itself");
@@ -109,7 +109,7 @@ fn addresses_are_tried_and_a_wrong_sender_is_reported() {
     // The daemon does not listen on its new port before the change.
     let (code, text) = run(two, &["member", "set", "node3", &format!("address={address}")]);
     assert_eq!(code, 0, "{text}");
-    let add = ["member", "add", "w", "--witness", "--address", &entry(2, "address"), "--allow-unreachable"];
+    let add = ["member", "add", "w", "--witness", "--address", &entry(2, "address")];
     await_output(&cluster, two, &add, 0, "has not joined yet");
     cluster.wait_healthy(within(20)).unwrap();
 }
