@@ -1,11 +1,13 @@
 //! `pgfo invite`: adds a member without a vote, and prints the invitation file with which its host joins.
 
+use super::call::call;
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
 use super::report::Report;
 use super::{Target, cert, host, keys, load, pipe};
 use crate::config::{Config, PeerAddress, read_duration, read_members};
 use crate::core::Nanos;
+use crate::daemon::api::credentials::InspectCredentials;
 use crate::events::{ListedMember, MemberList};
 use crate::exit::{Exit, Refusal};
 use crate::set_up::access::Access;
@@ -139,6 +141,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     };
     // Sign before changing anything, because the name may be invalid in a certificate.
     let signed = cert::signed(name, &args.authority, &[], CERTIFICATE_DAYS).map_err(|e| format!("{e:#}"))?;
+    require_trusted(&config, &args.authority)?;
     if let Some(other) = before
         .members
         .iter()
@@ -188,6 +191,22 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         ..Invitation::new(&config.cluster.name, name, list, valid_for)
     };
     Ok(Some(with_configuration(&config, invitation)?))
+}
+
+/// Refuses an authority that this member does not trust, such as one that `pgfo rotate authority` replaced on another host.
+/// A daemon of an earlier release cannot list its authorities, and one without TLS has none.
+fn require_trusted(config: &Config, authority: &Path) -> Result<(), Refusal> {
+    let me = &config.node.name;
+    let Ok(state) = call(config, me, &InspectCredentials {}, AGREED_WITHIN)? else { return Ok(()) };
+    let signer = cert::show(&authority.join("ca.crt"))?.key;
+    if state.authorities.is_empty() || state.authorities.contains(&signer) {
+        return Ok(());
+    }
+    Err(Refusal::refused(format!(
+        "{me} does not trust the authority in {}: run this command on the host that has the current authority, specify a \
+         copy of it with --authority, or run `pgfo rotate authority`",
+        authority.display()
+    )))
 }
 
 /// Tests the paths to the new member's host. Nothing has to listen there yet, so a refused connection shows an open path.
