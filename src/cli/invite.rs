@@ -190,7 +190,9 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         password,
         ..Invitation::new(&config.cluster.name, name, list, valid_for)
     };
-    Ok(Some(with_configuration(&config, invitation)?))
+    let invitation = with_configuration(&config, invitation)?;
+    member::await_votes(&config, AGREED_WITHIN);
+    Ok(Some(invitation))
 }
 
 /// Refuses an authority that this member does not trust, such as one that `pgfo rotate authority` replaced on another host.

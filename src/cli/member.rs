@@ -138,8 +138,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     };
     let timeout = Duration::from_nanos(args.timeout.0);
     let now = change(config, &members, wanted, timeout)?;
-    // The operator's next command may need the votes.
-    await_status(config, timeout, |report| !report.hints.iter().any(|hint| hint == SETTLING));
+    await_votes(config, timeout);
     // The outcome of a change has no keys, and the daemon may be restarting for the new list.
     let with_keys = self::members(config).unwrap_or(members);
     let with_key = |listed: Listed| match with_keys.find(&listed.member.name) {
@@ -192,6 +191,11 @@ fn await_reconnected(config: &Config, before: &Members, now: &Members) {
         }
         quiet_since.elapsed() >= QUIET_FOR
     });
+}
+
+/// Waits until the daemons that restarted for a change can vote again, because the operator's next command may need the votes.
+pub(super) fn await_votes(config: &Config, within: Duration) {
+    await_status(config, within, |report| !report.hints.iter().any(|hint| hint == SETTLING));
 }
 
 /// Waits at most `within` for a status. The change is committed even if that status does not come.
