@@ -139,10 +139,15 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let timeout = Duration::from_nanos(args.timeout.0);
     let now = change(config, &members, wanted, timeout)?;
     await_votes(config, timeout);
-    // The outcome of a change has no keys, and the daemon may be restarting for the new list.
+    // The outcome of a change has no keys, and may predate the reconnections. The daemon may still be restarting.
     let with_keys = self::members(config).unwrap_or(members);
     let with_key = |listed: Listed| match with_keys.find(&listed.member.name) {
-        Some(known) => Listed { key: known.key, invitation_expires: known.invitation_expires, ..listed },
+        Some(known) => Listed {
+            heard: listed.heard || known.heard,
+            key: known.key,
+            invitation_expires: known.invitation_expires,
+            ..listed
+        },
         None => listed,
     };
     Ok(Members { members: now.members.into_iter().map(with_key).collect(), ..now })
