@@ -65,7 +65,8 @@ pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -
         let heading = known.map_or(fault.runbook.as_str(), |heading| heading.text());
         styled(DIM, "  runbook:", &lines("  ", &format!("runbook: \"{heading}\"")), out)?;
     }
-    if let Some(seen) = &report.switchover {
+    // A refused request has no successor. It never began, and it stays in the report even after a later switchover succeeds.
+    if let Some(seen) = report.switchover.as_ref().filter(|seen| seen.to.is_some()) {
         let to = seen.to.as_ref().map_or_else(String::new, |to| format!(" to {to}"));
         let text = match &seen.given_up {
             None => format!("a switchover{to} is in progress"),
