@@ -93,15 +93,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     let name = &args.name;
     let address = with_port(&args.address);
     let address = PeerAddress::parse(&address).map_err(|why| format!("the address {address:?} {why}"))?;
-    if !args.authority.join("ca.key").exists() {
-        let why = format!(
-            "{} contains no certificate authority key to sign a certificate with",
-            args.authority.display()
-        );
-        let remedy = "run this command on the host where `pgfo init` ran, or specify a copy of that directory with --authority; \
-             if there is no copy, create a new authority with `pgfo rotate authority`";
-        return Err(Refusal::refused(format!("{why}: {remedy}")));
-    }
+    require_key(&args.authority)?;
     let password = host::password().ok_or_else(|| {
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
@@ -193,6 +185,19 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     let invitation = with_configuration(&config, invitation)?;
     member::await_votes(&config, AGREED_WITHIN);
     Ok(Some(invitation))
+}
+
+fn require_key(authority: &Path) -> Result<(), Refusal> {
+    if !authority.join("ca.key").exists() {
+        let why = format!(
+            "{} contains no certificate authority key to sign a certificate with",
+            authority.display()
+        );
+        let remedy = "run this command on the host where `pgfo init` ran, or specify a copy of that directory with --authority; \
+             if there is no copy, create a new authority with `pgfo rotate authority`";
+        return Err(Refusal::refused(format!("{why}: {remedy}")));
+    }
+    Ok(())
 }
 
 /// Refuses an authority that this member does not trust, such as one that `pgfo rotate authority` replaced on another host.
