@@ -93,6 +93,28 @@ pub fn server_of(conninfo: &str) -> Option<(String, u16)> {
     (!host.starts_with(['/', '@']) && !host.contains(',')).then_some((host, port))
 }
 
+/// Returns advice for clients if the servers in these connection strings are on different hosts and use different ports.
+/// Servers on a single host cannot share a port, so they need no advice.
+pub fn ports_hint<'a>(conninfos: impl Iterator<Item = &'a str>) -> Option<String> {
+    let servers: Vec<(String, u16)> = conninfos.filter_map(server_of).collect();
+    let (first_host, first_port) = servers.first()?;
+    let is_loopback =
+        |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_one_host = servers.iter().all(|(host, _)| host == first_host)
+        || servers.iter().all(|(host, _)| is_loopback(host));
+    if is_one_host || servers.iter().all(|(_, port)| port == first_port) {
+        return None;
+    }
+    let hosts: Vec<&str> = servers.iter().map(|(host, _)| host.as_str()).collect();
+    let ports: Vec<String> = servers.iter().map(|(_, port)| port.to_string()).collect();
+    Some(format!(
+        "the members use different PostgreSQL ports, so clients need the port of each host to find the primary after a \
+         failover: `host={} port={} target_session_attrs=read-write connect_timeout=2`",
+        hosts.join(","),
+        ports.join(",")
+    ))
+}
+
 /// Connects to the ports of a member.
 pub fn ports_of(member: &ListedMember) -> Vec<Port> {
     let daemon = PeerAddress::parse(&member.address).ok().map(|at| (false, at.host().to_owned(), at.port()));
@@ -207,6 +229,15 @@ mod tests {
         let paths = Paths { member: "node1".to_owned(), ports: Vec::new(), called: Some(false) };
         let problems = paths.problems(&PeerAddress::parse("10.0.0.2:7654").unwrap());
         assert_eq!(problems, ["node1 did not connect to this host at 10.0.0.2, port 7654 (pgfo)"]);
+    }
+
+    #[test]
+    fn only_different_ports_on_different_hosts_need_a_hint() {
+        let hint = |conninfos: [&'static str; 2]| ports_hint(conninfos.into_iter());
+        assert!(hint(["host=a port=5433", "host=b"]).unwrap().contains("`host=a,b port=5433,5432 "));
+        assert_eq!(hint(["host=a port=5432", "host=b"]), None);
+        assert_eq!(hint(["host=a port=5433", "host=a"]), None);
+        assert_eq!(hint(["host=127.0.0.1 port=5433", "host=127.0.0.2"]), None);
     }
 
     #[test]

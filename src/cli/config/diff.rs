@@ -4,10 +4,12 @@ use super::Common;
 use crate::cli::call::call;
 use crate::cli::width::{width, wrapped};
 use crate::cli::{load, pipe};
+use crate::config::{Config, Conninfo};
 use crate::daemon::api::call::CallError;
 use crate::daemon::api::comparison::{Compare, Comparison, Difference, Kind, Severity};
 use crate::events::printable;
 use crate::exit::{Exit, Refusal};
+use crate::set_up::network::ports_hint;
 use comfy_table::{ContentArrangement, Table, presets};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -19,8 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `pgfo config diff`.
 pub(super) fn run(common: &Common) -> anyhow::Result<Exit> {
-    let comparison = match ask(common) {
-        Ok(comparison) => comparison,
+    let (config, comparison) = match ask(common) {
+        Ok(answer) => answer,
         Err(refusal) => return Ok(refusal.report()),
     };
     let mut out = pipe::stdout();
@@ -28,20 +30,25 @@ pub(super) fn run(common: &Common) -> anyhow::Result<Exit> {
         writeln!(out, "{}", serde_json::to_string_pretty(&comparison)?)?;
     } else {
         print(&comparison, width(), &mut out)?;
+        let current = config.membership.members().iter().filter(|m| !m.removed);
+        if let Some(hint) = ports_hint(current.filter_map(|m| m.conninfo.as_ref()).map(Conninfo::expose)) {
+            writeln!(out, "{}", wrapped("note: ", &printable(hint), width()))?;
+        }
     }
     Ok(exit(&comparison))
 }
 
-fn ask(common: &Common) -> Result<Comparison, Refusal> {
+fn ask(common: &Common) -> Result<(Config, Comparison), Refusal> {
     let config = load(&common.config).map_err(|why| format!("{why:#}"))?;
-    call(&config, &config.node.name, &Compare {}, TIMEOUT)?.map_err(|why| {
+    let comparison: Comparison = call(&config, &config.node.name, &Compare {}, TIMEOUT)?.map_err(|why| {
         let remedy =
             if why == CallError::Unsupported { "; restart the daemon to complete the upgrade" } else { "" };
         Refusal {
             exit: Exit::Unreachable,
             why: format!("{} could not compare the members: {why}{remedy}", config.node.name),
         }
-    })
+    })?;
+    Ok((config, comparison))
 }
 
 fn exit(comparison: &Comparison) -> Exit {

@@ -430,6 +430,10 @@ fn become_member(
         "{me} is a member of {}, which has {voters} voters now: see `pgfo status`",
         config.cluster.name
     ));
+    let current = now.members.iter().filter(|m| !m.member.removed);
+    if let Some(hint) = network::ports_hint(current.filter_map(|m| m.member.conninfo.as_deref())) {
+        say(&format!("note: {hint}"));
+    }
     if voters == 2 {
         say(
             "With two voters, no standby can take over when a host fails: invite a third member or a witness.",

@@ -2,7 +2,7 @@
 
 use super::snapshot::{Snapshot, reported_lease_end};
 use crate::actors::postgres_of;
-use crate::config::{Config, MemberRole};
+use crate::config::{Config, Conninfo, MemberRole};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SETTLING, SeesPrimary, State, StatusReport,
@@ -19,6 +19,7 @@ use crate::daemon::health::sites::{sites, words};
 use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
 use crate::pooler::Trouble;
+use crate::set_up::network::ports_hint;
 use crate::story::refusal;
 
 pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> StatusReport {
@@ -85,7 +86,8 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     }
 }
 
-/// Returns hints about members that have not joined yet, outdated member sections in the configuration, and a missing standby.
+/// Returns hints about members that have not joined yet, outdated member sections in the configuration, a missing standby,
+/// and different ports.
 fn members_hints(view: &MemberView, config: &Config) -> Vec<String> {
     let awaited = view.settings.ids().filter(|m| view.is_awaited(*m) && !view.reaches(*m));
     let awaited = awaited.map(|m| format!("{} was added, but has not joined yet", view.settings.name(m)));
@@ -98,7 +100,9 @@ fn members_hints(view: &MemberView, config: &Config) -> Vec<String> {
         config.membership.members().iter().filter(|m| m.role == MemberRole::Data && !m.removed).count();
     let alone = (data == 1)
         .then(|| "there is no standby that could take over yet: add a member with `pgfo invite`".to_owned());
-    awaited.chain(contradicted).chain(alone).collect()
+    let current = config.membership.members().iter().filter(|m| !m.removed);
+    let ports = ports_hint(current.filter_map(|m| m.conninfo.as_ref()).map(Conninfo::expose));
+    awaited.chain(contradicted).chain(alone).chain(ports).collect()
 }
 
 fn pooler((address, trouble): (&String, &Option<Trouble>)) -> Pooler {
