@@ -78,11 +78,6 @@ impl SettingChange {
     pub fn refusal(&self) -> Option<String> {
         let name = self.name.as_str();
         let value = self.value.as_deref().unwrap_or_default().trim().to_ascii_lowercase();
-        let is_off = value == "0"
-            || value == "of"
-            || ["off", "false", "no"]
-                .iter()
-                .any(|word| !value.is_empty() && value != "o" && word.starts_with(&value));
         let in_file = "change it in postgresql.conf on each member, and reload PostgreSQL there";
         Some(match (SettingScope::of(name), name) {
             (SettingScope::Host(why), _) => format!(
@@ -110,7 +105,7 @@ impl SettingChange {
             (_, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable") => {
                 format!("{name} belongs to a single transaction; change default_{name} instead")
             }
-            (_, "hot_standby") if is_off => {
+            (_, "hot_standby") if is_off(&value) => {
                 "with hot_standby off, pgfo cannot query a standby; use pg_hba.conf to keep clients out"
                     .to_owned()
             }
@@ -158,6 +153,15 @@ impl SettingChange {
         let literals: Vec<String> = elements.iter().map(|element| literal(element)).collect();
         format!("ALTER SYSTEM SET {name} = {}", literals.join(", "))
     }
+}
+
+/// Returns whether PostgreSQL reads the value as the Boolean `off`.
+pub(super) fn is_off(value: &str) -> bool {
+    let value = value.trim().to_ascii_lowercase();
+    value == "0"
+        || ["off", "false", "no"]
+            .iter()
+            .any(|word| !value.is_empty() && value != "o" && word.starts_with(&value))
 }
 
 /// Returns an SQL string that has the same meaning with `standard_conforming_strings` on or off.

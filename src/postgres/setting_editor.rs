@@ -1,7 +1,8 @@
 //! Changes settings of the local PostgreSQL instance with `ALTER SYSTEM`, and reads back what became of them.
 
+use super::inventory::has_hostssl_rule;
 use super::link::{Connector, Link, LinkError};
-use super::setting_change::{SettingChange, literal};
+use super::setting_change::{SettingChange, is_off, literal};
 use super::start_options::StartOptions;
 use crate::text::closest;
 use serde::{Deserialize, Serialize};
@@ -102,9 +103,12 @@ impl<'a> SettingEditor<'a> {
                 "ALTER SYSTEM cannot store an empty {name}; remove the setting from {file}, and repeat this command"
             ));
         }
+        let wanted = change.value.as_ref().or_else(|| facts.get("after_reset"));
+        if change.name == "ssl" && is(&facts, "setting", "on") && wanted.is_some_and(|value| is_off(value)) {
+            self.require_no_hostssl_rule().await?;
+        }
         let mut report = self.report(change, &facts).await?;
         if report.state != SettingState::Overridden {
-            let wanted = change.value.as_ref().or_else(|| facts.get("after_reset"));
             let is_running = ["value", "setting"].iter().any(|column| facts.get(*column) == wanted);
             let waits = context.as_deref() == Some("postmaster") && !is_running;
             report.state = if waits { SettingState::RestartPending } else { SettingState::InEffect };
@@ -156,6 +160,24 @@ impl<'a> SettingEditor<'a> {
             Ok(reports)
         };
         reloaded.await.map_err(|why| EditError::Unknown(why.to_string()))
+    }
+
+    /// PostgreSQL accepts `hostssl` rules while `ssl` is off, but they match no connection then.
+    async fn require_no_hostssl_rule(&self) -> Result<(), EditError> {
+        let file = self.column("SELECT current_setting('hba_file')").await?.pop().unwrap_or_default();
+        let found = tokio::task::spawn_blocking(move || has_hostssl_rule(Path::new(&file))).await;
+        match found.unwrap_or_else(|why| Err(why.to_string())) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(EditError::Refused(
+                "pg_hba.conf has hostssl rules, so turning ssl off would lock out the clients and members that they admit; \
+                 change those rules to host on each member, reload PostgreSQL there, and repeat this command"
+                    .to_owned(),
+            )),
+            Err(why) => Err(EditError::Refused(format!(
+                "turning ssl off is safe only if pg_hba.conf has no hostssl rules, but pgfo {why}; correct that, and \
+                 repeat this command"
+            ))),
+        }
     }
 
     async fn require_privilege(&self, name: &str) -> Result<(), EditError> {

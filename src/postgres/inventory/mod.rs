@@ -11,6 +11,7 @@ mod usage;
 mod values;
 
 pub use property::{Inventory, Kind, Problem, Property, Value, digest};
+pub use rules::has_hostssl_rule;
 pub use usage::{Usage, usage};
 
 use super::link::{Connector, LinkError};

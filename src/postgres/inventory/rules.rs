@@ -60,6 +60,13 @@ pub(super) fn read(kind: Kind, path: &Path) -> Result<Rules, String> {
     Ok(Rules { list, modified: reader.modified })
 }
 
+/// Returns whether `pg_hba.conf` or one of its includes has a `hostssl` rule. pgfo's own rules count too.
+pub fn has_hostssl_rule(path: &Path) -> Result<bool, String> {
+    let mut reader = Reader { modified: SystemTime::UNIX_EPOCH, bytes: 0 };
+    let lines = reader.lines(path, false, 0)?;
+    Ok(lines.iter().filter_map(|fields| fields.first()).any(|kind| *kind == ["hostssl"]))
+}
+
 /// Returns whether a rule concerns only pgfo's own connections, which the daemons and the readiness checks try out.
 fn admits_members(fields: &[Field]) -> bool {
     let [kind, databases, users, ..] = fields else { return false };
