@@ -130,6 +130,9 @@ impl<'r, 'f> Section<'r, 'f> {
             }
             let remedy = match meant {
                 Some(meant) => format!("did you mean `{meant}`?"),
+                None if matches!(name, "accept_changes" | "may_differ") => {
+                    "move it to the section [config]".to_owned()
+                }
                 None => format!("remove it; valid keys here: {}", self.known.join(", ")),
             };
             let path = self.key_path(name);
