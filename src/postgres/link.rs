@@ -94,7 +94,12 @@ impl LinkError {
 
     pub(super) fn of(error: &tokio_postgres::Error, step: Step) -> Self {
         if let Some(db) = error.as_db_error() {
-            return Self::of_server(db.code().code(), db.message());
+            // For an invalid parameter value, only the hint lists the valid units or values.
+            let message = db.hint().filter(|_| db.code().code() == "22023").map_or_else(
+                || db.message().to_owned(),
+                |hint| format!("{}. {}", db.message(), hint.trim_end_matches('.')),
+            );
+            return Self::of_server(db.code().code(), &message);
         }
         let source = std::error::Error::source(error);
         let detail = source.map_or_else(|| error.to_string(), |s| format!("{error}: {s}"));
