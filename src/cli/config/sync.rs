@@ -189,8 +189,11 @@ fn print_difference(answer: &Answer, primary: &str) {
 fn print_results(outcome: &Outcome) {
     let width = outcome.members.iter().map(|answer| answer.member.len()).fold("member".len(), usize::max);
     say(&format!("{:width$}  result", "member"));
+    let primary = outcome.members.iter().find(|answer| outcome.primary.as_ref() == Some(&answer.member));
+    let primary_refused = primary.is_some_and(|answer| answer.result == State::Refused);
     for Answer { member, result, why, synced } in &outcome.members {
         let label = match result {
+            State::InEffect if primary_refused && !synced.has_work => "unchanged",
             State::InEffect => "in effect",
             State::WouldChange if synced.restart_pending.is_empty() => "would take effect",
             State::WouldChange => &format!("would need a restart: {}", synced.restart_pending.join(", ")),
