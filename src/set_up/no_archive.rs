@@ -1,5 +1,5 @@
 //! Keeps an unused instance from archiving while it has the cluster's configuration. Its WAL segments have the same names as the
-//! cluster's first segments. The last line of `postgresql.auto.conf` overrides all other files, whoever starts the instance.
+//! cluster's first segments. The last line of `postgresql.auto.conf` overrides all other files, however the instance is started.
 
 use super::conf_file::{self, AUTO_CONF, read_if_there};
 use super::files::{self, Owner};

@@ -44,7 +44,7 @@ pub(crate) fn hints(comparison: &Comparison) -> Vec<String> {
     lists.chain(not_compared(comparison, Severity::Hint)).collect()
 }
 
-/// Returns whether a difference is a hint because correct clusters have it too, and not because nobody can observe it.
+/// Returns whether a difference is a hint because correct clusters have it too, and not because no client can observe it.
 fn may_be_intended(difference: &Difference) -> bool {
     difference.kind == Kind::Pgfo
         || difference.key == "max_slot_wal_keep_size"
