@@ -295,8 +295,7 @@ fn bring_data(
         Data::Empty(fresh) => fresh,
     };
     let owner = Owner::named(USER)?;
-    let has_unused = place.data_dir.join("PG_VERSION").exists();
-    if has_unused {
+    if place.data_dir.join("PG_VERSION").exists() {
         no_archive::set(&place.data_dir)?;
     }
     if let Some(instance) = fresh {
@@ -318,8 +317,7 @@ fn bring_data(
         files::make_dir(&place.data_dir, 0o700, owner)?;
         primary.apply(place, config)?;
     }
-    if has_unused {
-        let aside = set_aside_unused(&place.data_dir)?;
+    if let Some(aside) = set_aside_unused(&place.data_dir)? {
         say(&format!("the data of the unused instance was moved to {}", aside.display()));
     }
     no_archive::lift(&place.data_dir)?;
