@@ -161,8 +161,14 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
     become_member(args, &config, listed, was_here, postgres_port)?;
-    if !args.skip_network_test {
-        paths::test_own_postgres(&config, report)?;
+    // The member has joined, so a test that cannot run does not fail the command.
+    if !args.skip_network_test
+        && let Err(failure) = paths::test_own_postgres(&config, report)
+    {
+        report.warn(format!(
+            "could not test whether the other members can connect to this host: {}; check `pgfo status`",
+            failure.why
+        ));
     }
     Ok(())
 }
