@@ -10,6 +10,7 @@ use crate::core::Nanos;
 use crate::daemon::api::credentials::InspectCredentials;
 use crate::events::{ListedMember, MemberList};
 use crate::exit::{Exit, Refusal};
+use crate::peer::Fingerprint;
 use crate::set_up::access::Access;
 use crate::set_up::files::AUTHORITY;
 use crate::set_up::invitation::Invitation;
@@ -206,7 +207,17 @@ fn require_trusted(config: &Config, authority: &Path) -> Result<(), Refusal> {
     let me = &config.node.name;
     let Ok(state) = call(config, me, &InspectCredentials {}, AGREED_WITHIN)? else { return Ok(()) };
     let signer = cert::show(&authority.join("ca.crt"))?.key;
-    if state.authorities.is_empty() || state.authorities.contains(&signer) {
+    require_among(&state.authorities, signer, me, authority)
+}
+
+/// Refuses unless `signer`, the key of the authority in the directory `authority`, is one of those that the member `me` trusts.
+fn require_among(
+    trusted: &[Fingerprint],
+    signer: Fingerprint,
+    me: &str,
+    authority: &Path,
+) -> Result<(), Refusal> {
+    if trusted.is_empty() || trusted.contains(&signer) {
         return Ok(());
     }
     Err(Refusal::refused(format!(
@@ -296,5 +307,22 @@ fn written_list(config: &Config, edition: u32) -> Result<MemberList, Refusal> {
             return Err(Refusal { exit: Exit::Unknown, why });
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_authority_is_refused() {
+        let (retired, current) = (Fingerprint::of(b"retired"), Fingerprint::of(b"current"));
+        let check = |trusted: &[Fingerprint]| require_among(trusted, retired, "node1", Path::new("/old"));
+        let refusal = check(&[current]).unwrap_err();
+        assert_eq!(refusal.exit, Exit::Refused);
+        assert!(refusal.why.contains("node1 does not trust the authority in /old"), "{}", refusal.why);
+        // A member trusts both authorities during a rotation, and none without TLS.
+        check(&[current, retired]).unwrap();
+        check(&[]).unwrap();
     }
 }

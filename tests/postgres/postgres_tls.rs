@@ -2,7 +2,7 @@
 
 use crate::support_pg;
 
-use pgfo::postgres::{ConnInfo, Connector, Environment, ProbeOutcome, Prober};
+use pgfo::postgres::{ConnInfo, Connector, Environment, ProbeOutcome, Prober, SettingChange, SettingEditor};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -102,6 +102,17 @@ async fn sslmode_means_what_it_means_in_libpq() {
     assert_eq!(plain, ProbeOutcome::AuthenticationFailed);
     let rootless = conninfo("host=a sslmode=verify-full");
     assert!(Connector::new(rootless).unwrap_err().to_string().contains("sslrootcert"));
+
+    // `pgfo config set ssl=off` is refused until the hostssl rule is changed.
+    let (connector, data) = (cluster.connector(), cluster.data());
+    let editor = SettingEditor::open(&connector, &data, deadline(20_000)).await.unwrap();
+    let off = SettingChange { name: "ssl".to_owned(), value: Some("off".to_owned()) };
+    let refused = editor.check(&off).await.unwrap_err().to_string();
+    assert!(refused.contains("pg_hba.conf has hostssl rules"), "{refused}");
+    let hba = data.join("pg_hba.conf");
+    let rules = std::fs::read_to_string(&hba).unwrap();
+    std::fs::write(&hba, rules.replace("hostssl all guarded", "host all guarded")).unwrap();
+    editor.check(&off).await.unwrap();
 }
 
 #[tokio::test]
