@@ -1,6 +1,7 @@
 //! Checks pgfo's own parts on this member: the guard, event log maintenance, the certificate, the configured commands, and
 //! roles that fail repeatedly. The findings are sent to all members together with the other readiness findings.
 
+use super::saved_config::SavedConfig;
 use super::{command_checks, duplicates};
 use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
 use crate::config::{Config, FencingMode};
@@ -40,6 +41,7 @@ pub(crate) struct OwnParts {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) guard: watch::Receiver<GuardSeen>,
     pub(crate) refused_reload: watch::Receiver<Option<String>>,
+    pub(crate) saved_config: SavedConfig,
     pub(crate) upkeep: watch::Receiver<Option<String>>,
     pub(crate) storage: StorageWatch,
     /// The state of the connection poolers, while this member is the primary.
@@ -108,7 +110,10 @@ impl OwnParts {
         if config.fencing.mode != FencingMode::Off {
             found.extend(self.units.borrow_and_update().iter().cloned());
         }
-        found.extend(self.refused_reload.borrow().clone().map(|why| {
+        let invalid = self.saved_config.errors().await.map(|errors| {
+            format!("the saved configuration is invalid, so the daemon would not start again: {errors}")
+        });
+        found.extend(self.refused_reload.borrow().clone().or(invalid).map(|why| {
             new_finding(REFUSED_RELOAD, why, "correct that, and run `systemctl reload pgfo` there".to_owned())
         }));
         let upkeep = self.upkeep.borrow_and_update().clone();

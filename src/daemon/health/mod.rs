@@ -16,5 +16,6 @@ pub(super) mod promotable;
 pub(super) mod readiness;
 pub(super) mod rejoin;
 pub mod renumbered;
+pub(super) mod saved_config;
 mod serving;
 pub(super) mod sites;

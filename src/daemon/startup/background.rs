@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::core::RejoinJob;
 use crate::daemon::certificate;
 use crate::daemon::health::components::{OwnParts, check_units};
+use crate::daemon::health::saved_config::SavedConfig;
 use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
@@ -86,6 +87,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
         refused_reload: parts.refused_reload.subscribe(),
+        saved_config: SavedConfig::loaded(&parts.path),
         upkeep: keeper.trouble(),
         storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),
