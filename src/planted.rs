@@ -101,6 +101,8 @@ ruled! {
     NoIncumbent, "E9", "A lease holder that learns of a higher voted term does not run for election above that term.";
     UnseenIsGone, "E10", "A PostgreSQL instance that its daemon has not checked yet counts as not running.";
     PromotesFromLog, "E11", "A restarted winner promotes based on its log, without fresh grants.";
+    CheckIgnoresClock, "L13", "The primary's health check passes after the last lease that it knows of has ended.";
+    CheckOutlivesPostmaster, "L13", "The primary's health check passes after the postmaster has exited.";
     ForgetfulVotes, "M1", "A member whose log was lost votes and grants immediately.";
     VotersBeforeIgnored, "M6", "During a change of voters, only the new voters count for quorums and leases.";
     SettlesThoughVoted, "M6", "A member that voted for another member in a later term still agrees to a change of members.";

@@ -183,6 +183,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
+        | Observation::HookCompleted(_)
         | Observation::MembersKept(_)
         | Observation::RestartNoticed(_)
         | Observation::RefusedAsDuplicate { .. }

@@ -11,6 +11,7 @@ pub mod instances;
 mod promoter;
 mod quorum;
 mod roles;
+pub mod routing;
 mod shape;
 mod states;
 mod supervision;

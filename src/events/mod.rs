@@ -4,6 +4,7 @@ mod capabilities;
 mod decision;
 pub mod extension;
 mod facts;
+mod hook;
 mod ids;
 pub mod loss;
 mod message;
@@ -19,6 +20,7 @@ mod settings;
 pub use capabilities::{Capabilities, Capability};
 pub use decision::{Decision, NoElection, Placement, PlacementExtensions};
 pub use facts::*;
+pub use hook::{HookEnd, HookRun};
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
 pub use message::{
     CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, VoteAsk,

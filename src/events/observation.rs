@@ -302,4 +302,6 @@ pub enum Observation {
         id: RequestId,
         command: OperatorRequest,
     },
+    /// A command in `[hooks]` ended. No decision depends on it.
+    HookCompleted(Arc<super::HookRun>),
 }

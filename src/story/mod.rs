@@ -5,6 +5,7 @@ mod adoption;
 mod decisions;
 mod dedup;
 mod elections;
+mod hooks;
 mod losses;
 pub mod membership;
 mod memory;
@@ -171,6 +172,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::RejoinEnded(_)
         | Observation::RejoinReported(_)
         | Observation::PoolerReported(_)
+        | Observation::HookCompleted(_)
         | Observation::MembersKept(_)
         | Observation::RestartNoticed(_)
         | Observation::RefusedAsDuplicate { .. }

@@ -249,6 +249,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         Observation::RejoinEnded(end) => rejoin::ended(me, end),
         Observation::RejoinReported(report) => rejoin::reported(me, &report.news),
         Observation::PoolerReported(report) => poolers::seen(scene, report),
+        Observation::HookCompleted(run) => super::hooks::completed(me, run),
         Observation::MembersKept(list) => membership::kept(scene, list),
         Observation::RefusedAsDuplicate { original } => {
             let text = format!(
