@@ -6,7 +6,8 @@
 pub use pgfo_cli::cli;
 pub use pgfo_config::{config, import, set_up};
 pub use pgfo_core::{core, events, planted};
-pub use pgfo_daemon::{actors, allocator, daemon, exit, peer};
+pub use pgfo_daemon::{actors, allocator, daemon, exit, peer, subscription};
+pub use pgfo_http::http;
 pub use pgfo_lab::lab;
 pub use pgfo_log::{analysis, detection, log, retention};
 pub use pgfo_postgres::{guard, pooler, postgres, rejoin};
@@ -15,3 +16,4 @@ pub use pgfo_story::story;
 pub use pgfo_system::{
     control, control_file, journal, limited, names, os, restore_command, runbook, tcp, text,
 };
+pub use pgfo_vip::vip;

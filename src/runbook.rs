@@ -70,6 +70,9 @@ headings! {
     CommandFails = "command-fails", "A configured command fails";
     ReloadRefused = "reload-refused", "A reload was refused";
     PoolerLost = "pooler-lost", "A pooler does not route to the primary";
+    HttpFails = "http-fails", "The HTTP server does not work";
+    VipFails = "vip-fails", "The virtual address does not work";
+    HookFails = "hook-fails", "A hook fails";
     DaemonTrouble = "daemon-trouble", "A component of the daemon fails";
 }
 

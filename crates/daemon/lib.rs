@@ -10,6 +10,8 @@ pub mod daemon;
 pub mod exit;
 #[path = "../../src/peer/mod.rs"]
 pub mod peer;
+#[path = "../../src/subscription.rs"]
+pub mod subscription;
 
 use pgfo_config::{config, set_up};
 use pgfo_core::{core, events};

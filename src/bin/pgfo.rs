@@ -62,6 +62,8 @@ enum Command {
     Rotate(cli::rotate::RotateArgs),
     /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
     Guard(cli::guard::GuardArgs),
+    /// Runs the HTTP server for health checks, metrics and the live page.
+    Http(cli::http::HttpArgs),
     /// Starts, stops or reloads this member's PostgreSQL.
     Postgres(cli::postgres::PostgresArgs),
     /// Rejoins a former primary as a standby: saves its diverged WAL, runs `pg_rewind` and starts replication.
@@ -125,6 +127,7 @@ fn main() -> ExitCode {
         Command::Member(args) => cli::member::run(args),
         Command::Rotate(args) => cli::rotate::run(args),
         Command::Guard(args) => cli::guard::run(args),
+        Command::Http(args) => cli::http::run(args),
         Command::Postgres(args) => cli::postgres::run(args),
         Command::Rejoin(args) => cli::rejoin::run(args),
         Command::Acknowledge(args) => cli::acknowledge::run(args),

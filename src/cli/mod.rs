@@ -15,6 +15,7 @@ pub mod generate;
 pub mod guard;
 pub mod help;
 mod host;
+pub mod http;
 pub mod import;
 pub mod incident;
 pub mod init;

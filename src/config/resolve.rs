@@ -13,7 +13,7 @@ use super::units::ByteCount;
 use super::words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
 };
-use super::{pooler, sharing, validate, values};
+use super::{http, pooler, sharing, validate, values};
 use crate::core::Nanos;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -60,6 +60,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         fencing: fencing(root.section("fencing")),
         replication: replication(root.section("replication")),
         tls: written(root.section("tls"), tls),
+        http: http::read(root.section("http")),
         sharing: sharing::read(root.section("config")),
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),

@@ -4,6 +4,7 @@
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
+use super::http::Http;
 use super::membership::Membership;
 use super::pooler::Pooler;
 use super::sharing::Sharing;
@@ -42,6 +43,8 @@ pub struct Config {
     pub replication: Replication,
     /// `[tls]`: this member's identity toward its peers. It is `None` only if all members use loopback addresses.
     pub tls: Option<Tls>,
+    /// `[http]`: the HTTP server, or `None` if there is none.
+    pub http: Option<Http>,
     /// `[[member]]`: all members, sorted by name, and the ID of the local member.
     pub membership: Membership,
     /// `[[pooler]]`: the connection poolers that pgfo points at the primary, in file order.

@@ -40,6 +40,18 @@ pub enum ClientError {
     Reply(String),
 }
 
+impl ClientError {
+    /// Classifies the failure to connect to the socket at `path`.
+    pub(super) fn of_connect(path: &Path, cause: io::Error) -> Self {
+        let path = path.to_owned();
+        match cause.kind() {
+            io::ErrorKind::PermissionDenied => Self::Forbidden { path },
+            _ if Errno::from_io_error(&cause) == Some(Errno::AGAIN) => Self::Stuck { path },
+            _ => Self::NotRunning { path, cause },
+        }
+    }
+}
+
 /// One piece of a streamed reply.
 #[derive(Debug, PartialEq)]
 pub enum StreamPart<'a> {
@@ -64,13 +76,7 @@ impl Client {
     /// Like [`Client::connect`], but waits at most `reply_timeout` for each part of a reply.
     pub fn connect_with(path: &Path, reply_timeout: Duration) -> Result<Self, ClientError> {
         let owned = path.to_owned();
-        let stream = socket::connect(path).map_err(|cause| match cause.kind() {
-            io::ErrorKind::PermissionDenied => ClientError::Forbidden { path: owned.clone() },
-            _ if Errno::from_io_error(&cause) == Some(Errno::AGAIN) => {
-                ClientError::Stuck { path: owned.clone() }
-            }
-            _ => ClientError::NotRunning { path: owned.clone(), cause },
-        })?;
+        let stream = socket::connect(path).map_err(|cause| ClientError::of_connect(path, cause))?;
         let timeouts = stream
             .set_read_timeout(Some(reply_timeout))
             .and_then(|()| stream.set_write_timeout(Some(reply_timeout)));

@@ -89,6 +89,31 @@ pub enum Request {
     Call { member: String, name: String, body: Value, timeout_ms: u64 },
     /// Reloads the configuration file and the certificates. The reply has the changes, or the reason for a refusal.
     Reload,
+    /// Subscribes to this member's role. Each item of the reply is the whole current state, and the reply never ends.
+    Routing { subscriber: Subscriber },
+    /// Returns what monitors show, from memory. Unlike [`Self::Status`], it starts no checks.
+    Monitoring,
+    /// Returns this member's recent events as items. With `follow`, later events follow and the reply never ends.
+    Events { count: u32, since_ms: Option<u64>, follow: bool },
+    /// Reports the problems that a subscriber has now. The report replaces its previous one.
+    SubscriberReport { subscriber: Subscriber, problems: Vec<SubscriberProblem> },
+}
+
+/// A process that routes clients, and therefore subscribes to this member's role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Subscriber {
+    /// The HTTP server.
+    Http,
+    /// The process that holds the virtual address.
+    Vip,
+}
+
+/// A problem that keeps a subscriber from routing clients, now or after the next failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriberProblem {
+    pub what: String,
+    pub remedy: String,
 }
 
 impl Request {

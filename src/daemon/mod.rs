@@ -13,6 +13,7 @@ mod member_list;
 mod poolers;
 mod record_log;
 mod requests;
+mod routing;
 pub mod settings;
 pub mod start_guard;
 pub mod startup;

@@ -13,9 +13,11 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::call::Call as _;
 use crate::daemon::api::comparison::Compare;
 use crate::daemon::api::handle::Daemon;
+use crate::daemon::api::monitoring::Monitoring;
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::losses;
+use crate::daemon::routing::Publisher;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::Observation;
 use crate::events::rejoin::RejoinReport;
@@ -31,6 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) struct Around {
     pub(crate) api: Daemon,
     pub(crate) calls: Calls,
+    pub(crate) publisher: Publisher,
     pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
@@ -83,6 +86,8 @@ pub(crate) async fn answer(
                 | Request::MayStart
                 | Request::Members
                 | Request::Reload
+                | Request::Monitoring
+                | Request::Events { .. }
                 | Request::Export { .. }
         ) && !matches!(&request, Request::Call { name, .. } if name == Compare::NAME);
         if changes && around.config().shadow {
@@ -182,6 +187,16 @@ pub(crate) async fn answer(
                 let around = around.clone();
                 actix::spawn(async move { end(reply, around.reload().await) });
             }
+            Request::Routing { subscriber } => {
+                let around = around.clone();
+                actix::spawn(async move { around.publisher.serve(subscriber, &reply).await });
+            }
+            Request::SubscriberReport { subscriber, problems } => {
+                around.publisher.report(subscriber, problems);
+                end(reply, Ok(Value::Null));
+            }
+            Request::Monitoring => end(reply, Ok(json!(Monitoring { status: around.api.status() }))),
+            Request::Events { .. } => end(reply, Ok(Value::Null)),
             Request::Members => {
                 let around = around.clone();
                 actix::spawn(async move {

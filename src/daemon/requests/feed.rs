@@ -1,4 +1,5 @@
-//! Passes the records of the event log to the requests that await an outcome. It costs nothing while there is no such request.
+//! Passes the records of the event log to the requests that await an outcome, and to the publisher of the role. It costs nothing
+//! while neither listens.
 
 use crate::events::{Decision, Event, MemberId, Message, Observation, Record, RequestAnswer, RequestId};
 use tokio::sync::{broadcast, watch};
@@ -17,7 +18,7 @@ pub(super) struct Answered {
 #[derive(Clone)]
 pub(crate) struct RequestFeed {
     /// Changes with each record.
-    pub(super) records: watch::Sender<()>,
+    pub(crate) records: watch::Sender<()>,
     pub(super) answers: broadcast::Sender<Answered>,
 }
 

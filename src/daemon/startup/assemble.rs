@@ -127,6 +127,7 @@ fn serve_control_socket(
     let around = answers::Around {
         api,
         calls: parts.calls.clone(),
+        publisher: parts.publisher.clone(),
         keys: parts.peers.keys(),
         config: parts.configured.subscribe(),
         start_checks: parts.start_checks.clone(),

@@ -19,6 +19,7 @@ use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
 use crate::daemon::record_log::new_record_logger;
 use crate::daemon::requests::feed::RequestFeed;
+use crate::daemon::routing::Publisher;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::rejoin::RejoinRequest;
@@ -63,6 +64,7 @@ pub(super) struct Parts {
     pub(super) rejoins: Rejoins,
     pub(super) start_checks: StartChecks,
     pub(super) request_feed: RequestFeed,
+    pub(super) publisher: Publisher,
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
     pub(super) reloads: mpsc::Sender<ReloadRequest>,
@@ -174,6 +176,13 @@ impl Parts {
                 request_feed.clone(),
             ),
         };
+        let publisher = Publisher {
+            view: view.clone(),
+            records: request_feed.records.clone(),
+            data_dir: config.postgres.as_ref().map(|postgres| postgres.data_directory.clone()),
+            subscribers: watch::Sender::default(),
+            logger: logger.clone(),
+        };
         let mut started = None;
         let sequencer = Sequencer::start(sequencer_config, |address| {
             let (prober, operator) = io_actors.start(&address, &peers, logger);
@@ -228,6 +237,7 @@ impl Parts {
             rejoins,
             start_checks,
             request_feed,
+            publisher,
             check_now: Arc::default(),
             configured,
             reloads: reloads_in,

@@ -1,0 +1,8 @@
+//! The HTTP server: health checks, metrics and pages.
+
+#[path = "../../src/http/mod.rs"]
+pub mod http;
+
+use pgfo_config::config;
+use pgfo_daemon::{daemon, subscription};
+use pgfo_system::{control, os};

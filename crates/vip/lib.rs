@@ -1,0 +1,4 @@
+//! The virtual IP address that follows the lease.
+
+#[path = "../../src/vip/mod.rs"]
+pub mod vip;

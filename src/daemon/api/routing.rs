@@ -1,0 +1,17 @@
+//! What the daemon publishes for the processes that route clients. They outlive the daemon and may belong to another release, so new
+//! fields need a default.
+
+use crate::core::BootNanos;
+use crate::core::routing::Route;
+use crate::guard::protocol::Postmaster;
+use serde::{Deserialize, Serialize};
+
+/// This member's role. The daemon publishes it when it changes, and with every heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routing {
+    pub route: Route,
+    /// The postmaster whose answer the route reflects.
+    pub postmaster: Option<Postmaster>,
+    /// When the daemon last processed an event.
+    pub published_at: BootNanos,
+}

@@ -1,0 +1,128 @@
+//! Publishes this member's role to the HTTP server and to the process that holds the virtual address (L13). It costs nothing while
+//! neither is subscribed.
+
+use crate::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
+use crate::core::routing::Route;
+use crate::core::{BootNanos, MemberView};
+use crate::daemon::api::routing::Routing;
+use crate::guard::procs;
+use crate::guard::protocol::{Postmaster, ProcessId};
+use crate::postgres;
+use serde_json::json;
+use slog::{Logger, debug};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// The length of the kernel's clock tick, in which it reports when a process started.
+const TICK_NANOS: u64 = 10_000_000;
+
+/// The state of one kind of subscriber.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SubscriberState {
+    /// The number of subscriptions. One whose process has exited counts until the next item cannot be sent.
+    pub(crate) subscriptions: usize,
+    pub(crate) problems: Vec<SubscriberProblem>,
+}
+
+/// Serves the subscriptions.
+#[derive(Clone)]
+pub(crate) struct Publisher {
+    pub(crate) view: watch::Receiver<MemberView>,
+    /// Changes with each record.
+    pub(crate) records: watch::Sender<()>,
+    /// `None` on a witness.
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) subscribers: watch::Sender<BTreeMap<Subscriber, SubscriberState>>,
+    pub(crate) logger: Logger,
+}
+
+impl Publisher {
+    /// Sends the role to one subscriber until it disconnects.
+    pub(crate) async fn serve(&self, subscriber: Subscriber, reply: &Replier) {
+        self.subscribers.send_modify(|all| all.entry(subscriber).or_default().subscriptions += 1);
+        let Err(ClientGone) = self.publish(reply).await;
+        self.subscribers.send_modify(|all| all.entry(subscriber).or_default().subscriptions -= 1);
+    }
+
+    /// Replaces the problems of a subscriber.
+    pub(crate) fn report(&self, subscriber: Subscriber, problems: Vec<SubscriberProblem>) {
+        self.subscribers.send_modify(|all| all.entry(subscriber).or_default().problems = problems);
+    }
+
+    async fn publish(&self, reply: &Replier) -> Result<std::convert::Infallible, ClientGone> {
+        let mut records = self.records.subscribe();
+        let mut search = PostmasterSearch::default();
+        let mut sent: Option<Routing> = None;
+        loop {
+            let (mut routing, interval) = {
+                let view = self.view.borrow();
+                let postmaster = self.data_dir.as_deref().and_then(|dir| search.postmaster(&view, dir));
+                let routing = Routing { route: Route::of(&view), postmaster, published_at: view.now };
+                (routing, view.settings.heartbeat_interval)
+            };
+            let now = routing.published_at;
+            if let Some(sent) =
+                sent.as_ref().filter(|sent| now.nanos_since(sent.published_at) < interval.0 / 2)
+            {
+                routing.published_at = sent.published_at;
+            }
+            if sent.as_ref() != Some(&routing) {
+                routing.published_at = now;
+                reply.item(json!(routing)).await?;
+                sent = Some(routing);
+            }
+            tokio::select! {
+                // `self` holds the sender, so the channel stays open.
+                _ = records.changed() => {}
+                found = search.finished() => if let Err(why) = found {
+                    debug!(self.logger, "could not identify the postmaster for the health checks"; "why" => format!("{why:#}"));
+                },
+            }
+        }
+    }
+}
+
+/// Finds the process of the postmaster that answers the probes. The search reads `postmaster.pid` on another thread, once for each
+/// postmaster, so neither a hung disk nor a promotion waits for it.
+#[derive(Default)]
+struct PostmasterSearch {
+    /// The postmaster, and the start time that it reports to the probes.
+    found: Option<(i64, Postmaster)>,
+    running: Option<(i64, JoinHandle<anyhow::Result<Postmaster>>)>,
+    /// The time of the answer that started the last search. A failed search is repeated after the next answer.
+    searched_at: BootNanos,
+}
+
+impl PostmasterSearch {
+    /// Returns the postmaster that gave the last answer, or starts the search for it.
+    fn postmaster(&mut self, view: &MemberView, data_dir: &Path) -> Option<Postmaster> {
+        let (started, answered_at) = (view.local.answer?.postmaster_started, view.instance.answered_at);
+        let found = self.found.filter(|(of, _)| *of == started).map(|(_, postmaster)| postmaster);
+        if found.is_none() && self.running.is_none() && self.searched_at != answered_at {
+            let data_dir = data_dir.to_owned();
+            self.searched_at = answered_at;
+            self.running = Some((started, tokio::task::spawn_blocking(move || find(&data_dir, answered_at))));
+        }
+        found
+    }
+
+    /// Waits for the end of the running search, or forever if there is none.
+    async fn finished(&mut self) -> anyhow::Result<()> {
+        let Some((started, search)) = &mut self.running else { return std::future::pending().await };
+        let (started, found) = (*started, search.await);
+        self.running = None;
+        self.found = Some((started, found??));
+        Ok(())
+    }
+}
+
+/// Returns the postmaster of the data directory, if it was already running at `answered_at`. Only then did it give that answer.
+fn find(data_dir: &Path, answered_at: BootNanos) -> anyhow::Result<Postmaster> {
+    let pid = ProcessId(postgres::Postmaster::open(data_dir)?.pid());
+    let postmaster = procs::hold(pid)?.map(|watched| watched.postmaster);
+    postmaster
+        .filter(|postmaster| postmaster.start.0.saturating_mul(TICK_NANOS) <= answered_at.0)
+        .ok_or_else(|| anyhow::anyhow!("PostgreSQL was restarted after its last answer"))
+}

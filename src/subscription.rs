@@ -1,0 +1,138 @@
+//! The subscriber's side of the role that the daemon publishes (L13). The HTTP server and the process that holds the virtual address
+//! keep answering from it while the daemon is stopped, hangs or is upgraded.
+
+use crate::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
+use crate::core::routing::{PrimaryCheck, PrimaryLease};
+use crate::daemon::api::routing::Routing;
+use crate::guard::procs::{self, Watched};
+use crate::guard::protocol::Postmaster;
+use crate::journal::{self, Priority};
+use crate::os;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The delay between two attempts to reach the daemon. A restarted daemon must be found well within one lease.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// What a subscriber knows. It can be saved for the subscriber's next process in the same boot.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct LocalRole {
+    check: PrimaryCheck<Postmaster>,
+    /// The last item from the daemon.
+    routing: Option<Routing>,
+    /// The process of the check's postmaster.
+    #[serde(skip)]
+    process: Option<Arc<Watched>>,
+    #[serde(skip)]
+    is_connected: bool,
+}
+
+impl LocalRole {
+    /// Returns whether clients may be routed to this member as the primary. The method reads the clock and asks the kernel about the
+    /// postmaster at the moment of the call. It touches neither a disk nor another process.
+    pub fn is_primary(&self) -> bool {
+        // The process is checked first, so that a stall between the two steps cannot extend the lease.
+        let is_running = self.postgres_is_running();
+        self.check.is_primary(os::boot_now(), is_running)
+    }
+
+    /// Returns whether the last postmaster that answered the daemon is running at this moment.
+    pub fn postgres_is_running(&self) -> bool {
+        self.postmaster_fd().is_some_and(|pidfd| matches!(os::has_ended(pidfd), Ok(false)))
+    }
+
+    /// Returns a descriptor that becomes readable when that postmaster exits.
+    pub fn postmaster_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.process.as_ref().map(|process| process.pidfd.as_fd())
+    }
+
+    /// Returns this member's right to be the primary, whether or not it has ended.
+    pub const fn lease(&self) -> Option<PrimaryLease> {
+        self.check.lease()
+    }
+
+    /// Returns the last item from the daemon, which is old if the daemon is stopped or hangs.
+    pub const fn routing(&self) -> Option<&Routing> {
+        self.routing.as_ref()
+    }
+
+    /// Returns whether the subscription is open.
+    pub const fn is_connected(&self) -> bool {
+        self.is_connected
+    }
+
+    fn update(&mut self, routing: Routing) {
+        self.check.update(routing.route, routing.postmaster);
+        self.routing = Some(routing);
+        self.is_connected = true;
+        self.open_postmaster();
+    }
+
+    fn open_postmaster(&mut self) {
+        let wanted = self.check.postmaster();
+        if wanted == self.process.as_ref().map(|process| process.postmaster) {
+            return;
+        }
+        self.process = wanted.and_then(|wanted| match procs::hold(wanted.pid) {
+            Ok(process) => process.filter(|process| process.postmaster == wanted).map(Arc::new),
+            Err(why) => {
+                let pid = wanted.pid;
+                journal::report(
+                    Priority::Warning,
+                    format_args!("pgfo: could not watch the postmaster {pid}: {why}"),
+                );
+                None
+            }
+        });
+    }
+}
+
+/// Keeps `role` up to date, and reconnects whenever the daemon is gone.
+pub async fn follow(control: &Path, subscriber: Subscriber, role: &watch::Sender<LocalRole>) -> Infallible {
+    role.send_modify(LocalRole::open_postmaster);
+    let mut reported = String::new();
+    loop {
+        let Err(why) = receive(control, subscriber, role).await;
+        let was_connected = role.send_if_modified(|role| std::mem::take(&mut role.is_connected));
+        // A daemon that is stopped is no error of this process.
+        let is_expected = matches!(why, ClientError::NotRunning { .. } | ClientError::Unknown { .. });
+        if !is_expected && (was_connected || reported != why.to_string()) {
+            reported = why.to_string();
+            journal::report(
+                Priority::Warning,
+                format_args!("pgfo: could not subscribe to the member's role: {why}"),
+            );
+        }
+        tokio::time::sleep(RECONNECT_DELAY).await;
+    }
+}
+
+async fn receive(
+    control: &Path,
+    subscriber: Subscriber,
+    role: &watch::Sender<LocalRole>,
+) -> Result<Infallible, ClientError> {
+    let mut request = AsyncRequest::send(control, &Request::Routing { subscriber }).await?;
+    loop {
+        let ReplyPart::Item(item) = request.next().await? else {
+            return Err(ClientError::Reply("the subscription ended".to_owned()));
+        };
+        let routing = serde_json::from_value(item).map_err(|why| ClientError::Reply(why.to_string()))?;
+        role.send_modify(|role| role.update(routing));
+    }
+}
+
+/// Reports the subscriber's current problems to the daemon, which shows them in the status of every member. A daemon that was restarted
+/// has forgotten them.
+pub async fn report(
+    control: &Path,
+    subscriber: Subscriber,
+    problems: Vec<SubscriberProblem>,
+) -> Result<(), ClientError> {
+    AsyncRequest::call(control, &Request::SubscriberReport { subscriber, problems }).await.map(drop)
+}

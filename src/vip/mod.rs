@@ -1,0 +1,1 @@
+//! The virtual IP address that follows the lease.
