@@ -44,24 +44,7 @@ async fn daemon(mut incoming: mpsc::Receiver<Incoming>) {
                 drop(reply);
                 Ok(())
             }
-            Request::Version
-            | Request::Reload
-            | Request::Call { .. }
-            | Request::Switchover { .. }
-            | Request::Pause { .. }
-            | Request::Resume { .. }
-            | Request::Restart { .. }
-            | Request::CheckStart { .. }
-            | Request::WithdrawChange
-            | Request::Adoption(_)
-            | Request::Rejoin { .. }
-            | Request::RejoinReport { .. }
-            | Request::Divergence { .. }
-            | Request::AcknowledgeLosses { .. }
-            | Request::Members
-            | Request::Submit { .. }
-            | Request::Outcome { .. }
-            | Request::ChangeMember { .. } => {
+            _ => {
                 // Never answers.
                 tokio::spawn(async move {
                     let _held = reply;
