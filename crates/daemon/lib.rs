@@ -15,7 +15,7 @@ pub mod subscription;
 
 use pgfo_config::{config, set_up};
 use pgfo_core::{core, events};
-use pgfo_log::{analysis, log, retention};
+use pgfo_log::{analysis, detection, log, retention};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
 use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, runbook, tcp, text};

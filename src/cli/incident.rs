@@ -2,6 +2,7 @@
 //! change a log or overwrite a file.
 
 mod chosen;
+mod summarize;
 
 use crate::analysis::incidents::Choice;
 use crate::analysis::{Bound, Moment, live};
@@ -38,6 +39,9 @@ enum Command {
     Show(ShowArgs),
     /// Exports an incident from an event log to a self-contained file that `pgfo replay` can read. The daemon may be running.
     Export(ExportArgs),
+    /// Summarizes the incidents in logs, for the daemon.
+    #[command(hide = true)]
+    Summarize(summarize::SummarizeArgs),
 }
 
 #[derive(Args, Debug)]
@@ -102,6 +106,7 @@ struct ExportArgs {
 pub fn run(args: &IncidentArgs) -> anyhow::Result<Exit> {
     match &args.command {
         Command::List(args) => list_all(args, &mut pipe::stdout()),
+        Command::Summarize(args) => summarize::run(args, &mut pipe::stdout()),
         Command::Show(args) => show(args, &mut pipe::stdout()),
         Command::Export(args) => export(args, &mut pipe::stdout(), &mut anstream::stderr()),
     }

@@ -6,6 +6,7 @@ mod certificate;
 mod comparison;
 pub mod credentials;
 pub mod health;
+mod incidents;
 pub mod listen;
 pub mod local_postgres;
 mod logging;

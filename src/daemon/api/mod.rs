@@ -6,6 +6,7 @@ pub mod call;
 pub mod comparison;
 pub mod credentials;
 pub(super) mod handle;
+pub mod incidents;
 pub mod membership;
 pub mod monitoring;
 pub mod rejoin;

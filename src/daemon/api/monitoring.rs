@@ -1,5 +1,6 @@
 //! What the daemon returns to monitors. It is read from memory, and contains no secret.
 
+use super::incidents::IncidentHistory;
 use super::status::StatusReport;
 use serde::{Deserialize, Serialize};
 
@@ -7,4 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitoring {
     pub status: StatusReport,
+    /// `None` until the daemon has read its incident files.
+    #[serde(default)]
+    pub incidents: Option<IncidentHistory>,
 }

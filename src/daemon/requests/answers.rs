@@ -17,6 +17,7 @@ use crate::daemon::api::monitoring::Monitoring;
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::losses;
+use crate::daemon::incidents::Incidents;
 use crate::daemon::routing::Publisher;
 use crate::daemon::tasks::start_checks::StartChecks;
 use crate::events::Observation;
@@ -33,6 +34,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) struct Around {
     pub(crate) api: Daemon,
     pub(crate) calls: Calls,
+    pub(crate) incidents: Incidents,
     pub(crate) publisher: Publisher,
     pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
@@ -195,7 +197,13 @@ pub(crate) async fn answer(
                 around.publisher.report(subscriber, problems);
                 end(reply, Ok(Value::Null));
             }
-            Request::Monitoring => end(reply, Ok(json!(Monitoring { status: around.api.status() }))),
+            Request::Monitoring => {
+                let around = around.clone();
+                actix::spawn(async move {
+                    let incidents = around.incidents.history().await;
+                    end(reply, Ok(json!(Monitoring { status: around.api.status(), incidents })));
+                });
+            }
             Request::Events { .. } => end(reply, Ok(Value::Null)),
             Request::Members => {
                 let around = around.clone();

@@ -125,6 +125,7 @@ fn serve_control_socket(
         .with_context(|| format!("could not listen on the control socket {}", path.display()))?;
     link_to_control(&config.log.directory, path, &parts.logger);
     let around = answers::Around {
+        incidents: crate::daemon::incidents::Incidents::new(api.clone(), parts.log.clone()),
         api,
         calls: parts.calls.clone(),
         publisher: parts.publisher.clone(),
