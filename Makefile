@@ -7,7 +7,7 @@ CARGO ?= cargo
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, the packaging tools, shellcheck, a C compiler and iproute2.
+setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, the packaging tools, the linters, proxies and monitoring tools.
 	@scripts/setup tests
 
 demo: ## Demonstrates failovers on temporary clusters on this machine.
