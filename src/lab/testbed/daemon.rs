@@ -179,7 +179,7 @@ impl Node {
         Ok(command)
     }
 
-    fn signal_daemon(&self, signal: Signal) -> Result<()> {
+    pub(super) fn signal_daemon(&self, signal: Signal) -> Result<()> {
         let pid = self.daemon_pid().and_then(|pid| rustix::process::Pid::from_raw(i32::try_from(pid).ok()?));
         match pid {
             Some(pid) => processes::send(pid, signal),

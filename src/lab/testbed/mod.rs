@@ -6,6 +6,7 @@
 
 mod act;
 pub mod acts;
+pub mod application;
 mod audience;
 mod builder;
 mod client;
@@ -25,8 +26,10 @@ mod postgres_bin;
 mod prober;
 mod processes;
 mod program;
+pub mod proxies;
 pub mod report;
 mod sandbox;
+mod service;
 mod session;
 mod status;
 mod styles;
@@ -52,6 +55,7 @@ pub use node::{Node, StopMode};
 pub use postgres_bin::PostgresBin;
 pub use processes::Signal;
 pub use sandbox::{Sandbox, SandboxOptions};
+pub use service::{Service, find_program};
 pub use session::{Rows, Session};
 pub use status::{MemberStatus, Status};
 pub use user::RunAs;

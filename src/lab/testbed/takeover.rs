@@ -64,13 +64,13 @@ pub fn prepare(cluster: &Cluster, old: &Node) -> Result<()> {
 }
 
 /// Clients that write to the old primary periodically, until it is gone.
-struct Crowd(Vec<JoinHandle<()>>);
+pub(super) struct Crowd(Vec<JoinHandle<()>>);
 
 /// The time between two writes of one such client.
 const THINKS: Duration = Duration::from_millis(100);
 
 impl Crowd {
-    fn start(old: &Node, clients: u16, within: Duration) -> Result<Self> {
+    pub(super) fn start(old: &Node, clients: u16, within: Duration) -> Result<Self> {
         let begin = |number: u16| {
             let mut session = old.session()?;
             // Each client has its own range of ids, below the ids of the clients that try the standbys.
@@ -88,7 +88,7 @@ impl Crowd {
         (0..clients).map(begin).collect::<Result<_>>().map(Self)
     }
 
-    fn finish(self) -> Result<()> {
+    pub(super) fn finish(self) -> Result<()> {
         let ended = self.0.into_iter().all(|client| client.join().is_ok());
         if ended { Ok(()) } else { Err(DemoError::State("a client panicked".into())) }
     }

@@ -12,12 +12,13 @@ mod phases;
 mod rejoin;
 mod simulate;
 mod spread;
+mod through;
 
 use crate::cli::pipe;
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::exit::Exit;
-use crate::lab::testbed::{Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor};
+use crate::lab::testbed::{Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor};
 use serde_json::{Value, json};
 use spread::Spread;
 use std::collections::BTreeMap;
@@ -62,6 +63,9 @@ pub struct BenchArgs {
     /// Number of additional clients that write to the primary, each ten times per second.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
     clients: u16,
+    /// In the outage benchmark, compares a client that connects in these ways with one that connects directly.
+    #[arg(long, value_enum, value_name = "WAY", value_delimiter = ',')]
+    through: Vec<through::Through>,
     /// Size of the database in the rejoin benchmark, in megabytes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: u64,
@@ -124,16 +128,25 @@ impl Bench {
 
     /// Returns a cluster of three members whose daemons agree on the primary, and the name of that primary.
     fn cluster(&self, clients: u16) -> anyhow::Result<(Cluster, String)> {
-        let cluster = Cluster::builder()
+        healthy(self.builder(clients))
+    }
+
+    /// Returns the builder of a cluster of three members.
+    fn builder(&self, clients: u16) -> Builder {
+        Cluster::builder()
             .data(3)
             .setting(floor::room_for(clients))
             .toml(&self.settings[0])
             .pgfo(&self.pgfo)
             .sandbox(self.sandbox.clone())
-            .build()?;
-        let status = cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?;
-        Ok((cluster, status.primary.unwrap_or_default()))
     }
+}
+
+/// Builds a cluster, and returns it with the name of its primary once the daemons agree on that.
+fn healthy(builder: Builder) -> anyhow::Result<(Cluster, String)> {
+    let cluster = builder.build()?;
+    let status = cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?;
+    Ok((cluster, status.primary.unwrap_or_default()))
 }
 
 /// Converts `lease.duration=4s heartbeat.interval=500ms` into sections of a configuration file.
@@ -159,6 +172,10 @@ fn row(name: &str, s: Spread) -> String {
 
 /// Runs the benchmarks and prints the results.
 pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
+    if !args.through.is_empty() && args.what != What::Outage {
+        anstream::eprintln!("pgfo: --through applies only to `pgfo bench outage`");
+        return Ok(Exit::Usage);
+    }
     clean_up_on_interrupt()?;
     let sandbox = SandboxOptions {
         keep: args.keep,
@@ -184,8 +201,12 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         (What::Switchover, outage::SWITCHOVER),
     ];
     let kinds: Vec<_> = kinds.into_iter().filter(|(what, _)| wants(*what)).map(|(_, kind)| kind).collect();
-    let takeovers =
-        (!kinds.is_empty()).then(|| outage::measure(&bench, args.runs, args.clients, &kinds)).transpose()?;
+    let takeovers = (!kinds.is_empty() && args.through.is_empty())
+        .then(|| outage::measure(&bench, args.runs, args.clients, &kinds))
+        .transpose()?;
+    let through = (!args.through.is_empty())
+        .then(|| through::measure(&bench, args.runs, args.clients, &args.through))
+        .transpose()?;
     // Each rejoin takes minutes, so one is enough when all benchmarks run.
     let rejoins = if args.what == What::Rejoin { args.runs } else { 1 };
     let rejoin = wants(What::Rejoin).then(|| rejoin::measure(&bench, rejoins, args.megabytes)).transpose()?;
@@ -202,6 +223,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let (machine, described) = machine.describe();
     let parts = [
         ("takeovers", takeovers),
+        ("through", through),
         ("rejoin", rejoin),
         ("idle", idle),
         ("log", log),

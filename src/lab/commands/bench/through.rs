@@ -1,0 +1,91 @@
+//! Measures the outage after a killed postmaster as a client sees it that reconnects, directly and through each way of routing.
+
+use super::spread::Spread;
+use super::{Bench, Measured, row, word};
+use crate::lab::testbed::application::{self, Seen};
+use crate::lab::testbed::{Cluster, proxies, takeover};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// A takeover that takes longer than this has failed.
+const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
+
+/// A way in which clients reach the primary.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Through {
+    /// A PgBouncer in transaction pooling that the daemons redirect.
+    Pgbouncer,
+}
+
+impl Through {
+    /// Returns the key in the JSON output, the name in the table, and the target: the maximum excess over a direct connection in
+    /// milliseconds.
+    const fn facts(self) -> (&'static str, &'static str, f64) {
+        match self {
+            Self::Pgbouncer => ("pgbouncer", "through PgBouncer", 50.0),
+        }
+    }
+
+    /// Measures one failover on a new cluster.
+    fn one_run(self, bench: &Bench, clients: u16) -> anyhow::Result<Seen> {
+        match self {
+            Self::Pgbouncer => {
+                let (cluster, primary) = bench.cluster(clients)?;
+                let proxy = proxies::pgbouncer(&cluster, cluster.node(&primary))?;
+                fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
+            }
+        }
+    }
+}
+
+fn fail_over(cluster: &Cluster, primary: &str, conninfos: &[String], clients: u16) -> anyhow::Result<Seen> {
+    takeover::prepare(cluster, cluster.node(primary))?;
+    Ok(application::measure(cluster.node(primary), conninfos, clients, TAKEN_OVER_WITHIN)?)
+}
+
+/// Measures the direct connection and all `ways`, alternating between them.
+pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, ways: &[Through]) -> anyhow::Result<Measured> {
+    let (mut direct, mut routed) = (Vec::new(), vec![Vec::new(); ways.len()]);
+    for run in 1..=runs {
+        let (cluster, primary) = bench.cluster(clients)?;
+        let seen = fail_over(&cluster, &primary, &application::direct(&cluster), clients)?;
+        drop(cluster);
+        direct.push(seen);
+        let mut line = format!("run {run} of {runs}: direct {:.1} ms", ms(&seen));
+        for (way, all) in ways.iter().zip(&mut routed) {
+            let seen = way.one_run(bench, clients)?;
+            line += &format!(", {} {:.1} ms", way.facts().1, ms(&seen));
+            all.push(seen);
+        }
+        bench.say(&line);
+    }
+    let (direct, described) = summarize(&direct);
+    let mut json = json!({ "runs": runs, "clients": clients, "direct": described });
+    let title = format!("reconnecting client, {runs} runs each");
+    let mut text =
+        format!("{title:<36}{:>10}{:>10}{:>10}\n{}\n", "min ms", "median", "max", row("direct", direct));
+    let mut reached = true;
+    for (way, all) in ways.iter().zip(&routed) {
+        let ((key, name, over_max), (outage, described)) = (way.facts(), summarize(all));
+        let over = outage.median_ms - direct.median_ms;
+        let is_reached = over <= over_max;
+        reached &= is_reached;
+        text +=
+            &format!("{}   {over:+.1} (at most {over_max:+.0}: {})\n", row(name, outage), word(is_reached));
+        json[key] = described;
+        json[key]["over_direct_ms"] = json!(over);
+        json[key]["over_direct_max_ms"] = json!(over_max);
+        json[key]["reached"] = json!(is_reached);
+    }
+    Ok(Measured { json, text, reached })
+}
+
+fn summarize(all: &[Seen]) -> (Spread, Value) {
+    let outage = Spread::of(all.iter().map(|seen| seen.outage));
+    let (outages, errors): (Vec<f64>, Vec<usize>) = all.iter().map(|seen| (ms(seen), seen.errors)).unzip();
+    (outage, json!({ "outage": outage, "outages_ms": outages, "errors": errors }))
+}
+
+fn ms(seen: &Seen) -> f64 {
+    seen.outage.as_secs_f64() * 1e3
+}
