@@ -6,6 +6,7 @@ pub(crate) mod history;
 pub(crate) mod log_messages;
 pub(crate) mod pooled;
 pub(crate) mod repmgr;
+pub(crate) mod tools;
 pub(crate) mod watch;
 pub(crate) mod watch_demo;
 
@@ -39,16 +40,9 @@ pub(crate) fn cluster_with_daemons() -> Builder {
 
 /// Returns the programs of another major version, from PGDG's package or from the cache that `make setup` fills.
 pub(crate) fn postgres(major: u32) -> PostgresBin {
-    let root = rustix::process::geteuid().is_root();
-    let home = || {
-        std::env::var_os("XDG_CACHE_HOME")
-            .map(std::path::PathBuf::from)
-            .or_else(|| Some(std::env::home_dir()?.join(".cache")))
-    };
-    let cache = if root { std::path::PathBuf::from("/var/cache") } else { home().unwrap() };
     let places = [
         format!("/usr/lib/postgresql/{major}/bin").into(),
-        cache.join(format!("pgfo/conda-forge/postgresql-{major}/bin")),
+        tools::cache().join(format!("conda-forge/postgresql-{major}/bin")),
     ];
     let found = places.iter().find_map(|dir| PostgresBin::find(Some(dir)).ok());
     found.unwrap_or_else(|| panic!("PostgreSQL {major} is in none of {places:?}: run `make setup`"))
